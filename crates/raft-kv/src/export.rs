@@ -10,7 +10,6 @@ use core::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use crate::SharedBytes;
 use crate::auth::AuthStore;
 use crate::mvcc::{Mvcc, Revision, Version};
 use crate::store::Event;
@@ -56,36 +55,36 @@ impl Export {
         mut show: impl FnMut(i64, Event) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut last = (Revision::NEVER, 0);
-        let mut show = |key: &SharedBytes, version: &Version| {
-            let sub = if last.0 == version.modified { last.1 + 1 } else { 0 };
-            last = (version.modified, sub);
-            show(sub, Event::of(key, version))
+        let mut show = |version: &Version| {
+            let sub = if last.0 == version.modified() { last.1 + 1 } else { 0 };
+            last = (version.modified(), sub);
+            show(sub, Event::of(version))
         };
         let mut after = None;
         loop {
-            let part = self.ground_after(after.as_ref());
-            for Ground { key, version, .. } in &part {
-                show(key, version)?;
+            let part = self.ground_after(after);
+            for Ground { version, .. } in &part {
+                show(version)?;
             }
             match part.last() {
                 Some(last) if part.len() == SORTED_MAX => {
-                    after = Some((last.modified, last.key.clone()));
+                    after = Some(*last);
                 }
                 Some(_) | None => break,
             }
         }
         let changes = self.mvcc.changes_from(self.mvcc.compacted());
-        changes.into_iter().try_for_each(|change| show(&change.key, &change.version))
+        changes.into_iter().try_for_each(|change| show(&change.version))
     }
 
     /// The next keys that did not change since the compacted revision, in the order of their last
     /// change.
-    fn ground_after(&self, after: Option<&(Revision, SharedBytes)>) -> Vec<Ground<'_>> {
+    fn ground_after(&self, after: Option<Ground<'_>>) -> Vec<Ground<'_>> {
         // The greatest one is at the top and gives way to a smaller one.
         let mut first = BinaryHeap::new();
-        for (key, version) in self.mvcc.ground(None) {
-            let next = Ground { modified: version.modified, key, version };
-            if after.is_some_and(|(modified, key)| (next.modified, next.key) <= (*modified, key)) {
+        for version in self.mvcc.ground(None) {
+            let next = Ground { modified: version.modified(), version };
+            if after.is_some_and(|after| next <= after) {
                 continue;
             }
             if first.len() < SORTED_MAX {
@@ -99,25 +98,20 @@ impl Export {
     }
 }
 
-/// At most so many keys are sorted at once, which takes 32 MiB.
+/// At most so many keys are sorted at once, which takes 16 MiB.
 const SORTED_MAX: usize = 1 << 20;
 
 /// A key that did not change since the compacted revision; ordered by its last change.
+#[derive(Clone, Copy)]
 struct Ground<'a> {
     modified: Revision,
-    key: &'a SharedBytes,
     version: &'a Version,
-}
-
-impl Ground<'_> {
-    fn order(&self) -> (Revision, &SharedBytes) {
-        (self.modified, self.key)
-    }
 }
 
 impl Ord for Ground<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.order().cmp(&other.order())
+        let by_key = || self.version.key().cmp(other.version.key());
+        self.modified.cmp(&other.modified).then_with(by_key)
     }
 }
 
@@ -129,7 +123,7 @@ impl PartialOrd for Ground<'_> {
 
 impl PartialEq for Ground<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.order() == other.order()
+        self.cmp(other).is_eq()
     }
 }
 

@@ -8,7 +8,7 @@
 
 use crate::auth::AuthStore;
 use crate::lease::Leases;
-use crate::mvcc::{Mvcc, Revision, ValueOf, Written};
+use crate::mvcc::{Mvcc, Place, Revision, Version, Written};
 use crate::store::KvStore;
 use crate::{KeyValue, LEASE_TTL_MAX};
 
@@ -94,19 +94,14 @@ impl Import {
                 "revision {mod_revision} with version {version}, created at {create_revision}"
             ));
         }
-        let before = self.mvcc.newest_version(&kv.key).filter(|before| !before.is_tombstone());
-        let is_next = match before {
+        let (place, before) = self.mvcc.newest_version(&kv.key);
+        let is_next = match before.filter(|before| !before.is_tombstone()).map(Version::written) {
             Some(before) => (before.puts + 1, before.created.get()) == (version, create_revision),
             None => (1, mod_revision) == (version, create_revision),
         };
         let created = Revision::new(create_revision);
-        let value = ValueOf::Kept(kv.value.clone());
-        self.change(
-            &kv.key,
-            mod_revision,
-            is_next,
-            Some(Written { value, lease, created, version }),
-        )
+        let written = Written { value: &kv.value, lease, created, puts: version };
+        self.change((place, &kv.key), mod_revision, is_next, written)
     }
 
     /// Adds the deletion of a key.
@@ -115,17 +110,17 @@ impl Import {
     ///
     /// A description of the invalid number.
     pub fn delete(&mut self, key: &[u8], revision: i64) -> Result<(), String> {
-        let before = self.mvcc.newest_version(key);
+        let (place, before) = self.mvcc.newest_version(key);
         let is_next = before.is_some_and(|before| !before.is_tombstone());
-        self.change(key, revision, is_next, None)
+        self.change((place, key), revision, is_next, Written::TOMBSTONE)
     }
 
     fn change(
         &mut self,
-        key: &[u8],
+        (place, key): (Place, &[u8]),
         revision: i64,
         is_next: bool,
-        written: Option<Written<'_>>,
+        written: Written<'_>,
     ) -> Result<(), String> {
         let at = Revision::new(revision);
         if key.is_empty() || at < self.last || at < Revision::FRESH || at >= self.mvcc.revision() {
@@ -135,7 +130,7 @@ impl Import {
         if !is_next {
             self.torn = at;
         }
-        self.mvcc.restore_change(key, written, at);
+        self.mvcc.record(at, (place, key), written);
         Ok(())
     }
 

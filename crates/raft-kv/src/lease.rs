@@ -269,23 +269,27 @@ impl Leases {
 
     /// Attaches and detaches the key of a change that was just made.
     pub(crate) fn follow(&mut self, change: &Change) {
-        let before = change.replaced.as_ref().map_or(0, |version| version.lease);
-        let after = change.version.lease;
+        let before = change.replaced.as_ref().map_or(0, |version| version.written().lease);
+        let after = change.version.written().lease;
         if before == after {
             return;
         }
         if let Some(lease) = self.all.get_mut(&before) {
-            lease.keys.remove(&change.key);
+            lease.keys.remove(&change.version.shared_key());
         }
         if after != 0 {
-            assert!(self.attach(after, &change.key), "a put with an unknown lease was refused");
+            assert!(
+                self.attach(after, change.version.key()),
+                "a put with an unknown lease was refused"
+            );
         }
     }
 
-    /// Attaches a key to a lease, if there is such a lease.
-    pub(crate) fn attach(&mut self, lease: i64, key: &SharedBytes) -> bool {
+    /// Attaches a key to a lease, if there is such a lease. The key is copied, or it would keep its
+    /// first value in memory.
+    pub(crate) fn attach(&mut self, lease: i64, key: &[u8]) -> bool {
         let lease = self.all.get_mut(&lease);
-        lease.map(|lease| lease.keys.insert(key.clone())).is_some()
+        lease.map(|lease| lease.keys.insert(key.into())).is_some()
     }
 
     fn add(&mut self, id: i64, lease: Lease) {

@@ -12,7 +12,7 @@
 //! * A clone freezes: it shares everything and costs about one counter per hundred changes.
 //! * Nothing outside of this type can be seen that depends on how far reclaiming has come.
 //!
-//! Read next: `mvcc/revision.rs`, `mvcc/index.rs`, `mvcc/history.rs`, then `mvcc/range.rs` for
+//! Read next: `mvcc/version.rs`, `mvcc/index.rs`, `mvcc/history.rs`, then `mvcc/range.rs` for
 //! reads, `mvcc/txn.rs` for writes, `mvcc/compact.rs` for what is forgotten.
 
 mod compact;
@@ -25,15 +25,17 @@ mod revision;
 #[cfg(test)]
 mod tests;
 mod txn;
-
-use std::sync::Arc;
+mod version;
 
 pub(crate) use self::history::Change;
 use self::history::History;
-use self::index::{Index, Place, Slot};
+use self::index::Index;
+pub(crate) use self::index::Place;
 pub(crate) use self::range::KeyRange;
 pub use self::reader::RangeReader;
-pub(crate) use self::revision::{ChangeNumber, Revision, Version};
+pub(crate) use self::revision::{ChangeNumber, Revision};
+use self::version::Links;
+pub(crate) use self::version::{Version, Written};
 use crate::SharedBytes;
 
 /// The multi-version map.
@@ -64,22 +66,6 @@ impl Default for Mvcc {
     }
 }
 
-/// What a put makes of a key.
-pub(crate) struct Written<'a> {
-    pub(crate) value: ValueOf<'a>,
-    pub(crate) lease: i64,
-    pub(crate) created: Revision,
-    pub(crate) version: i64,
-}
-
-/// Where the value of a put comes from.
-pub(crate) enum ValueOf<'a> {
-    /// The command: copied.
-    Given(&'a [u8]),
-    /// The version before: shared.
-    Kept(SharedBytes),
-}
-
 impl Mvcc {
     /// An empty map in which nothing has happened, or a restored one before its first key.
     pub(crate) fn new(revision: Revision, compacted: Revision) -> Self {
@@ -105,8 +91,8 @@ impl Mvcc {
     }
 
     /// What a key is now.
-    pub(crate) fn newest(&self, key: &[u8]) -> Option<&Slot> {
-        self.index.at(self.index.locate(key)).filter(|slot| !slot.newest.is_tombstone())
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<&Version> {
+        self.index.at(self.index.locate(key)).filter(|newest| !newest.is_tombstone())
     }
 
     /// The changes at or after a revision, in order; those that are compacted are left out.
@@ -134,138 +120,93 @@ impl Mvcc {
     pub(crate) fn delete_keys<'a>(&mut self, keys: impl Iterator<Item = &'a SharedBytes>) {
         let revision = self.revision.next();
         for key in keys {
-            self.delete(revision, self.index.locate(key), key);
+            self.delete(revision, key);
         }
     }
 
     /// The keys that are attached to a lease now, and to which.
-    pub(crate) fn attached(&self) -> impl Iterator<Item = (&SharedBytes, i64)> {
+    pub(crate) fn attached(&self) -> impl Iterator<Item = (&[u8], i64)> {
         let slots = self.index.live_slots(KeyRange::From(&[]));
-        slots.map(|slot| (&slot.key, slot.newest.lease)).filter(|(_, lease)| *lease != 0)
+        slots.map(|newest| (newest.key(), newest.written().lease)).filter(|(_, lease)| *lease != 0)
     }
 
     /// What a change's key was before the change's revision, unless that is compacted.
     pub(crate) fn before(&self, change: &Change) -> Option<&Version> {
-        if change.version.modified <= self.compacted {
+        if change.version.modified() <= self.compacted {
             return None;
         }
-        let before = Revision::new(change.version.modified.get() - 1);
-        let change = self.history.get(change.version.change)?;
+        let before = Revision::new(change.version.modified().get() - 1);
+        let change = self.history.get(change.version.links().change)?;
         let version = self.history.version_at(&change.version, before)?;
-        (!version.is_tombstone()).then_some(&**version)
+        (!version.is_tombstone()).then_some(version)
     }
 
     /// What each key was at the compacted revision, if its last change was before: the ground on
     /// which the changes that are not compacted stand.
-    pub(crate) fn ground(&self, after: Option<&[u8]>) -> impl Iterator<Item = GroundKey<'_>> {
-        // No key sorts between `key` and `key` with a zero byte behind it; a search past `key`
-        // itself needs no copy.
-        let range = after.map_or(KeyRange::From(&[]), KeyRange::From);
-        let after = after.map(SharedBytes::from);
-        self.index.slots(range).filter(move |slot| Some(&slot.key) != after.as_ref()).filter_map(
-            |slot| {
-                let version = self.history.version_at(&slot.newest, self.compacted)?;
-                let is_ground = version.modified < self.compacted && !version.is_tombstone();
-                is_ground.then_some((&slot.key, version))
-            },
-        )
+    pub(crate) fn ground<'a>(
+        &'a self,
+        after: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = &'a Version> {
+        let slots = self.index.slots(KeyRange::From(after.unwrap_or_default()));
+        slots.skip_while(move |newest| Some(newest.key()) == after).filter_map(|newest| {
+            let version = self.history.version_at(newest, self.compacted)?;
+            (version.modified() < self.compacted && !version.is_tombstone()).then_some(version)
+        })
     }
 
-    /// Puts `key`, whose place is `place`, at `revision`.
-    fn put(&mut self, revision: Revision, place: Place, key: &[u8], written: Written<'_>) {
-        let value = match written.value {
-            ValueOf::Given(value) => SharedBytes::from(value),
-            ValueOf::Kept(value) => value,
-        };
-        let version = Version {
-            modified: revision,
-            created: written.created,
-            puts: written.version,
-            lease: written.lease,
-            value,
-            ..Version::tombstone(revision, self.history.next())
-        };
-        self.record(place, key, version);
+    /// Deletes a key, which exists, at `revision`.
+    fn delete(&mut self, revision: Revision, key: &[u8]) {
+        self.record(revision, (self.index.locate(key), key), Written::TOMBSTONE);
     }
 
-    /// Deletes `key`, which exists and whose place is `place`, at `revision`.
-    fn delete(&mut self, revision: Revision, place: Place, key: &[u8]) {
-        self.record(place, key, Version::tombstone(revision, self.history.next()));
-    }
-
-    /// The one mutator: adds a change to the index and to the history.
-    fn record(&mut self, place: Place, key: &[u8], mut version: Version) {
-        assert!(version.modified >= self.compacted, "the past does not change");
-        assert!(version.modified <= self.revision.next(), "revisions have no gaps");
-        self.revision = self.revision.max(version.modified);
-        let replaced = self.index.at(place).map(|slot| &*slot.newest);
-        (version.skip, version.depth) = self.history.skip_over(replaced);
-        let mut bytes = CHANGE_BYTES + version_bytes(&version);
-        let version = Arc::new(version);
-        let (key, replaced) = self.index.write(place, key, Arc::clone(&version));
-        if replaced.is_none() {
-            bytes += slot_bytes(&key);
-        }
-        self.bytes += bytes;
-        self.history.push(key, version, replaced);
-    }
-
-    /// Restores a change from a snapshot: the revision of the map is already the last one.
-    pub(crate) fn restore_change(
+    /// The one mutator: adds a change to the index and to the history. While a snapshot is restored,
+    /// the revision of the map is already the last one.
+    pub(crate) fn record(
         &mut self,
-        key: &[u8],
-        written: Option<Written<'_>>,
-        at: Revision,
+        revision: Revision,
+        (place, key): (Place, &[u8]),
+        written: Written<'_>,
     ) {
-        let place = self.index.locate(key);
-        match written {
-            Some(written) => self.put(at, place, key, written),
-            None => self.delete(at, place, key),
+        assert!(revision >= self.compacted, "the past does not change");
+        assert!(revision <= self.revision.next(), "revisions have no gaps");
+        self.revision = self.revision.max(revision);
+        let links = self.history.next_links(self.index.at(place));
+        let version = Version::new(key, revision, written, links);
+        let replaced = self.index.write(place, &version);
+        self.bytes += CHANGE_BYTES + version_bytes(&version);
+        if replaced.is_none() {
+            self.bytes += SLOT_BYTES;
         }
+        self.history.push(version, replaced);
     }
 
     /// Restores a key of the ground from a snapshot, before any change.
     pub(crate) fn restore_ground(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
-        let value = match written.value {
-            ValueOf::Given(value) => SharedBytes::from(value),
-            ValueOf::Kept(value) => value,
-        };
-        let (created, puts, lease) = (written.created, written.version, written.lease);
-        // Its change is forgotten; a number that no change has says so.
-        let forgotten = Version::tombstone(modified, FORGOTTEN);
-        let version = Version { created, puts, lease, value, ..forgotten };
-        self.bytes += version_bytes(&version);
-        let (key, _) = self.index.write(self.index.locate(key), key, Arc::new(version));
-        self.bytes += slot_bytes(&key);
+        let version = Version::new(key, modified, written, Links::FORGOTTEN);
+        self.bytes += SLOT_BYTES + version_bytes(&version);
+        self.index.write(self.index.locate(key), &version);
     }
 
-    /// The newest version of a key, tombstones included: what the next change of it replaces.
-    pub(crate) fn newest_version(&self, key: &[u8]) -> Option<&Version> {
-        self.index.at(self.index.locate(key)).map(|slot| &*slot.newest)
+    /// The place of a key, and its newest version, tombstones included: what the next change of it
+    /// replaces.
+    pub(crate) fn newest_version(&self, key: &[u8]) -> (Place, Option<&Version>) {
+        let place = self.index.locate(key);
+        (place, self.index.at(place))
     }
 }
-
-/// A key of the ground and what it is there.
-pub(crate) type GroundKey<'a> = (&'a SharedBytes, &'a Arc<Version>);
 
 fn version_bytes(version: &Version) -> u64 {
-    VERSION_BYTES + as_u64(version.value.len())
-}
-
-fn slot_bytes(key: &SharedBytes) -> u64 {
-    SLOT_BYTES + as_u64(key.len())
+    VERSION_BYTES + as_u64(version.content_len())
 }
 
 pub(crate) fn as_u64(len: usize) -> u64 {
     u64::try_from(len).expect("a length fits in 64 bits")
 }
 
-/// The change number of a version whose change was never in this memory.
-const FORGOTTEN: ChangeNumber = ChangeNumber::MAX;
-
-/// What a version takes beside its value: itself, its counters, those of the value.
-const VERSION_BYTES: u64 = 112;
-/// What a key takes in the index beside its bytes: a slot in a leaf three quarters full, counters.
-const SLOT_BYTES: u64 = 64;
+/// What a version takes beside key and value: its numbers, its counters, and the allocator's share.
+/// The same for all, so that members agree on it.
+const VERSION_BYTES: u64 = 56;
+/// What a key takes in the index: a slot in a leaf three quarters full.
+const SLOT_BYTES: u64 = 32;
 /// What a change takes in the history.
 const CHANGE_BYTES: u64 = 32;

@@ -321,14 +321,14 @@ impl SharedStore {
         let mut found = Events { events: Vec::new(), until: store.revision() };
         let mut last = revision;
         for (number, change) in store.changes(revision)?.enumerate() {
-            let modified = change.version.modified.get();
+            let modified = change.version.modified().get();
             let is_much = number >= CHANGES_MAX || found.events.len() >= EVENTS_MAX;
             if is_much && modified != last {
                 found.until = last;
                 break;
             }
             last = modified;
-            if range.holds(&change.key) {
+            if range.holds(change.version.key()) {
                 found.events.push(store.event(change));
             }
         }
@@ -469,10 +469,16 @@ impl StateMachine for SharedStore {
 
     /// A single key is found and written in a few steps; everything else may concern many.
     fn is_quick(&self, command: &[u8]) -> bool {
-        matches!(
-            Proposal::decode(command),
-            Ok(Proposal { action: Action::Command(Command::Put(_)), .. })
-        )
+        let Ok(Proposal { action: Action::Command(command), .. }) = Proposal::decode(command)
+        else {
+            return false;
+        };
+        match command {
+            Command::Put(_) => true,
+            Command::DeleteRange(delete) => delete.range_end.is_empty(),
+            Command::Txn(txn) => is_of_few_keys(&txn),
+            Command::Compact(_) => false,
+        }
     }
 
     fn query(&self, query: &[u8]) -> Bytes {
@@ -494,6 +500,22 @@ impl StateMachine for SharedStore {
     }
 }
 
+/// Whether a transaction names a few single keys, as each write of Kubernetes does.
+fn is_of_few_keys(txn: &TxnRequest<'_>) -> bool {
+    let is_of_one_key = |op: &RequestOp<'_>| match op {
+        RequestOp::Put(_) => true,
+        RequestOp::Range(range) => range.range_end.is_empty(),
+        RequestOp::DeleteRange(delete) => delete.range_end.is_empty(),
+        RequestOp::Txn(_) | RequestOp::Unset => false,
+    };
+    txn.compare.len() + txn.success.len() + txn.failure.len() <= QUICK_KEYS_MAX
+        && txn.compare.iter().all(|compare| compare.range_end.is_empty())
+        && txn.success.iter().chain(&txn.failure).all(is_of_one_key)
+}
+
+/// Compares and operations of a quick transaction. Each may copy a value of more than a megabyte.
+const QUICK_KEYS_MAX: usize = 4;
+
 fn is_short(request: &TxnRequest<'_>, store: &KvStore) -> bool {
     let range = |key, range_end| RangeRequest { key, range_end, ..RangeRequest::default() };
     let compares = request.compare.iter().map(|compare| range(compare.key, compare.range_end));
@@ -505,4 +527,33 @@ fn is_short(request: &TxnRequest<'_>, store: &KvStore) -> bool {
         }
     });
     compares.chain(ops).all(|range| store.mvcc().is_short(&range))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest};
+
+    #[test]
+    fn the_writes_of_kubernetes_are_quick_and_those_of_many_keys_are_not() {
+        let is_quick = |command: Command<'_>| SharedStore::new().is_quick(&command.encode());
+        let put = || RequestOp::Put(PutRequest { key: b"k", ..PutRequest::default() });
+        let get = |range_end| {
+            RequestOp::Range(RangeRequest { key: b"k", range_end, ..RangeRequest::default() })
+        };
+        let delete = |range_end| DeleteRangeRequest { key: b"k", range_end, prev_kv: false };
+        let txn = |range_end, success, failure| {
+            let (result, target) = (CompareResult::Equal, CompareTarget::Mod(7));
+            let compare = vec![Compare { key: b"k", range_end, result, target }];
+            Command::Txn(TxnRequest { compare, success, failure })
+        };
+        assert!(is_quick(txn(b"", vec![put()], vec![get(b"")])));
+        assert!(is_quick(txn(b"", vec![RequestOp::DeleteRange(delete(b""))], vec![get(b"")])));
+        assert!(is_quick(Command::DeleteRange(delete(b""))));
+        assert!(!is_quick(Command::DeleteRange(delete(b"z"))));
+        assert!(!is_quick(txn(b"z", vec![put()], vec![])));
+        assert!(!is_quick(txn(b"", vec![put()], vec![get(b"z")])));
+        assert!(!is_quick(txn(b"", vec![RequestOp::DeleteRange(delete(b"z"))], vec![])));
+        assert!(!is_quick(txn(b"", vec![get(b""); QUICK_KEYS_MAX], vec![])));
+    }
 }

@@ -2,15 +2,16 @@
 //!
 //! * A clone is one counter, never a copy: the index, the history, a frozen snapshot and an answer
 //!   to a reader hold the same bytes.
-//! * It owns exactly its bytes. Keys and values are copied out of a command once, so no buffer of
-//!   the log or of the network stays in memory because of a small key inside.
-//! * Sixteen bytes wide, and the empty value needs no memory: a store of millions of keys feels
-//!   both.
+//! * A key and its value are parts of one allocation, which stays as long as one of them is held.
+//!   They are copied out of a command, so no buffer of the log or of the network stays in memory
+//!   because of a small key inside.
 //!
-//! Read next: `mvcc/history.rs`, where values live.
+//! Read next: `mvcc/version.rs`, where keys and values live.
 
+use core::cmp::Ordering;
 use core::fmt;
-use core::ops::Deref;
+use core::hash::{Hash, Hasher};
+use core::ops::{Deref, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,14 +27,47 @@ use bytes::Bytes;
 /// assert_eq!(&key[..], b"a key");
 /// assert_eq!(bytes::Bytes::from(key), "a key");
 /// ```
-// Never `Some` of nothing: one value, one form, so that the derived comparisons hold.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SharedBytes(Option<Arc<[u8]>>);
+#[derive(Clone, Default)]
+pub struct SharedBytes {
+    /// `None` if there are no bytes, which needs no memory.
+    whole: Option<Arc<[u8]>>,
+    range: Range<usize>,
+}
 
 impl SharedBytes {
     /// Returns the bytes.
     pub fn as_slice(&self) -> &[u8] {
-        self.0.as_deref().unwrap_or_default()
+        self.whole.as_ref().map_or(&[], |whole| &whole[self.range.clone()])
+    }
+
+    pub(crate) fn part_of(whole: &Arc<[u8]>, range: Range<usize>) -> Self {
+        Self { whole: (!range.is_empty()).then(|| Arc::clone(whole)), range }
+    }
+}
+
+impl PartialEq for SharedBytes {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_slice() == other.as_slice()
+    }
+}
+
+impl Eq for SharedBytes {}
+
+impl PartialOrd for SharedBytes {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for SharedBytes {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_slice().cmp(other.as_slice())
+    }
+}
+
+impl Hash for SharedBytes {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_slice().hash(state);
     }
 }
 
@@ -53,7 +87,7 @@ impl AsRef<[u8]> for SharedBytes {
 
 impl From<&[u8]> for SharedBytes {
     fn from(bytes: &[u8]) -> Self {
-        Self((!bytes.is_empty()).then(|| Arc::from(bytes)))
+        Self { whole: (!bytes.is_empty()).then(|| Arc::from(bytes)), range: 0..bytes.len() }
     }
 }
 
@@ -66,10 +100,7 @@ impl From<&str> for SharedBytes {
 impl From<SharedBytes> for Bytes {
     /// Hands the bytes over without copying them.
     fn from(shared: SharedBytes) -> Self {
-        match shared.0 {
-            Some(bytes) => Self::from_owner(bytes),
-            None => Self::new(),
-        }
+        if shared.is_empty() { Self::new() } else { Self::from_owner(shared) }
     }
 }
 

@@ -36,7 +36,7 @@ use crate::auth::AuthStore;
 use crate::codec::{Encode as _, Sink, Varint, unfold};
 use crate::digest::Digest;
 use crate::lease::Leases;
-use crate::mvcc::{Change, ChangeNumber, Mvcc, Revision, ValueOf, Version, Written};
+use crate::mvcc::{Change, ChangeNumber, Mvcc, Revision, Version, Written};
 
 /// Bytes of a chunk: large enough that a chunk costs more than its bookkeeping, small enough that a
 /// few of them in memory do not matter.
@@ -57,12 +57,12 @@ pub(crate) fn digest_keys(mvcc: &Mvcc, until: Revision) -> u64 {
 }
 
 fn digest_history(mut digest: Digest, mvcc: &Mvcc, until: Revision) -> u64 {
-    for (key, version) in mvcc.ground(None) {
-        feed(&mut digest, TAG_GROUND, key, version);
+    for version in mvcc.ground(None) {
+        feed(&mut digest, TAG_GROUND, version);
     }
     let changes = mvcc.changes_from(mvcc.compacted());
-    for change in changes.take_while(|change| change.version.modified <= until) {
-        feed(&mut digest, tag_of(change), &change.key, &change.version);
+    for change in changes.take_while(|change| change.version.modified() <= until) {
+        feed(&mut digest, tag_of(change), &change.version);
     }
     digest.finish()
 }
@@ -91,21 +91,24 @@ fn auth_bytes(auth: &AuthStore) -> Vec<u8> {
     if *auth == AuthStore::default() { Vec::new() } else { auth.encode_exactly() }
 }
 
-fn feed(digest: &mut Digest, tag: u8, key: &[u8], version: &Version) {
-    let (created, modified) = (version.created, version.modified);
-    let numbers = Numbers { created, modified, version: version.puts, lease: version.lease };
-    feed_record(digest, tag, numbers, (key, &version.value));
+fn feed(digest: &mut Digest, tag: u8, version: &Version) {
+    feed_record(digest, tag, (version.key(), version.modified()), version.written());
 }
 
-fn feed_record(digest: &mut Digest, tag: u8, numbers: Numbers, (key, value): (&[u8], &[u8])) {
+fn feed_record(
+    digest: &mut Digest,
+    tag: u8,
+    (key, modified): (&[u8], Revision),
+    written: Written<'_>,
+) {
     digest.number(i64::from(tag));
     digest.slice(key);
-    digest.number(numbers.modified.get());
+    digest.number(modified.get());
     if tag != TAG_DELETE {
-        digest.number(numbers.created.get());
-        digest.number(numbers.version);
-        digest.number(numbers.lease);
-        digest.slice(value);
+        digest.number(written.created.get());
+        digest.number(written.puts);
+        digest.number(written.lease);
+        digest.slice(written.value);
     }
 }
 
@@ -174,11 +177,11 @@ impl FrozenStore {
                 Stage::Ground(None)
             }
             Stage::Ground(after) => {
-                for (key, version) in self.mvcc.ground(after.as_deref()) {
-                    write_record(&mut self.buffer, TAG_GROUND, key, version);
-                    feed(&mut self.digest, TAG_GROUND, key, version);
+                for version in self.mvcc.ground(after.as_deref()) {
+                    write_record(&mut self.buffer, TAG_GROUND, version);
+                    feed(&mut self.digest, TAG_GROUND, version);
                     if self.buffer.len() >= CHUNK_BYTES {
-                        return Stage::Ground(Some(key.clone()));
+                        return Stage::Ground(Some(version.shared_key()));
                     }
                 }
                 Stage::Changes(0)
@@ -186,10 +189,10 @@ impl FrozenStore {
             Stage::Changes(next) => {
                 for change in self.mvcc.changes_since(next) {
                     let tag = tag_of(change);
-                    write_record(&mut self.buffer, tag, &change.key, &change.version);
-                    feed(&mut self.digest, tag, &change.key, &change.version);
+                    write_record(&mut self.buffer, tag, &change.version);
+                    feed(&mut self.digest, tag, &change.version);
                     if self.buffer.len() >= CHUNK_BYTES {
-                        return Stage::Changes(change.version.change + 1);
+                        return Stage::Changes(change.version.links().change + 1);
                     }
                 }
                 Sink::byte(&mut self.buffer, TAG_END);
@@ -212,18 +215,19 @@ impl SnapshotSource for FrozenStore {
     }
 }
 
-fn write_record(buffer: &mut BytesMut, tag: u8, key: &[u8], version: &Version) {
+fn write_record(buffer: &mut BytesMut, tag: u8, version: &Version) {
     Sink::byte(buffer, tag);
-    buffer.slice(key);
+    buffer.slice(version.key());
     if tag == TAG_DELETE {
-        buffer.signed(version.modified.get());
+        buffer.signed(version.modified().get());
         return;
     }
-    buffer.signed(version.created.get());
-    buffer.signed(version.modified.get());
-    buffer.signed(version.puts);
-    buffer.signed(version.lease);
-    buffer.slice(&version.value);
+    let written = version.written();
+    buffer.signed(written.created.get());
+    buffer.signed(version.modified().get());
+    buffer.signed(written.puts);
+    buffer.signed(written.lease);
+    buffer.slice(written.value);
 }
 
 /// Reads a snapshot into a new map.
@@ -357,28 +361,27 @@ impl Restored {
             && record.numbers.modified >= least
             && record.numbers.modified <= self.revision;
         let is_put = tag == TAG_PUT;
-        if !is_in_order || !self.follows(&record, is_put) {
+        let (place, before) = self.mvcc.newest_version(&record.key);
+        if !is_in_order || !self.follows(before, &record, is_put) {
             return Err(stream.malformed("invalid change"));
         }
         self.feed(tag, &record);
-        let written = is_put.then(|| record.written());
-        self.mvcc.restore_change(&record.key, written, record.numbers.modified);
+        self.mvcc.record(record.numbers.modified, (place, &record.key), record.written());
         self.last_revision = Some(record.numbers.modified);
         Ok(())
     }
 
     /// Whether a change fits to what its key was before. What a change at the compacted revision
     /// replaced is not known any more.
-    fn follows(&self, record: &Record, is_put: bool) -> bool {
+    fn follows(&self, before: Option<&Version>, record: &Record, is_put: bool) -> bool {
         let begins =
             record.numbers.version == 1 && record.numbers.created == record.numbers.modified;
-        let before = self.mvcc.newest_version(&record.key);
         if before.is_none() && record.numbers.modified == self.compacted {
             return !is_put
                 || (record.numbers.version > 0
                     && record.numbers.created <= record.numbers.modified);
         }
-        match before.filter(|before| !before.is_tombstone()) {
+        match before.filter(|before| !before.is_tombstone()).map(Version::written) {
             Some(before) => {
                 let continues = record.numbers.version == before.puts + 1
                     && record.numbers.created == before.created;
@@ -409,7 +412,12 @@ impl Restored {
     }
 
     fn feed(&mut self, tag: u8, record: &Record) {
-        feed_record(&mut self.digest, tag, record.numbers, (&record.key, &record.value));
+        feed_record(
+            &mut self.digest,
+            tag,
+            (&record.key, record.numbers.modified),
+            record.written(),
+        );
     }
 }
 
@@ -432,7 +440,7 @@ impl Record {
 
     fn written(&self) -> Written<'_> {
         let Numbers { created, version, lease, modified: _ } = self.numbers;
-        Written { value: ValueOf::Given(&self.value), lease, created, version }
+        Written { value: &self.value, lease, created, puts: version }
     }
 }
 

@@ -384,20 +384,20 @@ impl KvStore {
     }
 
     pub(crate) fn event(&self, change: &Change) -> Event {
-        let prev_kv = self.mvcc.before(change).map(|version| version.key_value(&change.key));
-        Event { prev_kv, ..Event::of(&change.key, &change.version) }
+        let prev_kv = self.mvcc.before(change).map(Version::key_value);
+        Event { prev_kv, ..Event::of(&change.version) }
     }
 }
 
 impl Event {
     /// The change that made this version, without the key before it.
-    pub(crate) fn of(key: &SharedBytes, version: &Version) -> Self {
+    pub(crate) fn of(version: &Version) -> Self {
         if version.is_tombstone() {
-            let (key, mod_revision) = (key.clone(), version.modified.get());
+            let (key, mod_revision) = (version.shared_key(), version.modified().get());
             let kv = KeyValue { key, mod_revision, ..KeyValue::default() };
             return Self { kind: EventKind::Delete, kv, prev_kv: None };
         }
-        Self { kind: EventKind::Put, kv: version.key_value(key), prev_kv: None }
+        Self { kind: EventKind::Put, kv: version.key_value(), prev_kv: None }
     }
 }
 

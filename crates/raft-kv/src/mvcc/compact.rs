@@ -16,7 +16,7 @@
 //!
 //! Read next: `store.rs`.
 
-use super::{CHANGE_BYTES, Mvcc, Revision, slot_bytes, version_bytes};
+use super::{CHANGE_BYTES, Mvcc, Revision, SLOT_BYTES, version_bytes};
 use crate::{CompactionRequest, CompactionResponse, RequestError};
 
 impl Mvcc {
@@ -75,17 +75,17 @@ impl Mvcc {
     pub(crate) fn reclaim(&mut self, changes_max: usize) -> usize {
         for reclaimed in 0..changes_max {
             let next = self.history.get(self.unreclaimed);
-            let Some(change) = next.filter(|next| next.version.modified < self.compacted) else {
+            let Some(change) = next.filter(|next| next.version.modified() < self.compacted) else {
                 return reclaimed;
             };
             self.bytes -= CHANGE_BYTES;
-            self.bytes -= change.replaced.as_deref().map_or(0, version_bytes);
+            self.bytes -= change.replaced.as_ref().map_or(0, version_bytes);
             if change.version.is_tombstone() {
-                let place = self.index.locate(&change.key);
-                let newest = self.index.at(place).map(|slot| slot.newest.change);
+                let place = self.index.locate(change.version.key());
+                let newest = self.index.at(place).map(|newest| newest.links().change);
                 // Otherwise the key lives again, and the next change of it holds the tombstone.
                 if newest == Some(self.unreclaimed) {
-                    self.bytes -= version_bytes(&change.version) + slot_bytes(&change.key);
+                    self.bytes -= version_bytes(&change.version) + SLOT_BYTES;
                     self.index.remove(place);
                 }
             }

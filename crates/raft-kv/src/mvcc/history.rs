@@ -19,16 +19,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::revision::{ChangeNumber, Revision, Version};
-use crate::SharedBytes;
+use super::revision::{ChangeNumber, Revision};
+use super::version::{Links, Version};
 
 /// One write of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
-    pub(crate) key: SharedBytes,
-    pub(crate) version: Arc<Version>,
+    pub(crate) version: Version,
     /// What the key was before, if it was known at all: may be a tombstone.
-    pub(crate) replaced: Option<Arc<Version>>,
+    pub(crate) replaced: Option<Version>,
 }
 
 /// Every change since the compacted revision.
@@ -62,14 +61,9 @@ impl History {
     }
 
     /// Takes the next change.
-    pub(crate) fn push(
-        &mut self,
-        key: SharedBytes,
-        version: Arc<Version>,
-        replaced: Option<Arc<Version>>,
-    ) {
-        assert_eq!(version.change, self.next(), "a version knows the change that wrote it");
-        self.tail.push(Change { key, version, replaced });
+    pub(crate) fn push(&mut self, version: Version, replaced: Option<Version>) {
+        assert_eq!(version.links().change, self.next(), "a version knows the change that wrote it");
+        self.tail.push(Change { version, replaced });
         if self.tail.len() == SEGMENT_CHANGES {
             self.segments.push_back(self.tail.drain(..).collect());
         }
@@ -87,11 +81,11 @@ impl History {
     /// compacted.
     pub(crate) fn version_at<'a>(
         &'a self,
-        newest: &'a Arc<Version>,
+        newest: &'a Version,
         revision: Revision,
-    ) -> Option<&'a Arc<Version>> {
+    ) -> Option<&'a Version> {
         let mut version = newest;
-        while version.modified > revision {
+        while version.modified() > revision {
             version = self.step(version, revision)?;
         }
         Some(version)
@@ -99,18 +93,19 @@ impl History {
 
     /// One step of the way back from a version to what its key was at `revision`, which is before
     /// it.
-    pub(super) fn step(&self, version: &Version, revision: Revision) -> Option<&Arc<Version>> {
-        let change = self.get(version.change).expect("what is not compacted is in the history");
-        let skipped = (version.skip != version.change).then(|| self.get(version.skip)).flatten();
+    pub(super) fn step(&self, version: &Version, revision: Revision) -> Option<&Version> {
+        let links = version.links();
+        let change = self.get(links.change).expect("what is not compacted is in the history");
+        let skipped = (links.skip != links.change).then(|| self.get(links.skip)).flatten();
         match skipped {
-            Some(skipped) if skipped.version.modified > revision => Some(&skipped.version),
+            Some(skipped) if skipped.version.modified() > revision => Some(&skipped.version),
             Some(_) | None => change.replaced.as_ref(),
         }
     }
 
     /// The number of the first change at or after a revision.
     pub(crate) fn number_at(&self, revision: Revision) -> ChangeNumber {
-        let is_before = |change: &Change| change.version.modified < revision;
+        let is_before = |change: &Change| change.version.modified() < revision;
         let segment =
             self.segments.partition_point(|segment| segment.last().is_some_and(is_before));
         let inside = match self.segments.get(segment) {
@@ -121,23 +116,21 @@ impl History {
         self.first + u64::try_from(number).expect("a length fits in 64 bits")
     }
 
-    /// Where the next change skips to, which replaces `one`, and its depth.
+    /// The links of the next change, which replaces `one`.
     ///
     /// Two skips of equal length that follow each other are joined to one; otherwise a new one of
     /// length one begins. What is forgotten cannot be skipped to, and need not.
-    pub(super) fn skip_over(&self, one: Option<&Version>) -> (ChangeNumber, u32) {
-        let next = self.next();
-        let is_known = |one: &&Version| (self.first..next).contains(&one.change);
-        let Some(one) = one.filter(is_known) else { return (next, 0) };
-        let depth = one.depth.saturating_add(1);
-        if one.skip == one.change {
-            return (one.change, depth);
-        }
-        let joined = self.get(one.skip).and_then(|two| {
-            let three = self.get(two.version.skip)?;
-            let (two, three) = (&two.version, &three.version);
+    pub(super) fn next_links(&self, one: Option<&Version>) -> Links {
+        let change = self.next();
+        let is_known = |one: &Links| (self.first..change).contains(&one.change);
+        let Some(one) = one.map(Version::links).filter(is_known) else {
+            return Links { change, skip: change, depth: 0 };
+        };
+        let skip_of = |links: Links| self.get(links.skip).map(|skipped| skipped.version.links());
+        let joined = skip_of(one).filter(|_| one.skip != one.change).and_then(|two| {
+            let three = skip_of(two)?;
             (one.depth - two.depth == two.depth - three.depth).then_some(two.skip)
         });
-        (joined.unwrap_or(one.change), depth)
+        Links { change, skip: joined.unwrap_or(one.change), depth: one.depth + 1 }
     }
 }

@@ -8,7 +8,7 @@
 //!   later write copies the block and the leaf that it changes, which only contain pointers.
 //! * **Counting is cheap.** Each block and each leaf knows how many of its keys exist; the keys
 //!   before a place are the sum of what is before it on each level.
-//! * **Small.** A slot is a key, a pointer and a head: 32 bytes.
+//! * **Small.** A slot is the newest version of a key and a head: 24 bytes.
 //!
 //! Invariants: those of `node.rs`, and no block and no leaf is empty.
 //!
@@ -22,8 +22,7 @@ use std::sync::Arc;
 
 use super::node::{Child, Item, Node};
 use super::range::KeyRange;
-use super::revision::Version;
-use crate::SharedBytes;
+use super::version::Version;
 
 /// Every key with its newest version.
 #[derive(Clone, Debug, Default)]
@@ -33,14 +32,7 @@ pub(crate) struct Index {
     live: usize,
 }
 
-/// A key with its newest version, which may be a tombstone.
-#[derive(Clone, Debug)]
-pub(crate) struct Slot {
-    pub(crate) key: SharedBytes,
-    pub(crate) newest: Arc<Version>,
-}
-
-type Leaf = Child<Slot>;
+type Leaf = Child<Version>;
 type Block = Child<Leaf>;
 
 /// Where a key is, or would be. Good until the next change of the index.
@@ -59,13 +51,13 @@ struct Edge {
     slot: usize,
 }
 
-impl Item for Slot {
+impl Item for Version {
     fn key(&self) -> &[u8] {
-        &self.key
+        self.key()
     }
 
     fn live(&self) -> usize {
-        usize::from(!self.newest.is_tombstone())
+        usize::from(!self.is_tombstone())
     }
 }
 
@@ -87,37 +79,31 @@ impl Index {
     }
 
     /// The slot at a place, if the key is there.
-    pub(crate) fn at(&self, place: Place) -> Option<&Slot> {
+    pub(crate) fn at(&self, place: Place) -> Option<&Version> {
         let slot = place.slot.ok()?;
         let leaf = self.root.items().get(place.block)?.node.items().get(place.leaf)?;
         leaf.node.items().get(slot)
     }
 
-    /// Makes `newest` the newest version of `key`, whose place is `place`.
-    ///
-    /// Returns the key as the index shares it, and the version that was the newest.
-    pub(crate) fn write(
-        &mut self,
-        place: Place,
-        key: &[u8],
-        newest: Arc<Version>,
-    ) -> (SharedBytes, Option<Arc<Version>>) {
+    /// Makes `newest` the newest version of its key, whose place is `place`. Returns the version
+    /// that was the newest.
+    pub(crate) fn write(&mut self, place: Place, newest: &Version) -> Option<Version> {
         if self.root.items().is_empty() {
-            return (self.plant(key, newest), None);
+            self.plant(newest.clone());
+            return None;
         }
         let is_live = !newest.is_tombstone();
         let leaves = Arc::make_mut(&mut self.root.item_mut(place.block).node);
         let slots = Arc::make_mut(&mut leaves.item_mut(place.leaf).node);
-        let (key, replaced) = match place.slot {
+        let replaced = match place.slot {
             Ok(slot) => {
                 let slot = slots.item_mut(slot);
-                debug_assert_eq!(slot.key.as_slice(), key, "the place is this key's");
-                (slot.key.clone(), Some(mem::replace(&mut slot.newest, newest)))
+                debug_assert_eq!(slot.key(), newest.key(), "the place is this key's");
+                Some(mem::replace(slot, newest.clone()))
             }
             Err(slot) => {
-                let key = SharedBytes::from(key);
-                slots.insert(slot, Slot { key: key.clone(), newest });
-                (key, None)
+                slots.insert(slot, newest.clone());
+                None
             }
         };
         let was_live = replaced.as_ref().is_some_and(|version| !version.is_tombstone());
@@ -125,26 +111,26 @@ impl Index {
         count(&mut leaves.item_mut(place.leaf).live);
         let is_first = place.slot == Err(0);
         if is_first {
-            leaves.lower_first(place.leaf, &key);
+            leaves.lower_first(place.leaf, newest.key());
         }
         let has_split = leaves.split_child(place.leaf);
         count(&mut self.root.item_mut(place.block).live);
         if is_first {
-            self.root.lower_first(place.block, &key);
+            self.root.lower_first(place.block, newest.key());
         }
         if has_split {
             self.root.split_child(place.block);
         }
         count(&mut self.live);
-        (key, replaced)
+        replaced
     }
 
     /// Removes the slot at `place`, which holds a tombstone.
-    pub(crate) fn remove(&mut self, place: Place) -> Option<Slot> {
+    pub(crate) fn remove(&mut self, place: Place) -> Option<Version> {
         let slot = place.slot.ok()?;
         let leaves = Arc::make_mut(&mut self.root.item_mut(place.block).node);
         let removed = Arc::make_mut(&mut leaves.item_mut(place.leaf).node).remove(slot);
-        assert!(removed.newest.is_tombstone(), "a key that exists stays in the index");
+        assert!(removed.is_tombstone(), "a key that exists stays in the index");
         leaves.shrink_child(place.leaf);
         self.root.shrink_child(place.block);
         Some(removed)
@@ -154,7 +140,7 @@ impl Index {
     pub(crate) fn slots<'a>(
         &'a self,
         range: KeyRange<'_>,
-    ) -> impl DoubleEndedIterator<Item = &'a Slot> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
         self.leaves(self.edges(range)).flat_map(|(_, slots)| slots)
     }
 
@@ -163,15 +149,15 @@ impl Index {
     pub(crate) fn live_slots<'a>(
         &'a self,
         range: KeyRange<'_>,
-    ) -> impl DoubleEndedIterator<Item = &'a Slot> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
         self.leaves(self.edges(range))
             .filter(|(leaf, _)| leaf.live > 0)
             .flat_map(|(_, slots)| slots)
-            .filter(|slot| !slot.newest.is_tombstone())
+            .filter(|slot| !slot.is_tombstone())
     }
 
     /// The leaves of a range, shared, and the place of its first slot in the first of them.
-    pub(crate) fn share_leaves(&self, range: KeyRange<'_>) -> (Vec<Arc<Node<Slot>>>, usize) {
+    pub(crate) fn share_leaves(&self, range: KeyRange<'_>) -> (Vec<Arc<Node<Version>>>, usize) {
         let edges = self.edges(range);
         let leaves = self.leaves(edges).map(|(leaf, _)| Arc::clone(&leaf.node)).collect();
         (leaves, edges.0.slot)
@@ -234,7 +220,7 @@ impl Index {
     fn leaves(
         &self,
         (start, end): (Edge, Edge),
-    ) -> impl DoubleEndedIterator<Item = (&Leaf, &[Slot])> {
+    ) -> impl DoubleEndedIterator<Item = (&Leaf, &[Version])> {
         let last = (end.block + 1).min(self.root.items().len());
         (start.block..last).flat_map(move |number| {
             let leaves = self.root.items()[number].node.items();
@@ -251,15 +237,13 @@ impl Index {
     }
 
     /// Writes the first key of all.
-    fn plant(&mut self, key: &[u8], newest: Arc<Version>) -> SharedBytes {
-        let key = SharedBytes::from(key);
+    fn plant(&mut self, newest: Version) {
         self.live = usize::from(!newest.is_tombstone());
         let mut slots = Node::default();
-        slots.insert(0, Slot { key: key.clone(), newest });
+        slots.insert(0, newest);
         let mut leaves = Node::default();
         leaves.insert(0, Child::new(slots));
         self.root.insert(0, Child::new(leaves));
-        key
     }
 
     /// Checks the invariants of the type, all of them: for tests.

@@ -148,14 +148,14 @@ impl<T: Item> Node<T> {
 
 impl<T: Item> Node<Child<T>> {
     /// Notes that `key`, which was just written, is the first one in a child.
-    pub(super) fn lower_first(&mut self, number: usize, key: &SharedBytes) {
+    pub(super) fn lower_first(&mut self, number: usize, key: &[u8]) {
         let child = &mut self.items[number];
-        if child.first <= *key {
+        if *child.first <= *key {
             return;
         }
         assert_eq!(number, 0, "only below the first child is room for a smaller key");
         let shared = shared_len(&child.first[..self.prefix], key);
-        child.first = key.clone();
+        child.first = key.into();
         self.heads[0] = head_of(&key[shared..]);
         if shared != self.prefix {
             self.prefix = shared;

@@ -7,12 +7,9 @@
 //! Read next: `txn.rs`.
 
 use core::cmp::Ordering;
-use std::sync::Arc;
 
 use super::{Mvcc, Revision, Version};
-use crate::{
-    KeyValue, RangeRequest, RangeResponse, RequestError, SharedBytes, SortOrder, SortTarget,
-};
+use crate::{RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
 
 /// The keys that `key` and `range_end` of a request select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +40,6 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-/// A key that a range found.
-type Found<'a> = (&'a SharedBytes, &'a Arc<Version>);
-
 impl Mvcc {
     /// Answers a range.
     ///
@@ -66,7 +60,7 @@ impl Mvcc {
         let (mut found, count) = self.fetch(request, range, at, fetch_max(request, limit));
         response.count = as_count(count);
         if has_filters(request) {
-            found.retain(|(_, version)| passes(request, version));
+            found.retain(|version| passes(request, version));
         }
         sort(request, &mut found);
         if limit > 0 && found.len() > limit {
@@ -74,7 +68,7 @@ impl Mvcc {
             response.more = true;
         }
         let kv = if request.keys_only { Version::key_only } else { Version::key_value };
-        response.kvs = found.into_iter().map(|(key, version)| kv(version, key)).collect::<Vec<_>>();
+        response.kvs = found.into_iter().map(kv).collect::<Vec<_>>();
         Ok(response)
     }
 
@@ -119,10 +113,10 @@ impl Mvcc {
         &'a self,
         range: KeyRange<'_>,
         at: Revision,
-    ) -> impl DoubleEndedIterator<Item = Found<'a>> + use<'a> {
-        self.index.slots(range).filter_map(move |slot| {
-            let version = self.history.version_at(&slot.newest, at)?;
-            (!version.is_tombstone()).then_some((&slot.key, version))
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
+        self.index.slots(range).filter_map(move |newest| {
+            let version = self.history.version_at(newest, at)?;
+            (!version.is_tombstone()).then_some(version)
         })
     }
 
@@ -130,8 +124,8 @@ impl Mvcc {
     pub(super) fn keys_now<'a>(
         &'a self,
         range: KeyRange<'_>,
-    ) -> impl DoubleEndedIterator<Item = Found<'a>> + use<'a> {
-        self.index.live_slots(range).map(|slot| (&slot.key, &slot.newest))
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
+        self.index.live_slots(range)
     }
 
     fn count(&self, range: KeyRange<'_>, at: Revision) -> usize {
@@ -150,7 +144,7 @@ impl Mvcc {
         range: KeyRange<'_>,
         at: Revision,
         max: usize,
-    ) -> (Vec<Found<'a>>, usize) {
+    ) -> (Vec<&'a Version>, usize) {
         let found: Vec<_> = match (at == Revision::NEWEST, is_by_key_descending(request)) {
             (true, false) => self.keys_now(range).take(max).collect(),
             (true, true) => self.keys_now(range).rev().take(max).collect(),
@@ -186,9 +180,9 @@ fn passes(request: &RangeRequest<'_>, version: &Version) -> bool {
     let is_within = |revision: i64, min: i64, max: i64| {
         (min == 0 || revision >= min) && (max == 0 || revision <= max)
     };
-    is_within(version.modified.get(), request.min_mod_revision, request.max_mod_revision)
+    is_within(version.modified().get(), request.min_mod_revision, request.max_mod_revision)
         && is_within(
-            version.created.get(),
+            version.written().created.get(),
             request.min_create_revision,
             request.max_create_revision,
         )
@@ -199,30 +193,25 @@ fn is_by_key_descending(request: &RangeRequest<'_>) -> bool {
 }
 
 /// Sorts what is in key order; equal ones stay in key order.
-fn sort(request: &RangeRequest<'_>, found: &mut [Found<'_>]) {
+fn sort(request: &RangeRequest<'_>, found: &mut [&Version]) {
     let by: fn(&Version, &Version) -> Ordering = match request.sort_target {
         // Fetched in this order.
         SortTarget::Key | SortTarget::Unrecognized => return,
-        SortTarget::Version => |one, two| one.puts.cmp(&two.puts),
-        SortTarget::Create => |one, two| one.created.cmp(&two.created),
-        SortTarget::Mod => |one, two| one.modified.cmp(&two.modified),
-        SortTarget::Value => |one, two| one.value.cmp(&two.value),
+        SortTarget::Version => |one, two| one.written().puts.cmp(&two.written().puts),
+        SortTarget::Create => |one, two| one.written().created.cmp(&two.written().created),
+        SortTarget::Mod => |one, two| one.modified().cmp(&two.modified()),
+        SortTarget::Value => |one, two| one.written().value.cmp(two.written().value),
     };
     match request.sort_order {
         SortOrder::None | SortOrder::Ascend | SortOrder::Unrecognized => {
-            found.sort_by(|one, two| by(one.1, two.1));
+            found.sort_by(|one, two| by(one, two));
         }
-        SortOrder::Descend => found.sort_by(|one, two| by(two.1, one.1)),
+        SortOrder::Descend => found.sort_by(|one, two| by(two, one)),
     }
 }
 
 pub(super) fn as_count(len: usize) -> i64 {
     i64::try_from(len).expect("memory holds fewer than 2^63 keys")
-}
-
-/// Clones what was found.
-pub(super) fn key_values<'a>(found: impl Iterator<Item = Found<'a>>) -> Vec<KeyValue> {
-    found.map(|(key, version)| version.key_value(key)).collect()
 }
 
 /// A range over so few leaves is short: about two thousand keys.

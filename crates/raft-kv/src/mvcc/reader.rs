@@ -12,7 +12,6 @@
 use std::sync::Arc;
 use std::vec;
 
-use super::index::Slot;
 use super::node::Node;
 use super::range::{as_count, has_filters};
 use super::{KeyRange, Mvcc, Revision, Version};
@@ -57,7 +56,7 @@ enum Keys {
 /// Keys that exist, in leaves that are shared with the store.
 #[derive(Clone, Debug)]
 struct FrozenKeys {
-    leaves: vec::IntoIter<Arc<Node<Slot>>>,
+    leaves: vec::IntoIter<Arc<Node<Version>>>,
     /// The next slot of the first leaf.
     slot: usize,
     left: usize,
@@ -93,14 +92,13 @@ impl From<RangeResponse> for RangeReader {
 }
 
 impl FrozenKeys {
-    fn key_value(&self, slot: &Slot) -> KeyValue {
-        let kv = if self.keys_only { Version::key_only } else { Version::key_value };
-        kv(&slot.newest, &slot.key)
+    fn key_value(&self, version: &Version) -> KeyValue {
+        if self.keys_only { version.key_only() } else { version.key_value() }
     }
 
     fn each_left(&self, mut look: impl FnMut(&KeyValue)) {
         let slots = self.leaves.as_slice().iter().flat_map(|leaf| leaf.items()).skip(self.slot);
-        let live = slots.filter(|slot| !slot.newest.is_tombstone()).take(self.left);
+        let live = slots.filter(|slot| !slot.is_tombstone()).take(self.left);
         live.for_each(|slot| look(&self.key_value(slot)));
     }
 
@@ -113,7 +111,7 @@ impl FrozenKeys {
                 continue;
             };
             self.slot += 1;
-            if !slot.newest.is_tombstone() {
+            if !slot.is_tombstone() {
                 let kv = self.key_value(slot);
                 self.left -= 1;
                 return Some(kv);

@@ -44,10 +44,10 @@ fn key(number: u64) -> Vec<u8> {
 fn check(mvcc: &Mvcc) {
     mvcc.index.check();
     let slots = mvcc.index.slots(KeyRange::From(&[]));
-    let in_index: u64 = slots.map(|slot| slot_bytes(&slot.key) + version_bytes(&slot.newest)).sum();
+    let in_index: u64 = slots.map(|slot| SLOT_BYTES + version_bytes(slot)).sum();
     let changes = (mvcc.unreclaimed..mvcc.history.next()).map(|number| {
         let change = mvcc.history.get(number).expect("an unreclaimed change is in memory");
-        CHANGE_BYTES + change.replaced.as_deref().map_or(0, version_bytes)
+        CHANGE_BYTES + change.replaced.as_ref().map_or(0, version_bytes)
     });
     assert_eq!(mvcc.bytes, in_index + changes.sum::<u64>(), "bytes are counted in and out");
 }
@@ -84,7 +84,7 @@ fn the_index_keeps_its_invariants_while_it_splits_and_joins() {
                 mvcc.reclaim(if round % 2 == 0 { usize::MAX } else { 100 });
             }
             check(&mvcc);
-            let found = mvcc.index.live_slots(KeyRange::From(&[])).map(|slot| slot.key.to_vec());
+            let found = mvcc.index.live_slots(KeyRange::From(&[])).map(|slot| slot.key().to_vec());
             assert!(found.eq(model.iter().cloned()), "seed {seed} round {round}");
             let count = mvcc.index.count_live(KeyRange::Between(&start, &key(9_999)));
             assert_eq!(count, model.range(start..).count(), "seed {seed} round {round}");
@@ -116,12 +116,12 @@ fn keys_are_found_whatever_they_share() {
             check(&mvcc);
         }
         for key in &keys {
-            assert_eq!(mvcc.newest(key).unwrap().newest.value, key.as_slice());
+            assert_eq!(mvcc.newest(key).unwrap().written().value, key.as_slice());
         }
         keys.sort();
-        let found = mvcc.index.slots(KeyRange::From(&[])).map(|slot| slot.key.to_vec());
+        let found = mvcc.index.slots(KeyRange::From(&[])).map(|slot| slot.key().to_vec());
         assert!(found.eq(keys.iter().cloned()));
-        let backwards = mvcc.index.slots(KeyRange::From(&[])).rev().map(|slot| slot.key.to_vec());
+        let backwards = mvcc.index.slots(KeyRange::From(&[])).rev().map(|slot| slot.key().to_vec());
         assert!(backwards.eq(keys.iter().rev().cloned()));
     }
 }
@@ -153,7 +153,7 @@ fn reclaiming_everything_leaves_only_what_can_be_read() {
     }
     assert_eq!(mvcc.changes(), 1, "the change at the compacted revision stays");
     assert_eq!(mvcc.index.slots(KeyRange::From(&[])).count(), 1, "the tombstones left");
-    let least = version_bytes(&mvcc.newest(b"last").unwrap().newest) + SLOT_BYTES + 4;
+    let least = version_bytes(mvcc.newest(b"last").unwrap()) + SLOT_BYTES;
     assert_eq!(mvcc.bytes, least + CHANGE_BYTES);
 }
 
@@ -164,10 +164,10 @@ fn a_key_written_often_is_read_at_any_revision_in_few_steps() {
     for number in 0..puts {
         put(&mut mvcc, b"hot", &key(number));
     }
-    let newest = &mvcc.newest(b"hot").unwrap().newest;
+    let newest = mvcc.newest(b"hot").unwrap();
     for revision in (2..2 + puts.cast_signed()).step_by(97) {
         let version = mvcc.history.version_at(newest, Revision::new(revision)).unwrap();
-        assert_eq!(version.modified.get(), revision);
+        assert_eq!(version.modified().get(), revision);
         let steps = steps_to(&mvcc, newest, Revision::new(revision));
         assert!(steps <= 60, "{steps} steps to revision {revision}: more than 4 log2(n)");
     }
@@ -176,7 +176,7 @@ fn a_key_written_often_is_read_at_any_revision_in_few_steps() {
 /// Walks as `version_at` does, and counts.
 fn steps_to(mvcc: &Mvcc, newest: &Version, revision: Revision) -> usize {
     let (mut version, mut steps) = (newest, 0);
-    while version.modified > revision {
+    while version.modified() > revision {
         version = mvcc.history.step(version, revision).expect("the revision is in the history");
         steps += 1;
     }
@@ -199,7 +199,7 @@ fn a_frozen_map_does_not_see_what_is_written_later() {
     mvcc.reclaim(usize::MAX);
     assert_eq!(digest(&frozen), before);
     assert_eq!(frozen.keys(), 1_000);
-    assert_eq!(frozen.newest(&key(7)).unwrap().newest.value, "before");
+    assert_eq!(frozen.newest(&key(7)).unwrap().written().value, b"before");
     check(&frozen);
     check(&mvcc);
 }

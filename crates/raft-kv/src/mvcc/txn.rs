@@ -11,8 +11,8 @@
 //!
 //! Read next: `compact.rs`.
 
-use super::range::{as_count, key_values};
-use super::{KeyRange, Mvcc, Revision, ValueOf, Version, Written};
+use super::range::as_count;
+use super::{KeyRange, Mvcc, Revision, Version, Written};
 use crate::lease::Leases;
 use crate::validate::Limits;
 use crate::{
@@ -155,27 +155,19 @@ impl Mvcc {
     }
 
     fn execute_put(&mut self, revision: Revision, request: &PutRequest<'_>) -> PutResponse {
-        let place = self.index.locate(request.key);
-        let before = self.index.at(place).filter(|slot| !slot.newest.is_tombstone());
-        let prev_kv =
-            before.filter(|_| request.prev_kv).map(|slot| slot.newest.key_value(&slot.key));
-        let mut written = Written {
-            value: ValueOf::Given(request.value),
-            lease: request.lease,
-            created: revision,
-            version: 1,
-        };
-        if let Some(before) = before.map(|slot| &slot.newest) {
-            written.created = before.created;
-            written.version = before.puts + 1;
-            if request.ignore_value {
-                written.value = ValueOf::Kept(before.value.clone());
-            }
+        let (place, before) = self.newest_version(request.key);
+        let before = before.filter(|before| !before.is_tombstone());
+        let prev_kv = before.filter(|_| request.prev_kv).map(Version::key_value);
+        let kept = before.filter(|_| request.ignore_value).cloned();
+        let value = kept.as_ref().map_or(request.value, |kept| kept.written().value);
+        let mut written = Written { value, lease: request.lease, created: revision, puts: 1 };
+        if let Some(before) = before.map(Version::written) {
+            (written.created, written.puts) = (before.created, before.puts + 1);
             if request.ignore_lease {
                 written.lease = before.lease;
             }
         }
-        self.put(revision, place, request.key, written);
+        self.record(revision, (place, request.key), written);
         PutResponse { revision: self.revision.get(), prev_kv }
     }
 
@@ -185,14 +177,14 @@ impl Mvcc {
         request: &DeleteRangeRequest<'_>,
     ) -> DeleteRangeResponse {
         let range = KeyRange::new(request.key, request.range_end);
-        let prev_kvs = if request.prev_kv { key_values(self.keys_now(range)) } else { Vec::new() };
-        let keys: Vec<_> = self.keys_now(range).map(|(key, _)| key.clone()).collect();
-        for key in &keys {
-            self.delete(revision, self.index.locate(key), key);
+        let found: Vec<_> = self.keys_now(range).cloned().collect();
+        let prev_kvs = found.iter().filter(|_| request.prev_kv).map(Version::key_value).collect();
+        for version in &found {
+            self.delete(revision, version.key());
         }
         DeleteRangeResponse {
             revision: self.revision.get(),
-            deleted: as_count(keys.len()),
+            deleted: as_count(found.len()),
             prev_kvs,
         }
     }
@@ -233,7 +225,7 @@ impl Mvcc {
         if found.peek().is_none() {
             return does_hold(compare, None);
         }
-        found.all(|(_, version)| does_hold(compare, Some(version)))
+        found.all(|version| does_hold(compare, Some(version)))
     }
 }
 
@@ -253,12 +245,14 @@ fn keeps(request: &PutRequest<'_>) -> bool {
 fn does_hold(compare: &Compare<'_>, version: Option<&Version>) -> bool {
     let number = |of: fn(&Version) -> i64| version.map_or(0, of);
     let ordering = match compare.target {
-        CompareTarget::Version(operand) => number(|version| version.puts).cmp(&operand),
-        CompareTarget::Create(operand) => number(|version| version.created.get()).cmp(&operand),
-        CompareTarget::Mod(operand) => number(|version| version.modified.get()).cmp(&operand),
-        CompareTarget::Lease(operand) => number(|version| version.lease).cmp(&operand),
+        CompareTarget::Version(operand) => number(|version| version.written().puts).cmp(&operand),
+        CompareTarget::Create(operand) => {
+            number(|version| version.written().created.get()).cmp(&operand)
+        }
+        CompareTarget::Mod(operand) => number(|version| version.modified().get()).cmp(&operand),
+        CompareTarget::Lease(operand) => number(|version| version.written().lease).cmp(&operand),
         CompareTarget::Value(operand) => match version {
-            Some(version) => version.value.as_slice().cmp(operand),
+            Some(version) => version.written().value.cmp(operand),
             // A missing key has no value, not an empty one.
             None => return false,
         },
