@@ -88,12 +88,14 @@ impl Index {
     }
 
     pub(super) fn add(&mut self, keys: &Keys, watch: Watch) {
+        // Most keys have one watch, and a vector would begin with room for four.
+        let room = || Vec::with_capacity(1);
         match keys.kind {
-            Kind::One => self.keys.entry(keys.key.clone()).or_default().push(watch),
+            Kind::One => self.keys.entry(keys.key.clone()).or_insert_with(room).push(watch),
             Kind::Prefix => {
                 let prefix = keys.prefix();
                 let len = prefix.len();
-                let watches = self.prefixes.entry(prefix).or_default();
+                let watches = self.prefixes.entry(prefix).or_insert_with(room);
                 if watches.is_empty() {
                     *self.lens.entry(len).or_default() += 1;
                 }

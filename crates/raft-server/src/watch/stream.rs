@@ -52,7 +52,8 @@ pub(crate) struct Refused(pub(crate) Status);
 struct WatchStreamContext {
     with: WatchStream,
     queue: Arc<EventQueue>,
-    watches: BTreeMap<i64, Open>,
+    /// Boxed, because ascending ids leave the nodes of the map half empty.
+    watches: BTreeMap<i64, Box<Open>>,
     /// The id of a watch by its number.
     ids: BTreeMap<u64, i64>,
     /// Watches that are not live. There may be thousands, and most events match few of them.
@@ -66,12 +67,22 @@ struct WatchStreamContext {
 struct Open {
     number: u64,
     keys: Keys,
-    request: WatchCreateRequest,
+    options: Options,
     /// All events before this revision were sent.
     next: i64,
     /// Whether new events arrive in the queue.
     is_live: bool,
     told_at: Instant,
+}
+
+/// What a client asked for beside the keys.
+#[expect(clippy::struct_excessive_bools, reason = "the independent flags of etcd's request")]
+struct Options {
+    no_put: bool,
+    no_delete: bool,
+    prev_kv: bool,
+    fragment: bool,
+    progress_notify: bool,
 }
 
 /// The client has disconnected.
@@ -150,12 +161,8 @@ impl WatchStreamContext {
         // What came is a part of something larger, which would stay as long as the watch.
         request.key = Bytes::copy_from_slice(&request.key);
         request.range_end = Bytes::copy_from_slice(&request.range_end);
-        request.filters.sort_unstable();
-        request.filters.dedup();
-        request.filters.retain(|filter| FilterType::try_from(*filter).is_ok());
-        request.filters.shrink_to_fit();
         let created = WatchResponse { created: true, ..WatchResponse::default() };
-        let allowed = self.check(&request).and_then(|keys| self.hold(&request).map(|()| keys));
+        let allowed = self.check(&request).and_then(|keys| self.hold(&keys).map(|()| keys));
         let keys = match allowed {
             Ok(keys) => keys,
             Err(cancel_reason) => {
@@ -174,7 +181,14 @@ impl WatchStreamContext {
         if request.progress_notify {
             self.progressing.insert(id);
         }
-        self.watches.insert(id, Open { number, keys, request, next, is_live, told_at });
+        let options = Options {
+            no_put: request.filters.contains(&FilterType::Noput.into()),
+            no_delete: request.filters.contains(&FilterType::Nodelete.into()),
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            progress_notify: request.progress_notify,
+        };
+        self.watches.insert(id, Box::new(Open { number, keys, options, next, is_live, told_at }));
         self.with.member.metrics.watchers.add(1.0);
         self.with.member.metrics.slow_watchers.add(1.0);
         self.answer(WatchResponse { watch_id: id, ..created }, revision).await
@@ -202,10 +216,10 @@ impl WatchStreamContext {
     }
 
     /// Reserves the memory of a new watch, or returns why there is none.
-    fn hold(&self, request: &WatchCreateRequest) -> Result<(), String> {
+    fn hold(&self, keys: &Keys) -> Result<(), String> {
         let Some(reservation) = &self.with.reservation else { return Ok(()) };
         let busy = |_| Status::from(EtcdError::TooManyRequests).message().to_owned();
-        reservation.grow(bytes_of(request)).map_err(busy)
+        reservation.grow(bytes_of(keys)).map_err(busy)
     }
 
     fn free_id(&mut self) -> i64 {
@@ -231,7 +245,7 @@ impl WatchStreamContext {
         self.behind.remove(&id);
         self.progressing.remove(&id);
         if let Some(reservation) = &self.with.reservation {
-            reservation.shrink(bytes_of(&watch.request));
+            reservation.shrink(bytes_of(&watch.keys));
         }
         let member = &self.with.member;
         if watch.is_live {
@@ -334,7 +348,7 @@ impl WatchStreamContext {
     /// Tells a watch what happened, as far as it wants to know.
     async fn tell(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-        let has_previous = watch.request.prev_kv;
+        let has_previous = watch.options.prev_kv;
         let wanted = events.filter(|event| watch.wants(event.kind));
         let events: Vec<_> = wanted.map(|event| convert::event(event, has_previous)).collect();
         let Some(last) = events.last().map(revision_of) else { return Ok(()) };
@@ -343,7 +357,7 @@ impl WatchStreamContext {
         self.with.member.metrics.events.add(events.len() as u64);
         // A revision is not split, whatever its size, unless the client accepts fragments.
         let bytes_max = self.with.member.config.message_bytes_max();
-        let tears = watch.request.fragment;
+        let tears = watch.options.fragment;
         for part in cut(events, |len, _, is_same| len > PART_BYTES && !is_same) {
             let revision = part.last().map_or(last, revision_of);
             let pieces = cut(part, |len, more, _| tears && len + more > bytes_max);
@@ -364,7 +378,7 @@ impl WatchStreamContext {
             self.take_queued().await?;
             let is_told = |watch: &Open| watch.is_live && watch.next <= revision + 1;
             // There may be new events since: then they are sent too.
-            if !self.watches.is_empty() && self.watches.values().all(is_told) {
+            if !self.watches.is_empty() && self.watches.values().all(|watch| is_told(watch)) {
                 self.watches.values_mut().for_each(|watch| watch.next = revision + 1);
                 let note = WatchResponse { watch_id: -1, ..Default::default() };
                 return self.answer(note, revision).await;
@@ -380,7 +394,7 @@ impl WatchStreamContext {
         let (now, interval) = (Instant::now(), self.with.member.config.clients.progress_interval);
         let mut quiet = Vec::new();
         for (id, watch) in &mut self.watches {
-            if watch.request.progress_notify && now >= watch.told_at + interval {
+            if watch.options.progress_notify && now >= watch.told_at + interval {
                 watch.told_at = now;
                 if watch.is_live && watch.next <= revision + 1 {
                     watch.next = revision + 1;
@@ -425,19 +439,19 @@ impl Drop for WatchStreamContext {
 }
 
 impl Open {
-    fn wants(&self, kind: EventKind) -> bool {
-        let filter = match kind {
-            EventKind::Put => FilterType::Noput,
-            EventKind::Delete => FilterType::Nodelete,
-        };
-        !self.request.filters.contains(&filter.into())
+    const fn wants(&self, kind: EventKind) -> bool {
+        match kind {
+            EventKind::Put => !self.options.no_put,
+            EventKind::Delete => !self.options.no_delete,
+        }
     }
 }
 
 /// What a watch costs for as long as it lasts.
-fn bytes_of(request: &WatchCreateRequest) -> u64 {
+fn bytes_of(keys: &Keys) -> u64 {
+    let (key, range_end) = keys.range();
     // Its range is shared with the index.
-    WATCH_OVERHEAD_BYTES + 2 * (request.key.len() + request.range_end.len()) as u64
+    WATCH_OVERHEAD_BYTES + 2 * (key.len() + range_end.len()) as u64
 }
 
 fn revision_of(event: &mvccpb::Event) -> i64 {
