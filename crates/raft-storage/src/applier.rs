@@ -15,13 +15,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
-use raft_core::codec::{PAYLOAD_HEADER_MAX, encode_payload_header, put_varint};
+use raft_core::codec::put_varint;
 use raft_core::{
     Applied, Apply, Capture, Checksum, Entry, EntryId, Execution, FatalError, Index, Payload,
     PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor, SnapshotError, SnapshotMeta,
     SnapshotSource, StateMachine, Ticket,
 };
+
+use crate::seal::is_sealed;
 
 /// A state machine with its client sessions and its pending reads.
 pub struct Applier {
@@ -268,36 +269,6 @@ impl Applier {
         Answer { ticket, id: self.applied(), bytes: Ok(bytes) }
     }
 }
-
-/// The same as [`Payload::verify`], with the checksum instructions of the CPU.
-fn is_sealed(payload: &Payload) -> bool {
-    if payload.bytes().len() <= SHORT_BYTES {
-        return payload.verify();
-    }
-    let mut header = [0; PAYLOAD_HEADER_MAX];
-    let mut rest = &mut header[..];
-    encode_payload_header(payload, &mut rest);
-    let len = PAYLOAD_HEADER_MAX - rest.len();
-    crc32c(&header[..len], payload.bytes()) == payload.checksum().get()
-}
-
-/// The same as [`Payload::command`], with the checksum instructions of the CPU.
-pub fn seal_command(bytes: Bytes) -> Payload {
-    if bytes.len() <= SHORT_BYTES {
-        return Payload::command(bytes);
-    }
-    Payload::command_with(bytes, crc32c)
-}
-
-fn crc32c(header: &[u8], bytes: &[u8]) -> u32 {
-    let mut crc = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    crc.update(header);
-    crc.update(bytes);
-    u32::try_from(crc.finalize()).expect("a CRC-32 has 32 bits")
-}
-
-/// Up to this size the setup of the CPU's checksum instructions costs more than it saves.
-const SHORT_BYTES: usize = 64;
 
 /// The version of the prologue.
 const VERSION: u8 = 1;

@@ -289,11 +289,9 @@ impl DiskFile for RealFile {
     fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
         let mut at = self.bytes()?;
         while at < bytes {
-            let wanted = (bytes - at).min(FILL_BYTES);
-            let slices: Vec<IoSlice<'_>> = (0..wanted.div_ceil(ZEROS_BYTES))
-                .map(|i| (wanted - i * ZEROS_BYTES).min(ZEROS_BYTES))
-                .map(|len| IoSlice::new(zeros(len)))
-                .collect();
+            // Linux caches a write in pages as large as the write, and each later sync of a part of
+            // such a page looks at all its blocks.
+            let slices = [IoSlice::new(zeros(bytes - at))];
             let written = retry_interrupted(|| self.write_at(&slices, at))?;
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -336,15 +334,9 @@ pub(crate) fn retry_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> i
     }
 }
 
-/// Up to [`ZEROS_BYTES`] zeros.
+/// So many zeros, but at most 64 KiB.
 pub(crate) fn zeros(len: u64) -> &'static [u8] {
     static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
     let len = usize::try_from(len).unwrap_or(ZEROS.len());
     &ZEROS[..len.min(ZEROS.len())]
 }
-
-/// At most this many bytes of zeros come from [`zeros`] at once.
-pub(crate) const ZEROS_BYTES: u64 = 1 << 16;
-
-/// At most this many zeros in one system call: sixteen slices.
-const FILL_BYTES: u64 = 1 << 20;

@@ -75,13 +75,15 @@ mod force_new_cluster;
 mod identify;
 mod log_state;
 mod memory;
+mod seal;
 mod snapshot;
 mod storage;
 
-pub use self::applier::{Answer, Applier, Query, seal_command};
+pub use self::applier::{Answer, Applier, Query};
 pub use self::bootstrap::{BootstrapError, FIRST, bootstrap, bootstrap_group};
 pub use self::error::{Corruption, RuleError, StorageError};
 pub use self::file::{Alignment, FileOptions, FileStorage, RecoveryReport, TornTail};
+pub use self::seal::seal_command;
 /// Looking into a data directory without opening it.
 pub mod inspect {
     pub use crate::file::inspect::{Inspection, Item, dump, owner, verify};

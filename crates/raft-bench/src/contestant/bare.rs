@@ -40,7 +40,8 @@ impl BareFile {
         }
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.map_err(io)?;
-        let zeros = vec![0; 1 << 20];
+        // In the steps of our own log: their size decides what later syncs cost.
+        let zeros = vec![0; 64 << 10];
         for at in (0..FILE_BYTES).step_by(zeros.len()) {
             file.write_all_at(&zeros, at).map_err(io)?;
         }

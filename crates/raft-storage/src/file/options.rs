@@ -123,11 +123,11 @@ impl FileOptions {
         self
     }
 
-    /// Zeros are written at most this many bytes at a time: an eighth of a segment, at most 1 MiB,
-    /// so that a write never waits for more.
+    /// Zeros are written at most this many bytes at a time: an eighth of a segment, at most 256
+    /// KiB, so that a write never waits for more. More than one write in a hundred has such a step.
     pub(super) const fn fill_step(&self) -> u64 {
         let step = (self.segment_bytes / 8).next_multiple_of(4096);
-        if step < 1 << 20 { step } else { 1 << 20 }
+        if step < 256 << 10 { step } else { 256 << 10 }
     }
 
     /// Checks every setting.

@@ -17,6 +17,7 @@ use raft_core::{Entry, EntryId, GroupId, HardState, Index, NodeId, PayloadKind, 
 
 use crate::disk::zeros;
 use crate::log_state::COUNTER_MAX;
+use crate::seal::crc32c;
 
 /// Bytes of a batch header.
 pub(super) const HEADER_BYTES: usize = 64;
@@ -502,16 +503,14 @@ impl BatchEncoder {
         self.head.put_u32_le(payload.checksum().get());
         self.before = Some((group, id));
         self.body_len += len as u64;
-        if payload.bytes().len() <= COPY_BYTES_MAX {
-            self.copied.extend_from_slice(payload.bytes());
-            return crc32_iscsi(&self.copied[at..]) == payload.checksum().get();
+        let (bytes, header) = (payload.bytes(), at..self.copied.len());
+        if bytes.len() <= COPY_BYTES_MAX {
+            self.copied.extend_from_slice(bytes);
+        } else {
+            self.pieces.push(Piece::Copied(self.copied.len()));
+            self.pieces.push(Piece::Shared(bytes.clone()));
         }
-        let mut crc = Digest::new(CrcAlgorithm::Crc32Iscsi);
-        crc.update(&self.copied[at..]);
-        crc.update(payload.bytes());
-        self.pieces.push(Piece::Copied(self.copied.len()));
-        self.pieces.push(Piece::Shared(payload.bytes().clone()));
-        crc.finalize() == u64::from(payload.checksum().get())
+        crc32c(&self.copied[header], bytes) == payload.checksum().get()
     }
 
     fn line(&mut self, kind: Kind, group: GroupId, (a, b, c): (u64, u64, u64), len: usize) {

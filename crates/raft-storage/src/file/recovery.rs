@@ -206,6 +206,8 @@ struct Batch {
     header: BatchHeader,
     /// Table and body.
     content: Vec<u8>,
+    /// Whether the checksum in the header is that of the content.
+    is_intact: bool,
 }
 
 impl<'a> Recovery<'a> {
@@ -372,8 +374,8 @@ impl<'a> Recovery<'a> {
         let len = header.table_len as usize + header.body_len as usize;
         let at = offset + HEADER_BYTES as u64;
         let content = self.window.get(file, seq, at, len).map_err(io)?.to_vec();
-        let batch = Batch { header, content };
-        let whole = batch.header.covers(&batch.content);
+        let whole = header.covers(&content);
+        let batch = Batch { header, content, is_intact: whole };
         let table = batch.header.table_len == 0 || batch.header.table(&batch.content).is_some();
         Ok(if whole && table { Ok(batch) } else { Err(Fault::Content(batch)) })
     }
@@ -443,7 +445,6 @@ impl<'a> Recovery<'a> {
     fn replay(&mut self, seq: u64, offset: u64, batch: &Batch) -> Result<(), StorageError> {
         let Some(table) = batch.header.table(&batch.content) else { return Ok(()) };
         let body = &batch.content[batch.header.table_len as usize..];
-        let is_damaged = !batch.header.covers(&batch.content);
         let mut groups = core::mem::take(&mut self.groups);
         let mut written = Vec::new();
         let mut count = 0u32;
@@ -471,7 +472,7 @@ impl<'a> Recovery<'a> {
                 apply(&mut groups, &record, payload)
                     .map_err(|broken| self.broken(seq, offset, record.group, &broken))?;
                 if let Some(log) = groups.get_mut(&record.group)
-                    && is_damaged
+                    && !batch.is_intact
                     && record.may_be_missing()
                     && record.payload(body).is_none()
                 {
