@@ -117,7 +117,7 @@ pub struct Limits {
     /// Maximum size of the entries that are being applied, in bytes. Default 16 MiB.
     pub apply_backlog_bytes_max: u64,
     /// Size of the newest entries kept in memory, in bytes. Older ones are read from disk. Default
-    /// 16 MiB.
+    /// 8 MiB; a node of `raft-runtime` keeps at most 4 MiB while it does not lead.
     pub log_cache_bytes_max: u64,
     /// Maximum number of reads that wait for confirmation. Default 65,536.
     pub waiting_reads_max: usize,
@@ -137,7 +137,7 @@ impl Default for Limits {
             persist_bytes_max: 4 << 20,
             apply_bytes_max: 1 << 20,
             apply_backlog_bytes_max: 16 << 20,
-            log_cache_bytes_max: 16 << 20,
+            log_cache_bytes_max: 8 << 20,
             waiting_reads_max: 65_536,
             forwarded_bytes_max: 64 << 20,
         }

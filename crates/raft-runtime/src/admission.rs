@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use raft_core::Usage;
 use tokio::sync::{Mutex, Notify};
 
-/// Bytes of proposals that are accepted and not answered yet.
+/// Bytes of proposals that are accepted and not answered yet. Aligned, so that callers share no
+/// cache line with the main loop.
 #[derive(Debug)]
+#[repr(align(64))]
 pub(crate) struct Admission {
     /// The bytes, and above [`COUNT_SHIFT`] the number of proposals.
     pending: AtomicU64,

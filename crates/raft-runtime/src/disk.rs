@@ -189,6 +189,11 @@ impl GroupDisk {
         !self.port.events.is_writing()
     }
 
+    /// Whether the storage never blocks.
+    pub(crate) fn is_instant(&self) -> bool {
+        self.disk.shared.is_inline
+    }
+
     pub(crate) fn write(&self, persist: Persist) {
         self.port.events.begin_write();
         self.disk.submit(Job::Write(Arc::clone(&self.port), persist));

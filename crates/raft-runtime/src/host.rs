@@ -30,10 +30,10 @@ use crate::apply::{self, Application};
 use crate::clock::Clock;
 use crate::disk::GroupDisk;
 use crate::error::{Halted, TransferError};
-use crate::event_queue::{EventQueue, Interest};
+use crate::event_queue::{Batch, EventQueue, Interest};
 use crate::events::{self, Event};
 use crate::groups::Groups;
-use crate::host_event::{HostEvent, SnapshotAnswer, TransferAnswer, panic_message};
+use crate::host_event::{HostEvent, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
 use crate::raft::Running;
 use crate::shared::Shared;
 use crate::snapshots::{self, GroupEvents, Jobs};
@@ -84,6 +84,10 @@ pub(crate) struct Reader {
 /// Interval for publishing the status while the node is active.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The newest entries that a node keeps in memory while it does not lead, in bytes: it sends none of
+/// them, and the next leader loads older ones from its disk.
+const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
+
 const DISK_STALLED: &str =
     "stepping down: a disk write has been pending for longer than the election timeout";
 
@@ -107,7 +111,9 @@ impl HostLoop {
     }
 
     async fn run(&mut self) -> Result<(), Halted> {
-        let mut taken = Vec::new();
+        let mut taken = Batch::default();
+        // Until then, proposals may wait for the callers of earlier ones.
+        let mut awaited_until = Time::NEVER;
         self.publish(true);
         loop {
             self.pull();
@@ -115,12 +121,21 @@ impl HostLoop {
             let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
             let until =
                 removal.min(lost).min(self.node.deadline().at).min(self.shared.tickets.due());
-            let wait = until.since(self.clock.now());
+            let wait = until.min(awaited_until).since(self.clock.now());
             self.events.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
             let mut later = Vec::new();
             let mut reads = Vec::new();
-            for event in taken.drain(..) {
+            if taken.is_awaited {
+                awaited_until = now.after(self.stages.answer_time_max());
+            } else if now >= awaited_until {
+                awaited_until = Time::NEVER;
+                self.events.forget_callers();
+            }
+            for proposal in taken.proposals.drain(..) {
+                self.propose(now, proposal);
+            }
+            for event in taken.events.drain(..) {
                 if !self.handle(now, event, &mut later, &mut reads)? {
                     return Ok(());
                 }
@@ -153,7 +168,10 @@ impl HostLoop {
     fn interest(&self) -> Interest {
         Interest {
             answers: self.node.answers_awaited(),
-            holds_proposals: self.node.state().leader() == Some(self.node.id()),
+            // Over a long link, or without a disk, it is faster to have several rounds under way.
+            awaits_callers: self.node.state().leader() == Some(self.node.id())
+                && !self.disk.is_instant()
+                && self.stages.is_bound_by_disk(),
             // It may have been asked for before an entry was applied.
             is_any_urgent: !self.wanted_snapshots.is_empty(),
         }
@@ -168,6 +186,18 @@ impl HostLoop {
         }
     }
 
+    fn propose(&mut self, now: Time, Proposal { payload, ticket, asked, only_in }: Proposal) {
+        let refused = if only_in.is_none_or(|term| self.leads_in(term)) {
+            self.node.propose(now, payload, ticket).err().map(refusal)
+        } else {
+            Some(Refusal::NotLeader { leader: self.node.state().leader() })
+        };
+        match refused {
+            None => self.stages.take(now, asked),
+            Some(refusal) => self.shared.tickets.close([(ticket, Err(refusal))]),
+        }
+    }
+
     /// Handles one event; `false` after `Stop`.
     fn handle(
         &mut self,
@@ -178,17 +208,6 @@ impl HostLoop {
     ) -> Result<bool, Halted> {
         match event {
             HostEvent::Arrived(arrival) => self.handle_transport_event(now, *arrival, later),
-            HostEvent::Propose { payload, ticket, asked, only_in } => {
-                let refused = if only_in.is_none_or(|term| self.leads_in(term)) {
-                    self.node.propose(now, payload, ticket).err().map(refusal)
-                } else {
-                    Some(Refusal::NotLeader { leader: self.node.state().leader() })
-                };
-                match refused {
-                    None => self.stages.take(now, asked),
-                    Some(refusal) => self.shared.tickets.close([(ticket, Err(refusal))]),
-                }
-            }
             HostEvent::Read { ticket, query, consistency } => {
                 reads.push((consistency, Reader { ticket, query }));
             }
@@ -566,7 +585,9 @@ impl HostLoop {
         let now = self.clock.now();
         if changed || now >= self.status_at {
             self.status_at = now.after(STATUS_INTERVAL);
-            self.node.limit_log_cache(self.groups.log_cache_bytes_max());
+            let own_max =
+                if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
+            self.node.limit_log_cache(self.groups.log_cache_bytes_max().min(own_max));
             self.status.send_if_modified(|status| {
                 self.node.update_status(status);
                 // One receiver is for those that come later. Others that came before this update
@@ -596,14 +617,10 @@ impl HostLoop {
     }
 
     /// Answers all callers after the last job was done. `left`: what was still queued.
-    pub(crate) fn end(&mut self, left: Vec<HostEvent>, reason: &str) {
+    pub(crate) fn end(&mut self, left: Vec<Proposal>, reason: &str) {
         // Proposals that are still queued were not accepted.
         let refused = Err(Refusal::Stopped { accepted: false });
-        let never = left.into_iter().filter_map(|event| {
-            let HostEvent::Propose { ticket, .. } = event else { return None };
-            Some((ticket, refused.clone()))
-        });
-        self.shared.tickets.close(never.collect::<Vec<_>>());
+        self.shared.tickets.close(left.into_iter().map(|left| (left.ticket, refused.clone())));
         self.end_transfers(|_| Err(TransferError::Stopped));
         self.end_snapshots(&Err(SnapshotError::Io("the node stopped".into())));
         self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));

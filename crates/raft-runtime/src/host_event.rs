@@ -19,14 +19,6 @@ use crate::groups::Groups;
 #[derive(Debug)]
 pub(crate) enum HostEvent {
     Arrived(Box<TransportEvent>),
-    Propose {
-        payload: Payload,
-        ticket: Ticket,
-        /// When the caller made the request.
-        asked: Time,
-        /// Refuses the proposal unless this node is the leader in this term.
-        only_in: Option<Term>,
-    },
     Read {
         ticket: Ticket,
         query: Query,
@@ -64,6 +56,17 @@ pub(crate) enum HostEvent {
     /// The name of the thread and the message of its panic.
     Panicked(&'static str, String),
     Stop,
+}
+
+/// A proposal on its way to the host loop.
+#[derive(Debug)]
+pub(crate) struct Proposal {
+    pub(crate) payload: Payload,
+    pub(crate) ticket: Ticket,
+    /// When the caller made the request.
+    pub(crate) asked: Time,
+    /// Refuses the proposal unless this node is the leader in this term.
+    pub(crate) only_in: Option<Term>,
 }
 
 /// Receives the result of a leadership transfer.

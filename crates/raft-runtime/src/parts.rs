@@ -24,7 +24,6 @@ use crate::event_queue::EventQueue;
 use crate::events::EventLog;
 use crate::groups::Groups;
 use crate::host::HostLoop;
-use crate::host_event::HostEvent;
 use crate::node_runtime::NodeRuntime;
 use crate::raft::{Raft, Running, Timeouts};
 use crate::shared::Shared;
@@ -177,7 +176,7 @@ pub(crate) fn close_group(
     } else {
         tracing::error!(%node, group = %id, reason, "the node stopped");
     }
-    let left: Vec<HostEvent> = group.events.close();
+    let left = group.events.close();
     group.groups.remove(id);
     stop(&group);
     group.end(left, &end.reason);

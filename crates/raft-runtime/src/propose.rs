@@ -1,6 +1,6 @@
 //! Proposals: admission, the first attempt, and retries.
 //!
-//! Most proposals are answered at the first attempt. [`Proposal`] is the future of that attempt: it
+//! Most proposals are answered at the first attempt. [`Proposing`] is the future of that attempt: it
 //! is small, because a server holds thousands of them and each step of a task reads all of it.
 //! Everything else happens in a boxed future.
 
@@ -14,12 +14,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::AdmissionPermit;
 use crate::error::WriteError;
-use crate::host_event::HostEvent;
+use crate::host_event::Proposal;
 use crate::raft::{PendingRequest, Raft};
 use crate::tickets::{Refusal, Response};
 
 /// The future of [`Raft::propose`].
-struct Proposal<'a> {
+struct Proposing<'a> {
     raft: &'a Raft,
     command: Bytes,
     step: Step<'a>,
@@ -34,19 +34,19 @@ enum Step<'a> {
     Again(Pin<Box<dyn Future<Output = Result<Response, WriteError>> + Send + 'a>>),
 }
 
-impl<'a> Proposal<'a> {
+impl<'a> Proposing<'a> {
     fn begin(&self, context: &Context<'_>) -> Step<'a> {
-        let (raft, asked) = (self.raft, Instant::now());
+        let (raft, clock) = (self.raft, self.raft.node.metrics.clock);
+        let (asked, only_in) = (clock.now(), raft.only_in);
         let payload = seal_command(self.command.clone());
         let Some(permit) = raft.node.shared.admission.try_enter(payload.cost()) else {
-            return Step::Again(Box::pin(raft.submit(payload, asked, false)));
+            return Step::Again(Box::pin(raft.submit(payload, clock.instant(asked).into(), false)));
         };
-        let deadline = raft.deadline_from(asked);
-        let (at, only_in) = (raft.node.metrics.clock.at(asked.into_std()), raft.only_in);
-        let propose = |ticket| HostEvent::Propose { payload, ticket, asked: at, only_in };
+        let propose = |ticket| Proposal { payload, ticket, asked, only_in };
+        let deadline = asked.after(raft.operation_timeout);
         match PendingRequest::begin(&raft.node, deadline, context, propose) {
-            Ok(pending) => Step::First(at, permit, pending),
-            Err(refusal) => self.again(at, permit, refusal),
+            Ok(pending) => Step::First(asked, permit, pending),
+            Err(refusal) => self.again(asked, permit, refusal),
         }
     }
 
@@ -58,7 +58,7 @@ impl<'a> Proposal<'a> {
     }
 }
 
-impl Future for Proposal<'_> {
+impl Future for Proposing<'_> {
     type Output = Result<Bytes, WriteError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -107,7 +107,7 @@ impl Raft {
         &self,
         command: impl Into<Bytes>,
     ) -> impl Future<Output = Result<Bytes, WriteError>> + Send {
-        Proposal { raft: self, command: command.into(), step: Step::New }
+        Proposing { raft: self, command: command.into(), step: Step::New }
     }
 
     /// Proposes a payload until its outcome is known or the time limit, counted from `asked`, is
@@ -165,10 +165,9 @@ impl Raft {
             } else {
                 deadline
             };
-            let proposal = payload.clone();
             let asked = self.node.metrics.clock.at(began.into_std());
             let only_in = self.only_in;
-            let propose = |ticket| HostEvent::Propose { payload: proposal, ticket, asked, only_in };
+            let propose = |ticket| Proposal { payload: payload.clone(), ticket, asked, only_in };
             let answered = match refusal.take() {
                 Some(refusal) => Err(refusal),
                 None => self.ask(attempt_ends, propose).await,

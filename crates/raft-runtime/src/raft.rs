@@ -10,13 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::{
     EntryId, GroupId, Index, NodeId, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket,
+    Time,
 };
 use raft_storage::Query;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{End, Halted, ReadError, WriteError};
-use crate::event_queue::EventQueue;
+use crate::event_queue::{EventQueue, Request};
 use crate::events::{EventRecord, Events};
 use crate::host_event::{HostEvent, Inspect};
 use crate::shared::Shared;
@@ -277,15 +278,16 @@ impl Raft {
     }
 
     /// Sends a request to the host and waits for its result, at most until the deadline.
-    pub(crate) async fn ask(
+    pub(crate) async fn ask<R: Request>(
         &self,
         deadline: Instant,
-        event: impl FnOnce(Ticket) -> HostEvent,
+        request: impl FnOnce(Ticket) -> R,
     ) -> RequestResult {
-        let (mut event, mut pending) = (Some(event), None);
+        let deadline = self.node.metrics.clock.at(deadline.into_std());
+        let (mut request, mut pending) = (Some(request), None);
         poll_fn(|context| {
-            if let Some(event) = event.take() {
-                pending = Some(PendingRequest::begin(&self.node, deadline, context, event)?);
+            if let Some(request) = request.take() {
+                pending = Some(PendingRequest::begin(&self.node, deadline, context, request)?);
                 return Poll::Pending;
             }
             pending.as_mut().expect("it began above").poll(context)
@@ -550,21 +552,21 @@ pub(crate) struct PendingRequest<'a> {
     /// `None` once it is answered.
     node: Option<&'a Running>,
     ticket: Ticket,
+    is_proposal: bool,
 }
 
 impl<'a> PendingRequest<'a> {
     /// Sends a request to the host, whose result will wake the task of this context.
-    pub(crate) fn begin(
+    pub(crate) fn begin<R: Request>(
         node: &'a Running,
-        deadline: Instant,
+        deadline: Time,
         context: &Context<'_>,
-        event: impl FnOnce(Ticket) -> HostEvent,
+        request: impl FnOnce(Ticket) -> R,
     ) -> Result<Self, Refusal> {
-        let deadline = node.metrics.clock.at(deadline.into_std());
         let ticket = node.shared.tickets.open(deadline, context.waker().clone());
         let ticket = ticket.ok_or(Refusal::Overloaded)?;
-        let asked = Self { node: Some(node), ticket };
-        if !node.events.push(event(ticket)) {
+        let asked = Self { node: Some(node), ticket, is_proposal: R::IS_PROPOSAL };
+        if !request(ticket).send(&node.events) {
             return Err(Refusal::Stopped { accepted: false });
         }
         Ok(asked)
@@ -576,15 +578,24 @@ impl<'a> PendingRequest<'a> {
         let node = self.node.expect("it is not polled after its result");
         let answer = node.shared.tickets.poll(self.ticket, context);
         if answer.is_ready() {
-            self.node = None;
+            self.leave();
         }
         answer
+    }
+
+    /// Ends the wait; returns the node unless it had ended before.
+    fn leave(&mut self) -> Option<&'a Running> {
+        let node = self.node.take()?;
+        if self.is_proposal {
+            node.events.caller_left();
+        }
+        Some(node)
     }
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        if let Some(node) = self.node
+        if let Some(node) = self.leave()
             && node.shared.tickets.forget(self.ticket)
         {
             node.events.push(HostEvent::Forget(self.ticket));

@@ -54,7 +54,26 @@ pub(crate) struct Stages {
     persisting: PendingRanges,
     committing: PendingRanges,
     applying: PendingRanges,
+    /// The time from the log to the disk, and to the commit.
+    write_time: Smoothed,
+    commit_time: Smoothed,
 }
+
+/// A moving average, of which the last duration makes an eighth.
+#[derive(Debug, Default)]
+struct Smoothed(Duration);
+
+impl Smoothed {
+    fn add(&mut self, took: Duration) {
+        self.0 = (7 * self.0 + took) / 8;
+    }
+}
+
+/// Time for the tasks of callers to take their answers.
+const CALLERS_TIME: Duration = Duration::from_millis(1);
+
+/// Longer than a commit on a spinning disk.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(25);
 
 impl Stages {
     /// Ignores entries that are in the log already.
@@ -69,7 +88,20 @@ impl Stages {
             persisting: PendingRanges::default(),
             committing: PendingRanges::default(),
             applying: PendingRanges::default(),
+            write_time: Smoothed::default(),
+            commit_time: Smoothed::default(),
         }
+    }
+
+    /// Whether a commit takes at most twice as long as the write of this node.
+    pub(crate) fn is_bound_by_disk(&self) -> bool {
+        self.commit_time.0 <= 2 * self.write_time.0
+    }
+
+    /// The time after which the callers of a proposal usually have their answers.
+    pub(crate) fn answer_time_max(&self) -> Duration {
+        // One stall of the disk must not hold the next proposals for as long.
+        (2 * self.commit_time.0 + CALLERS_TIME).min(ANSWER_TIME_MAX)
     }
 
     /// Records an accepted proposal, which the caller made at `asked`.
@@ -111,6 +143,7 @@ impl Stages {
         }
         committing.leave(committed, |gone, since| {
             times.record_all(Stage::Committed, &gone, since, now);
+            self.commit_time.add(now.since(since));
             traces.tell(Stage::Committed, &gone, now);
             applying.enter(gone, now);
         });
@@ -135,6 +168,7 @@ impl Stages {
         let (times, traces) = (&self.times, &mut self.traces);
         self.persisting.leave(after(durable), |gone, since| {
             times.record_all(Stage::Durable, &gone, since, at);
+            self.write_time.add(at.since(since));
             traces.tell(Stage::Durable, &gone, at);
         });
     }

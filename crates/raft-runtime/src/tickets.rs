@@ -67,18 +67,21 @@ pub(crate) enum Refusal {
 #[derive(Debug)]
 pub(crate) struct Tickets {
     shards: [Shard; SHARDS],
+    due: Due,
     /// Tickets without a slot.
     drawn: AtomicU64,
 }
 
+/// For each shard a lower bound of its deadlines, in nanoseconds; changed under the lock of the
+/// shard. The host reads them in every turn, so they are apart from the locks.
+#[derive(Debug)]
+#[repr(align(64))]
+struct Due([AtomicU64; SHARDS]);
+
 /// Aligned, so that threads which use different shards share no cache line.
 #[derive(Debug)]
 #[repr(align(128))]
-struct Shard {
-    slots: Mutex<Slots>,
-    /// Lower bound of all deadlines, in nanoseconds.
-    due: AtomicU64,
-}
+struct Shard(Mutex<Slots>);
 
 #[derive(Debug)]
 struct Slots {
@@ -88,20 +91,25 @@ struct Slots {
     uses: u64,
 }
 
+/// One cache line, which passes from the caller to the host and back.
 #[derive(Debug)]
+#[repr(align(64))]
 struct Slot {
     /// Number of uses of this slot, which makes tickets unique.
     uses: u64,
-    deadline: Time,
     state: SlotState,
 }
+
+const _: () = assert!(size_of::<Slot>() == 64);
 
 #[derive(Debug)]
 enum SlotState {
     Free,
-    /// With the waker of the caller.
-    Waiting(Waker),
-    Done(RequestResult),
+    /// With the waker of the caller, and its deadline.
+    Waiting(Waker, Time),
+    /// The usual result: a response without age.
+    Answered(EntryId, Bytes),
+    Done(Box<RequestResult>),
 }
 
 /// The lowest bits of a ticket are its shard, then follow the index of its slot and its use count.
@@ -124,9 +132,9 @@ thread_local! {
 
 impl Tickets {
     pub(crate) fn new() -> Self {
-        let slots = || Mutex::new(Slots { all: Vec::new(), free: Vec::new(), uses: 0 });
-        let shard = |_| Shard { slots: slots(), due: AtomicU64::new(u64::MAX) };
-        Self { shards: std::array::from_fn(shard), drawn: AtomicU64::new(0) }
+        let shard = |_| Shard(Mutex::new(Slots { all: Vec::new(), free: Vec::new(), uses: 0 }));
+        let due = Due(std::array::from_fn(|_| AtomicU64::new(u64::MAX)));
+        Self { shards: std::array::from_fn(shard), due, drawn: AtomicU64::new(0) }
     }
 
     /// A new ticket without a slot, for requests of the host itself.
@@ -138,23 +146,21 @@ impl Tickets {
     /// the shard are pending.
     pub(crate) fn open(&self, deadline: Time, waker: Waker) -> Option<Ticket> {
         let own = OWN_SHARD.with(|shard| *shard);
-        let shard = &self.shards[own];
-        let mut slots = shard.lock();
+        let mut slots = self.shards[own].lock();
         let number = slots.free.pop().unwrap_or(slots.all.len());
         if number >= NO_SLOT {
             return None;
         }
         if number == slots.all.len() {
             let uses = slots.uses;
-            slots.all.push(Slot { uses, deadline, state: SlotState::Free });
+            slots.all.push(Slot { uses, state: SlotState::Free });
         }
         let slot = &mut slots.all[number];
         slot.uses = (slot.uses + 1) % (1 << USE_BITS);
-        slot.deadline = deadline;
-        slot.state = SlotState::Waiting(waker);
-        // `due` is only changed under the lock.
-        if deadline.as_nanos() < shard.due.load(Ordering::Relaxed) {
-            shard.due.store(deadline.as_nanos(), Ordering::Release);
+        slot.state = SlotState::Waiting(waker, deadline);
+        let due = &self.due.0[own];
+        if deadline.as_nanos() < due.load(Ordering::Relaxed) {
+            due.store(deadline.as_nanos(), Ordering::Release);
         }
         Some(ticket(own, number, slot.uses))
     }
@@ -163,13 +169,16 @@ impl Tickets {
     pub(crate) fn poll(&self, ticket: Ticket, context: &Context<'_>) -> Poll<RequestResult> {
         let mut slots = self.shard_of(ticket).lock();
         let slot = slots.of(ticket).expect("only its caller gives a ticket back");
-        if let SlotState::Waiting(waker) = &mut slot.state {
+        if let SlotState::Waiting(waker, _) = &mut slot.state {
             waker.clone_from(context.waker());
             return Poll::Pending;
         }
         match slots.leave(ticket) {
-            SlotState::Done(ended) => Poll::Ready(ended),
-            SlotState::Waiting(_) | SlotState::Free => {
+            SlotState::Answered(id, bytes) => {
+                Poll::Ready(Ok(Response { id, bytes, age: Duration::ZERO }))
+            }
+            SlotState::Done(ended) => Poll::Ready(*ended),
+            SlotState::Waiting(..) | SlotState::Free => {
                 unreachable!("a caller waits or was answered")
             }
         }
@@ -177,7 +186,8 @@ impl Tickets {
 
     /// Stores results and wakes the callers. Results of closed tickets are dropped.
     pub(crate) fn close(&self, answers: impl IntoIterator<Item = (Ticket, RequestResult)>) {
-        let mut woken = Vec::new();
+        let answers = answers.into_iter();
+        let mut woken = Vec::with_capacity(answers.size_hint().0);
         // The lock is kept while answers are of the same shard.
         let mut held: Option<(usize, MutexGuard<'_, Slots>)> = None;
         for (ticket, ended) in answers {
@@ -201,7 +211,7 @@ impl Tickets {
     /// Closes the ticket of a caller that stopped waiting. Returns whether it was still pending.
     pub(crate) fn forget(&self, ticket: Ticket) -> bool {
         let mut slots = self.shard_of(ticket).lock();
-        slots.of(ticket).is_some() && matches!(slots.leave(ticket), SlotState::Waiting(_))
+        slots.of(ticket).is_some() && matches!(slots.leave(ticket), SlotState::Waiting(..))
     }
 
     /// Answers all pending requests.
@@ -217,16 +227,16 @@ impl Tickets {
 
     /// The earliest time at which a ticket may expire.
     pub(crate) fn due(&self) -> Time {
-        let due = self.shards.iter().map(|shard| shard.due.load(Ordering::Acquire)).min();
+        let due = self.due.0.iter().map(|due| due.load(Ordering::Acquire)).min();
         due.map_or(Time::NEVER, Time::from_nanos)
     }
 
     /// Answers the requests whose deadline has passed, and returns their tickets.
     pub(crate) fn expire(&self, now: Time) -> Vec<Ticket> {
         let mut expired = Vec::new();
-        for (number, shard) in self.shards.iter().enumerate() {
-            if Time::from_nanos(shard.due.load(Ordering::Acquire)) <= now {
-                shard.expire(number, now, &mut expired);
+        for (number, due) in self.due.0.iter().enumerate() {
+            if Time::from_nanos(due.load(Ordering::Acquire)) <= now {
+                self.expire_in(number, now, &mut expired);
             }
         }
         expired
@@ -244,32 +254,30 @@ impl Tickets {
     fn shard_of(&self, ticket: Ticket) -> &Shard {
         &self.shards[shard_number(ticket)]
     }
-}
 
-impl Shard {
-    fn expire(&self, of: usize, now: Time, expired: &mut Vec<Ticket>) {
+    fn expire_in(&self, of: usize, now: Time, expired: &mut Vec<Ticket>) {
         let mut woken = Vec::new();
-        let mut slots = self.lock();
+        let mut slots = self.shards[of].lock();
         let mut due = Time::NEVER;
         for (number, slot) in slots.all.iter_mut().enumerate() {
-            if !matches!(slot.state, SlotState::Waiting(_)) {
-                continue;
-            }
-            if slot.deadline <= now {
+            let SlotState::Waiting(_, deadline) = slot.state else { continue };
+            if deadline <= now {
                 expired.push(ticket(of, number, slot.uses));
                 woken.extend(slot.end(Err(Refusal::TimedOut)));
             } else {
-                due = due.min(slot.deadline);
+                due = due.min(deadline);
             }
         }
-        self.due.store(due.as_nanos(), Ordering::Release);
+        self.due.0[of].store(due.as_nanos(), Ordering::Release);
         slots.shrink();
         drop(slots);
         woken.into_iter().for_each(Waker::wake);
     }
+}
 
+impl Shard {
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -302,12 +310,18 @@ impl Slots {
 impl Slot {
     /// Stores a result and returns the waker of the caller.
     fn end(&mut self, ended: RequestResult) -> Option<Waker> {
-        if !matches!(self.state, SlotState::Waiting(_)) {
+        if !matches!(self.state, SlotState::Waiting(..)) {
             return None;
         }
-        match std::mem::replace(&mut self.state, SlotState::Done(ended)) {
-            SlotState::Waiting(waker) => Some(waker),
-            SlotState::Free | SlotState::Done(_) => unreachable!("it was looked at above"),
+        let state = match ended {
+            Ok(Response { id, bytes, age: Duration::ZERO }) => SlotState::Answered(id, bytes),
+            other => SlotState::Done(Box::new(other)),
+        };
+        match std::mem::replace(&mut self.state, state) {
+            SlotState::Waiting(waker, _) => Some(waker),
+            SlotState::Free | SlotState::Answered(..) | SlotState::Done(_) => {
+                unreachable!("it was looked at above")
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Nodes on real files: restarts, and logs longer than the memory they may take.
 
 use std::path::Path;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use raft_runtime::{
@@ -54,6 +55,26 @@ async fn check(node: &Raft, count: usize) {
         let value = node.read(Consistency::Linearizable, format!("key{n}")).await.unwrap();
         assert_eq!(value, format!("{n:0>100}"), "key{n}");
     }
+}
+
+/// A leader lets proposals wait for the callers of earlier ones, but only for a moment: a future
+/// may be kept and never be polled again.
+#[tokio::test]
+async fn callers_that_never_take_their_answers_hold_up_no_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(&Loopback::network(), directory.path(), config(1, 1)).unwrap();
+    fill(&node, 100).await;
+    let mut forgotten = Vec::new();
+    for _ in 0..20 {
+        for _ in 0..2 {
+            let mut proposal = Box::pin(node.propose("forgotten\0value"));
+            assert!(proposal.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            forgotten.push(proposal);
+        }
+        node.propose("first\0value").await.unwrap();
+        node.propose("second\0value").await.unwrap();
+    }
+    node.shutdown().await;
 }
 
 /// A node whose log is far larger than the memory it may take replays all of it after a restart.
