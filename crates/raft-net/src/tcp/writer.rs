@@ -247,7 +247,73 @@ fn round_trip(body: &Bytes, since_began: Duration) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use raft_core::{
+        Body, ClusterId, Envelope, Epoch, GroupId, Identity, Incarnation, Message, NodeId, Payload,
+        Propose, Term,
+    };
+    use tokio::runtime::Handle;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
     use super::*;
+    use crate::{InboundHandler, Inbox, InboxLimits, TcpConfig};
+
+    /// Reports the length of each write, which is a system call on a socket.
+    struct Socket(UnboundedSender<usize>);
+
+    impl AsyncWrite for Socket {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            self.0.send(bytes.len()).unwrap();
+            Poll::Ready(Ok(bytes.len()))
+        }
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    struct Deaf;
+
+    impl InboundHandler for Deaf {
+        fn deliver(&self, _: Vec<TransportEvent>) {}
+    }
+
+    #[tokio::test]
+    async fn the_messages_of_a_turn_take_one_system_call_whatever_their_number() {
+        let [node, to] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let from = raft_core::Peer { node, incarnation: Incarnation::new(1) };
+        let me = Identity { cluster: ClusterId::new(1), peer: from };
+        let config = TcpConfig { ping_interval: Duration::from_hours(1), ..TcpConfig::default() };
+        let peer = Arc::new(Peer::new(to, &config));
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Deaf));
+        let address = ([127, 0, 0, 1], 0).into();
+        let local = Arc::new(LocalNode::new(me, inbox, config, address, Handle::current()));
+        let writer = Writer { local, peer: Arc::clone(&peer), class: Class::Bulk, version: 1 };
+        let (socket, mut writes) = unbounded_channel();
+        peer.bulk.open();
+        tokio::spawn(writer.run(now(), Socket(socket)));
+        writes.recv().await.expect("the first ping");
+        for count in [1, 200] {
+            let before = peer.counters().sent.bytes;
+            for serial in 0..count {
+                let payloads = vec![Payload::command(vec![0; 256])];
+                let body = Body::Propose(Propose { boot: 1, serial, payloads });
+                let message = Message { from, to, term: Term::new(1), epoch: Epoch::ZERO, body };
+                peer.bulk.push(Envelope { group: GroupId::ZERO, message }, 512).unwrap();
+            }
+            let written = writes.recv().await.unwrap() as u64;
+            assert!(written > count * 256, "{written} bytes for {count} messages");
+            assert_eq!(written, peer.counters().sent.bytes - before);
+        }
+    }
 
     /// An invalid pong, or one with a future timestamp, is not measured.
     #[test]
