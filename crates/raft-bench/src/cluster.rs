@@ -142,7 +142,7 @@ impl Options {
                 let place = place(FLOOR.name);
                 let duel =
                     duel(&mut *ours, (&FLOOR, place.as_deref()), &load, (&mut probe, pairs))?;
-                let (what, target) = (("1 clients, p50".into(), "us"), Target::AtMost(1.3));
+                let (what, target) = (("1 clients, p50".into(), "us"), Target::AtMost(1.2));
                 rows.push(Row::compare(what, (&duel, FLOOR.name), Slice::p50_us, target));
             }
         }

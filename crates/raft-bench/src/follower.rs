@@ -38,6 +38,9 @@ pub(crate) struct Follower {
     /// A look instead of a measurement: each event once, for a shorter time.
     #[arg(long)]
     quick: bool,
+    /// How often each event happens to each system.
+    #[arg(long, default_value_t = 3, conflicts_with = "quick")]
+    repeats: usize,
     /// One event only.
     #[arg(long)]
     only: Option<Event>,
@@ -100,7 +103,7 @@ impl Follower {
         if let Some(rival) = self.setup.peer()? {
             systems.push(start(rival.name, &rival.program)?);
         }
-        let (repeats, length) = if self.quick { (1, 2) } else { (3, 4) };
+        let (repeats, length) = if self.quick { (1, 2) } else { (self.repeats, 4) };
         let load = Load { rate: self.rate, length: Duration::from_secs(length) };
         let mut rows = Vec::new();
         for event in Event::value_variants() {

@@ -21,8 +21,8 @@ use crate::wal::{evict, for_each_file};
 
 const LENGTHS: [u64; 5] = [1_000, 10_000, 100_000, 1_000_000, 10_000_000];
 
-/// The length that has a target, and what it is: a node shall vote within a second.
-const WANTED: (u64, f64) = (1_000_000, 1000.0);
+/// The length that has a target, and what it is: a node shall vote within 0.3 s.
+const WANTED: (u64, f64) = (1_000_000, 300.0);
 
 /// Entries per append.
 const BATCH: usize = 256;

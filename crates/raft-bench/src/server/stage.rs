@@ -86,7 +86,7 @@ impl Stage {
         let load = Load { request, pace, length, connections };
         let name = format!("{} by {clients} over {connections}", request.name());
         say(&name);
-        let slower = self.measure(&name, load, &targets(request, clients, connections))?;
+        let slower = self.measure(&name, load, &targets(request, clients))?;
         if clients == CEILING_CLIENTS && request != Request::Stale {
             let duel = self.ring.duel((&mut self.ours, &mut self.ceiling), load)?;
             let share = Target::AtLeast(if request == Request::Put { 0.6 } else { 0.7 });
@@ -191,20 +191,26 @@ const P99: Figure = ("p99", "us", Slice::p99_us, Target::None);
 const CPU: Figure = ("processors per call", "us", Slice::cpu_us, Target::None);
 
 /// What a closed loop shall come to.
-fn targets(request: Request, clients: usize, connections: usize) -> [Figure; 4] {
+fn targets(request: Request, clients: usize) -> [Figure; 4] {
     let is_put = request == Request::Put;
     let at_most = |ratio| if is_put { Target::AtMost(ratio) } else { Target::None };
-    let (rate, p50) = match (request, clients) {
-        (_, 1) => (Target::None, at_most(1.0 / 3.0)),
-        (Request::Put, _) if connections != SHARED => (Target::AtLeast(4.0), Target::None),
-        (Request::Put | Request::Get, _) => (Target::AtLeast(3.0), Target::None),
-        (Request::Stale, _) => (Target::None, Target::None),
+    let (puts, gets) = match clients {
+        ..64 => (2.0, 4.0),
+        64..256 => (5.0, 5.0),
+        256..1000 => (6.0, 6.0),
+        1000.. => (8.0, 7.0),
     };
+    let rate = match request {
+        Request::Put => Target::AtLeast(puts),
+        Request::Get => Target::AtLeast(gets),
+        Request::Stale => Target::None,
+    };
+    let p50 = if clients == 1 { at_most(0.5) } else { Target::None };
     [
         ("rate", "1/s", Slice::rate, rate),
         (P50.0, P50.1, P50.2, p50),
         (P99.0, P99.1, P99.2, at_most(0.25)),
-        (CPU.0, CPU.1, CPU.2, at_most(0.25)),
+        (CPU.0, CPU.1, CPU.2, at_most(0.2)),
     ]
 }
 
