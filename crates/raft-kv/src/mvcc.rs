@@ -159,8 +159,8 @@ impl Mvcc {
         self.record(revision, (self.index.locate(key), key), Written::TOMBSTONE);
     }
 
-    /// The one mutator: adds a change to the index and to the history. While a snapshot is restored,
-    /// the revision of the map is already the last one.
+    /// The one mutator: adds a change to the index and to the history. While a snapshot is
+    /// restored, the revision of the map is already the last one.
     pub(crate) fn record(
         &mut self,
         revision: Revision,

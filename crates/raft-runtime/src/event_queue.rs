@@ -6,7 +6,8 @@
 //! * Receipts and acknowledgements, until there are as many as a commit needs
 //!   ([`RaftNode::answers_awaited`](raft_core::RaftNode::answers_awaited)).
 //! * Proposals, also those that followers forwarded, while the node writes: they go into its next
-//!   write, and into one message. The other members are writing, too.
+//!   write, and into one message. The other members are writing, too. Once those are done, a slow
+//!   disk of this node holds up nothing.
 //! * Proposals, until the callers of those before them have their answers. Callers that propose
 //!   again at once then share one sync, where two halves of them would take turns.
 //! * What only frees memory.
@@ -92,6 +93,7 @@ struct Proposals {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "different threads set them independently")]
 struct Inner {
     events: Vec<HostEvent>,
     interest: Interest,
@@ -117,6 +119,8 @@ struct Inner {
 pub(crate) struct Interest {
     /// So many receipts and acknowledgements.
     pub(crate) answers: usize,
+    /// Whether proposals wait for the end of a write.
+    pub(crate) awaits_write: bool,
     /// Whether proposals wait for the callers of earlier ones.
     pub(crate) awaits_callers: bool,
     /// Whether the next event is urgent, whatever it is.
@@ -137,7 +141,12 @@ enum Urgency {
 
 impl EventQueue {
     pub(crate) const fn new() -> Self {
-        let interest = Interest { answers: 1, awaits_callers: false, is_any_urgent: true };
+        let interest = Interest {
+            answers: 1,
+            awaits_write: false,
+            awaits_callers: false,
+            is_any_urgent: true,
+        };
         let inner = Inner {
             events: Vec::new(),
             interest,
@@ -257,17 +266,27 @@ impl EventQueue {
         std::mem::swap(&mut inner.events, &mut taken.events);
         let takes_proposals = inner.is_urgent || inner.has_due_proposals();
         (inner.is_urgent, inner.answers, taken.is_awaited) = (false, 0, false);
-        if !takes_proposals {
-            return;
+        drop(inner);
+        // The core cannot forget a proposal that it does not have yet.
+        if takes_proposals || taken.events.iter().any(|it| matches!(it, HostEvent::Forget(_))) {
+            self.take_proposals(taken);
         }
+    }
+
+    /// Adds all proposals to a batch, also those that would wait.
+    pub(crate) fn take_proposals(&self, taken: &mut Batch) {
+        let mut inner = self.lock();
         (inner.proposed_bytes, inner.forwarded_bytes) = (0, 0);
         taken.events.append(&mut inner.forwarded);
         let mut proposals = locked(&self.proposals);
-        std::mem::swap(&mut proposals.waiting, &mut taken.proposals);
+        let count = proposals.waiting.len();
+        if taken.proposals.is_empty() {
+            std::mem::swap(&mut proposals.waiting, &mut taken.proposals);
+        }
+        taken.proposals.append(&mut proposals.waiting);
         proposals.bytes = 0;
         drop(proposals);
-        let count = taken.proposals.len();
-        if interest.awaits_callers && count > 0 {
+        if inner.interest.awaits_callers && count > 0 {
             // A single caller meets no other, and is spared the timer.
             inner.has_callers = self.callers.0.fetch_add(count, Ordering::Relaxed) + count > 1;
             taken.is_awaited = inner.has_callers;
@@ -320,7 +339,8 @@ impl Inner {
     }
 
     const fn has_due_proposals(&self) -> bool {
-        let are_held = self.is_writing || self.has_callers && self.interest.awaits_callers;
+        let Interest { awaits_write, awaits_callers, .. } = self.interest;
+        let are_held = self.is_writing && awaits_write || self.has_callers && awaits_callers;
         self.proposed_bytes + self.forwarded_bytes > if are_held { HELD_BYTES_MAX } else { 0 }
     }
 }
@@ -368,7 +388,8 @@ mod tests {
     use super::*;
     use crate::groups::Groups;
 
-    const LEADER: Interest = Interest { answers: 2, awaits_callers: false, is_any_urgent: false };
+    const LEADER: Interest =
+        Interest { answers: 2, awaits_write: true, awaits_callers: false, is_any_urgent: false };
 
     fn proposal(bytes: usize) -> Proposal {
         let payload = Payload::command(vec![0; bytes]);
@@ -434,6 +455,11 @@ mod tests {
         assert_eq!(taken(&queue, LEADER), None);
         queue.end_write(forget());
         assert_eq!(taken(&queue, LEADER), Some(3));
+
+        queue.begin_write();
+        queue.push(forwarded(4));
+        let all_is_committed = Interest { awaits_write: false, ..LEADER };
+        assert_eq!(taken(&queue, all_is_committed), Some(1), "the others need not wait for it");
     }
 
     /// Proposals wait until the last caller of earlier ones has left, or the loop gives up on them.
@@ -445,9 +471,8 @@ mod tests {
         queue.caller_left();
         queue.propose(proposal(10));
         assert_eq!(taken(&queue, patient), None);
-        queue.push(forget());
-        let event_only = taken(&queue, Interest { is_any_urgent: true, ..patient });
-        assert_eq!(event_only, Some(1), "a turn for something else leaves them");
+        let timer_only = taken(&queue, Interest { answers: 0, ..patient });
+        assert_eq!(timer_only, Some(0), "a turn for something else leaves them");
         queue.caller_left();
         queue.propose(proposal(10));
         assert_eq!(taken(&queue, patient), Some(2));
@@ -460,14 +485,17 @@ mod tests {
         assert_eq!(taken(&queue, patient), Some(1), "a single caller is not waited for");
     }
 
-    /// A request to stop or to transfer leadership does not overtake a proposal that waits.
+    /// A request to stop, or to forget a proposal, does not overtake one that waits.
     #[test]
-    fn an_urgent_event_takes_waiting_proposals_along() {
+    fn requests_of_callers_take_waiting_proposals_along() {
         let queue = EventQueue::new();
         queue.begin_write();
         queue.propose(proposal(10));
         queue.push(HostEvent::Stop);
         assert_eq!(taken(&queue, LEADER), Some(2));
+        queue.propose(proposal(10));
+        queue.push(forget());
+        assert_eq!(taken(&queue, Interest { is_any_urgent: true, ..LEADER }), Some(2));
     }
 
     /// What only frees memory is taken with the next event, unless the loop waits for it.

@@ -84,8 +84,8 @@ pub(crate) struct Reader {
 /// Interval for publishing the status while the node is active.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The newest entries that a node keeps in memory while it does not lead, in bytes: it sends none of
-/// them, and the next leader loads older ones from its disk.
+/// The newest entries that a node keeps in memory while it does not lead, in bytes: it sends none
+/// of them, and the next leader loads older ones from its disk.
 const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
 
 const DISK_STALLED: &str =
@@ -126,6 +126,10 @@ impl HostLoop {
             let now = self.clock.now();
             let mut later = Vec::new();
             let mut reads = Vec::new();
+            if now >= self.shared.tickets.due() {
+                // Those that expire below are in the core by then.
+                self.events.take_proposals(&mut taken);
+            }
             if taken.is_awaited {
                 awaited_until = now.after(self.stages.answer_time_max());
             } else if now >= awaited_until {
@@ -168,6 +172,7 @@ impl HostLoop {
     fn interest(&self) -> Interest {
         Interest {
             answers: self.node.answers_awaited(),
+            awaits_write: self.node.state().commit_index() < self.node.state().log().last().index,
             // Over a long link, or without a disk, it is faster to have several rounds under way.
             awaits_callers: self.node.state().leader() == Some(self.node.id())
                 && !self.disk.is_instant()

@@ -1,7 +1,7 @@
 //! Proposals: admission, the first attempt, and retries.
 //!
-//! Most proposals are answered at the first attempt. [`Proposing`] is the future of that attempt: it
-//! is small, because a server holds thousands of them and each step of a task reads all of it.
+//! Most proposals are answered at the first attempt. [`Proposing`] is the future of that attempt:
+//! it is small, because a server holds thousands of them and each step of a task reads all of it.
 //! Everything else happens in a boxed future.
 
 use std::pin::Pin;

@@ -10,6 +10,7 @@ use raft_runtime::{
 };
 use raft_storage::FileOptions;
 use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, OpenMode, RealDisk};
+use tempfile::TempDir;
 
 /// Holds up every sync while it is closed.
 #[derive(Clone, Default)]
@@ -84,11 +85,8 @@ impl DiskFile for HangingFile {
     }
 }
 
-/// The disk of the leader hangs. Within the time of an election another node leads, and it goes on
-/// serving; the old leader, whose disk still hangs, follows. When the disk works again the node
-/// catches up.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_leaves_a_node_whose_disk_hangs() {
+/// Three nodes that have committed a write; the place of their leader.
+async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<TempDir>) {
     let network = Loopback::network();
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let gates: Vec<Gate> = (0..3).map(|_| Gate::default()).collect();
@@ -98,7 +96,7 @@ async fn leadership_leaves_a_node_whose_disk_hangs() {
         let peers = (1..=3).filter(|peer| *peer != id).collect();
         let config = RaftConfig::new(id, peers)
             .with_heartbeat_interval(Duration::from_millis(50))
-            .with_election_timeout(Duration::from_millis(300), Duration::from_millis(600));
+            .with_election_timeout(election_timeout, 2 * election_timeout);
         let disk = Arc::new(HangingDisk(gates[at].clone()));
         let (root, options) = (directories[at].path(), FileOptions::default());
         let environment = Environment::system().unwrap();
@@ -116,6 +114,32 @@ async fn leadership_leaves_a_node_whose_disk_hangs() {
     let old = nodes[0].leader().expect("it was waited for");
     let at = usize::try_from(old.get() - 1).expect("small");
 
+    (nodes, gates, at, directories)
+}
+
+/// Two members commit without the disk of their leader, so their callers do not wait for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_go_on_writing_while_the_disk_of_their_leader_is_slow() {
+    let (nodes, gates, at, _directories) = start(Duration::from_secs(2)).await;
+    let term = nodes[at].term();
+    gates[at].close();
+    for _ in 0..3 {
+        nodes[(at + 1) % 3].propose("key\0meanwhile").await.expect("two are enough");
+    }
+    assert_eq!(nodes[(at + 1) % 3].term(), term, "the leader has not stepped down");
+    gates[at].open();
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// The disk of the leader hangs. Within the time of an election another node leads, and it goes on
+/// serving; the old leader, whose disk still hangs, follows. When the disk works again the node
+/// catches up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_leaves_a_node_whose_disk_hangs() {
+    let (nodes, gates, at, _directories) = start(Duration::from_millis(300)).await;
+    let old = nodes[at].id();
     gates[at].close();
     // Something for the disk to hang on. It commits on the others, or its outcome is unknown.
     let (hung, other) = (nodes[at].clone(), nodes[(at + 1) % 3].clone());

@@ -297,10 +297,10 @@ mod tests {
         let address = ([127, 0, 0, 1], 0).into();
         let local = Arc::new(LocalNode::new(me, inbox, config, address, Handle::current()));
         let writer = Writer { local, peer: Arc::clone(&peer), class: Class::Bulk, version: 1 };
-        let (socket, mut writes) = unbounded_channel();
+        let (socket, mut lengths) = unbounded_channel();
         peer.bulk.open();
         tokio::spawn(writer.run(now(), Socket(socket)));
-        writes.recv().await.expect("the first ping");
+        lengths.recv().await.expect("the first ping");
         for count in [1, 200] {
             let before = peer.counters().sent.bytes;
             for serial in 0..count {
@@ -309,7 +309,7 @@ mod tests {
                 let message = Message { from, to, term: Term::new(1), epoch: Epoch::ZERO, body };
                 peer.bulk.push(Envelope { group: GroupId::ZERO, message }, 512).unwrap();
             }
-            let written = writes.recv().await.unwrap() as u64;
+            let written = lengths.recv().await.unwrap() as u64;
             assert!(written > count * 256, "{written} bytes for {count} messages");
             assert_eq!(written, peer.counters().sent.bytes - before);
         }
