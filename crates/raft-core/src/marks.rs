@@ -93,6 +93,7 @@ pub const REGISTRY: &[Mark] = &[
     rare("preferred-leader", "A leader transfers leadership to a preferred node."),
     rare("full-leader-transferred", "A leader with a full disk transfers leadership."),
     rare("leader-with-stalled-disk", "A leader steps down because its disk is stalled."),
+    rare("read-confirmed-by-its-request", "A follower and its leader are the quorum for a read."),
     rare("read-without-a-round", "A leader answers a read without a heartbeat round."),
     rare("bounded-read", "A follower answers a read with an index it has."),
     rare(

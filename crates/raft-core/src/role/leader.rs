@@ -243,10 +243,40 @@ impl Leader {
         (node, epoch): (NodeId, Epoch),
         batch: u64,
     ) {
-        if self.on_read(common, Reader::Remote { node, epoch, batch }).is_err() {
+        let (reader, index) = (Reader::Remote { node, epoch, batch }, common.commit_index());
+        // The request shows that its sender was in this term after the reads began, as an echo
+        // would. If both nodes are a quorum, no later leader had been elected by then.
+        let is_confirmed = common.membership.has_quorum(|it| it == node || it == common.me.node);
+        if is_confirmed && index >= self.term_start {
+            mark!("read-confirmed-by-its-request");
+            self.answer_read(common, out, reader, index);
+        } else if self.on_read(common, reader).is_err() {
             mark!("read-refused-for-peer");
             let answer = ReadIndexResponse { batch, index: None };
             common.send(out, node, epoch, Body::ReadIndexResponse(answer));
+        }
+    }
+
+    /// Gives a read its confirmed index.
+    fn answer_read(
+        &mut self,
+        common: &ServerState,
+        out: &mut Outbox,
+        reader: Reader,
+        index: Index,
+    ) {
+        out.counters.reads += 1;
+        match reader {
+            Reader::Local(ticket) => {
+                out.notice(Notice::ReadReady { ticket, index, age: Duration::ZERO });
+            }
+            Reader::Remote { node, epoch, batch } => {
+                if let Some(progress) = self.progress.get_mut(&node) {
+                    progress.awaits(index);
+                }
+                let answer = ReadIndexResponse { batch, index: Some(index) };
+                common.send(out, node, epoch, Body::ReadIndexResponse(answer));
+            }
         }
     }
 
@@ -397,19 +427,7 @@ impl Leader {
             self.broadcast.add(common.now.since(*sent));
         }
         for (reader, index) in self.reads.confirmed(confirmed) {
-            out.counters.reads += 1;
-            match reader {
-                Reader::Local(ticket) => {
-                    out.notice(Notice::ReadReady { ticket, index, age: Duration::ZERO });
-                }
-                Reader::Remote { node, epoch, batch } => {
-                    if let Some(progress) = self.progress.get_mut(&node) {
-                        progress.awaits(index);
-                    }
-                    let answer = ReadIndexResponse { batch, index: Some(index) };
-                    common.send(out, node, epoch, Body::ReadIndexResponse(answer));
-                }
-            }
+            self.answer_read(common, out, reader, index);
         }
     }
 

@@ -112,14 +112,23 @@ fn s6_4_a_follower_asks_the_leader_for_the_read_index() {
     let [ask] = &asked[..] else { panic!("one question: {asked:?}") };
     assert_eq!((ask.to, ask.body.name()), (n(2), "ReadIndex"));
     let mut leader = Bench::leading(3);
-    let Body::ReadIndex(_) = &ask.body else { unreachable!("looked at above") };
+    let answers = leader.hears(3, 1, ask.body.clone());
+    assert_eq!(answers.len(), 1, "two of three are a quorum: {answers:?}");
+    assert_eq!(read_index(&answers), Some(Index::new(1)));
+
+    let mut leader = Bench::leading(5);
     let round = leader.hears(3, 1, ask.body.clone());
-    let answers = leader.hears_matched(to(&round, 2)[0]);
-    let index = answers.iter().find_map(|message| {
+    assert_eq!(read_index(&round), None, "two of five are none");
+    assert_eq!(read_index(&leader.hears_matched(to(&round, 2)[0])), None);
+    assert_eq!(read_index(&leader.hears_matched(to(&round, 4)[0])), Some(Index::new(1)));
+}
+
+/// The index in the answer to a follower's read, if there is one among these messages.
+fn read_index(messages: &[Message]) -> Option<Index> {
+    messages.iter().find_map(|message| {
         let Body::ReadIndexResponse(answer) = &message.body else { return None };
-        (message.to == n(3)).then_some(answer.index)
-    });
-    assert_eq!(index, Some(Some(Index::new(1))), "after a round of its own");
+        answer.index
+    })
 }
 
 /// A leader without answers of a majority for an election timeout steps down (thesis §6.2); waiting

@@ -6,6 +6,8 @@
 //!    begins.
 //! 3. A quorum of echoes of that round, or of a later one, proves that no other node led when the
 //!    round began. Rounds are numbered by the leader, so a late answer confirms no newer read.
+//!
+//! A follower that is a quorum together with its leader needs no round: its request is the echo.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
