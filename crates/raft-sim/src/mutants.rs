@@ -103,7 +103,8 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("C13b", "EO", "A snapshot has no sessions."),
     mutant("C13c", "EO", "A session that was evicted is reopened by its next command."),
     mutant("C14", "EO SMS", "After a snapshot a node bounds its sessions by limits of its own."),
-    mutant("C19", "LIN", "The request of any member confirms its read, also among five."),
+    mutant("C19", "LIN", "The request of any member confirms its read, also among five.")
+        .unseen("the follower has to read while it is cut off with a deposed leader of five"),
     mutant("C4", "LIN", "A leader that sent TimeoutNow keeps serving reads under its lease."),
     mutant("C4b", "LIVE", "A failed transfer never ends, and all proposals are refused."),
     mutant(
