@@ -43,3 +43,16 @@ fn a_member_starts_with_the_settings_of_the_service() {
     let config = Config::parse(&[], &environment).unwrap();
     assert_eq!(config.data_dir.to_str(), Some("/var/lib/raftd/n1"));
 }
+
+#[test]
+fn the_container_file_builds_the_packages_of_both_programs() {
+    let words: Vec<_> = include_str!("../../../../dist/Containerfile").split_whitespace().collect();
+    let packages = words.windows(2).filter(|pair| pair[0] == "--package");
+    let named: Vec<_> = packages.map(|pair| format!("name = \"{}\"", pair[1])).collect();
+    let manifests = [
+        include_str!("../../../raft-server/Cargo.toml"),
+        include_str!("../../../raft-cli/Cargo.toml"),
+    ];
+    let name = |manifest: &'static str| manifest.lines().find(|line| line.starts_with("name"));
+    assert_eq!(named, manifests.map(|manifest| name(manifest).unwrap()));
+}
