@@ -25,6 +25,7 @@ use crate::members::{Members, Setup};
 use crate::progress::say;
 use crate::report::{Report, Row, Target};
 use crate::statistics::{Slice, median};
+use crate::store::Fill;
 use crate::wire::number_of;
 
 /// Measures what clients notice of a follower that is dead, slow or behind.
@@ -47,6 +48,9 @@ pub(crate) struct Follower {
     /// Puts per second.
     #[arg(long, default_value_t = 1000)]
     rate: u32,
+    /// Keys of 30 bytes with values of 100 bytes that a lost follower misses, too.
+    #[arg(long, default_value_t = 0)]
+    keys: u32,
     #[command(flatten)]
     setup: Setup,
 }
@@ -87,7 +91,7 @@ const CONNECTIONS: usize = 32;
 const BLINK: Duration = Duration::from_millis(50);
 
 /// Time limit for catching up.
-const BEHIND_MAX: Duration = Duration::from_mins(1);
+const BEHIND_MAX: Duration = Duration::from_mins(5);
 
 /// The most that the slowest of a hundred puts may take during an event, by what it took before.
 const RATIO_MAX: f64 = 2.0;
@@ -114,7 +118,7 @@ impl Follower {
             for repeat in 1..=repeats {
                 say(&format!("{}, {repeat} of {repeats}", event.name()));
                 for (members, seen) in systems.iter_mut().zip(&mut seen) {
-                    seen.push(runtime.block_on(event.happen(members, load))?);
+                    seen.push(runtime.block_on(event.happen(members, load, self.keys))?);
                 }
             }
             for (members, seen) in systems.iter().zip(seen) {
@@ -123,6 +127,7 @@ impl Follower {
         }
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["repeats"] = json!(repeats);
+        conditions["keys"] = json!(self.keys);
         conditions["seconds"] = json!(length);
         conditions["puts_per_second"] = json!(self.rate);
         Ok(Report { rows, machine, conditions, time_line: None })
@@ -141,7 +146,12 @@ impl Event {
     }
 
     /// Lets it happen while clients put, and leaves a cluster that is well.
-    async fn happen(self, members: &mut Members, load: Load) -> Result<Seen, BenchError> {
+    async fn happen(
+        self,
+        members: &mut Members,
+        load: Load,
+        keys: u32,
+    ) -> Result<Seen, BenchError> {
         members.wait().await?;
         members.compact().await?;
         let leader = members.leader().await?.place;
@@ -170,14 +180,17 @@ impl Event {
             }
             Self::Late | Self::Lost => {
                 members.process(victim).kill();
+                if self == Self::Lost {
+                    Fill::keys(keys).run(members, leader).await?;
+                }
                 let missed = Pace::Count { calls: if self == Self::Late { 4_000 } else { 50_000 } };
                 clients.begin(Request::Put, missed, BEHIND_MAX).finish(&mut clients).await?;
                 let until = members.applied(leader).await?;
                 members.restart(victim).await?;
                 let caught_up = catch_up(members, victim, until);
-                let (ours, caught_up) = tokio::join!(load.stretch(&mut clients), caught_up);
+                let (ours, caught_up) = load.during(&mut clients, caught_up).await?;
                 behind = Some(caught_up?);
-                ours?
+                ours
             }
         };
         Ok(Seen { pair: Pair { ours, peer }, behind })
@@ -204,11 +217,20 @@ impl Event {
 
 impl Load {
     async fn stretch(self, clients: &mut Generator) -> Result<Slice, BenchError> {
+        Ok(self.during(clients, async {}).await?.0)
+    }
+
+    /// A stretch that lasts at least until the event is over.
+    async fn during<T>(
+        self,
+        clients: &mut Generator,
+        event: impl Future<Output = T>,
+    ) -> Result<(Slice, T), BenchError> {
         let running = clients.begin(Request::Put, Pace::Open { rate: self.rate }, self.length);
-        sleep(self.length).await;
+        let (outcome, ()) = tokio::join!(event, sleep(self.length));
         let tally = running.finish(clients).await?;
         let (entries, times) = (tally.answered, tally.times);
-        Ok(Slice { entries, took: self.length, times, cpu: Duration::ZERO })
+        Ok((Slice { entries, took: self.length, times, cpu: Duration::ZERO }, outcome))
     }
 }
 

@@ -9,15 +9,18 @@
 mod clients;
 mod watchers;
 
+use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 use tokio::runtime::Builder;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use self::clients::{Fill, pages};
+pub(crate) use self::clients::Fill;
+use self::clients::{list, pages};
 use self::watchers::Watchers;
 use crate::clock::now;
 use crate::conditions::Conditions;
@@ -31,9 +34,9 @@ use crate::wire::{field, number};
 
 /// Compares one member that holds millions of keys with one of etcd.
 ///
-/// Measures memory, start and stop, and what puts take during a backup, a compaction and a
-/// defragmentation, and while leases end. Builds `raftd` if need be, and fetches etcd with pip.
-/// Takes about six minutes with a million keys.
+/// Measures memory, start and stop, and what puts take during a backup, a compaction, a
+/// defragmentation and long lists, and while leases end. Builds `raftd` if need be, and fetches
+/// etcd with pip. Takes about six minutes with a million keys.
 #[derive(Debug, Args)]
 pub(crate) struct Store {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
@@ -63,6 +66,9 @@ const STRETCH: Duration = Duration::from_secs(3);
 
 /// Connections of the clients that put.
 const CONNECTIONS: usize = 8;
+
+/// So many keys make a list of 500 MB.
+const LISTED_MAX: u32 = 3_300_000;
 
 /// A member with ten million keys may start for a minute.
 const START_TIME_MAX: Duration = Duration::from_mins(5);
@@ -103,11 +109,12 @@ impl Store {
         self.watch(&members, &mut figures).await?;
         say(&format!("{name}: writing {} keys", self.keys));
         let began = now();
-        Fill::keys(self.keys).run(&members).await?;
+        Fill::keys(self.keys).run(&members, 0).await?;
         let rate = f64::from(self.keys) / began.elapsed().as_secs_f64();
         figures.push(("keys written", "1/s", rate, AT_LEAST));
         figures.push(("memory", "MiB", mib(members.resident_bytes()), Target::AtMost(0.5)));
         self.maintain(&members, &mut figures).await?;
+        self.long_lists(&members, &mut figures).await?;
         self.end_leases(&members, &mut figures).await?;
         say(&format!("{name}: stopping and starting"));
         let stopped = members.stop(0).await;
@@ -116,7 +123,7 @@ impl Store {
         answered(&members).await?;
         figures.push(("stop", "s", stopped.as_secs_f64(), Target::AtMost(1.0)));
         figures.push(("start", "s", began.elapsed().as_secs_f64(), Target::AtMost(0.5)));
-        let p99 = self.puts(&members, sleep(STRETCH)).await?;
+        let p99 = self.puts(&members, nothing()).await?;
         figures.push(("put p99, after the start", "ms", p99, Target::None));
         Ok(figures)
     }
@@ -134,11 +141,11 @@ impl Store {
         let counted = client.call("/etcdserverpb.KV/Range", &everything).await;
         counted.map_err(BenchError::server("count its keys"))?;
         figures.push(("counting all keys", "ms", began.elapsed().as_secs_f64() * 1e3, AT_MOST));
-        let began = now();
-        pages(&mut client, self.keys).await.map_err(BenchError::server("list its keys"))?;
-        figures.push(("200 pages of 500 keys", "ms", began.elapsed().as_secs_f64() * 1e3, AT_MOST));
+        let page = pages(&mut client, self.keys).await;
+        let page = page.map_err(BenchError::server("list its keys"))?;
+        figures.push(("a page of 500 keys", "ms", page.as_secs_f64() * 1e3, AT_MOST));
 
-        let calm = self.puts(members, sleep(STRETCH)).await?;
+        let calm = self.puts(members, nothing()).await?;
         figures.push(("put p99", "ms", calm, AT_MOST));
         let backup = async {
             let mut client = members.connect(0).await?;
@@ -146,11 +153,40 @@ impl Store {
         };
         let p99 = self.puts(members, backup).await?;
         figures.push(("put p99, during a backup", "ms", p99, AT_MOST));
-        let p99 = self.puts(members, members.compact()).await?;
+        let compaction = async { members.compact().await.map_err(io::Error::other) };
+        let p99 = self.puts(members, compaction).await?;
         figures.push(("put p99, during a compaction", "ms", p99, AT_MOST));
         let defragment = client.call("/etcdserverpb.Maintenance/Defragment", &[]);
         let p99 = self.puts(members, defragment).await?;
         figures.push(("put p99, during a defragmentation", "ms", p99, AT_MOST));
+        Ok(())
+    }
+
+    /// Four slow clients list up to 500 MB each.
+    async fn long_lists(
+        &self,
+        members: &Members,
+        figures: &mut Vec<Figure>,
+    ) -> Result<(), BenchError> {
+        let keys = self.keys.min(LISTED_MAX);
+        say(&format!("{}: four lists of {keys} keys", members.name));
+        let (began, before) = (now(), members.resident_bytes());
+        let (mut peak, mut took) = (before, Duration::ZERO);
+        let lists = async {
+            let one = || list(members, keys);
+            let mut all = pin!(async { tokio::try_join!(one(), one(), one(), one()) });
+            loop {
+                if let Ok(listed) = timeout(Duration::from_millis(20), &mut all).await {
+                    took = began.elapsed();
+                    return listed;
+                }
+                peak = peak.max(members.resident_bytes());
+            }
+        };
+        let p99 = self.puts(members, lists).await?;
+        figures.push(("four long lists", "s", took.as_secs_f64(), AT_MOST));
+        figures.push(("memory of the lists", "MiB", mib(peak - before), AT_MOST));
+        figures.push(("put p99, during the lists", "ms", p99, AT_MOST));
         Ok(())
     }
 
@@ -162,7 +198,7 @@ impl Store {
     ) -> Result<(), BenchError> {
         say(&format!("{}: {} leases", members.name, self.leases));
         let end = now() + Duration::from_secs(u64::from(self.leases) / 2000 + 10);
-        Fill::leases(self.leases, end).run(members).await?;
+        Fill::leases(self.leases, end).run(members, 0).await?;
         let mut client = members.connect(0).await.map_err(BenchError::server("let a client in"))?;
         let late = end.saturating_duration_since(now());
         sleep(late).await;
@@ -172,7 +208,7 @@ impl Store {
                 sleep(Duration::from_millis(50)).await;
             }
             late = end.elapsed();
-            Ok::<_, std::io::Error>(())
+            Ok::<_, io::Error>(())
         };
         let p99 = self.puts(members, gone).await?;
         figures.push(("leases gone after their end", "s", late.as_secs_f64(), AT_MOST));
@@ -190,7 +226,7 @@ impl Store {
             let many_took = many.round(members).await?;
             drop(many);
             let mut one = Watchers::open(members, self.watches / 10, true).await?;
-            Ok::<_, std::io::Error>((bytes, many_took, one.round(members).await?))
+            Ok::<_, io::Error>((bytes, many_took, one.round(members).await?))
         };
         let (bytes, many_took, one_took) = measured.await.map_err(failed)?;
         let cpu = members.cpu().saturating_sub(cpu);
@@ -206,13 +242,19 @@ impl Store {
     async fn puts<T>(
         &self,
         members: &Members,
-        event: impl Future<Output = T>,
+        event: impl Future<Output = io::Result<T>>,
     ) -> Result<f64, BenchError> {
         let mut clients = Generator::connect(&members.clients, CONNECTIONS).await?;
         let running = clients.begin(Request::Put, Pace::Open { rate: self.rate }, STRETCH);
-        tokio::join!(event, sleep(STRETCH));
+        let (happened, ()) = tokio::join!(event, sleep(STRETCH));
+        happened.map_err(BenchError::server("serve beside puts"))?;
         Ok(running.finish(&mut clients).await?.times.per_mille_us(990) / 1e3)
     }
+}
+
+/// No event: a calm store.
+fn nothing() -> impl Future<Output = io::Result<()>> {
+    std::future::ready(Ok(()))
 }
 
 /// At least as good as etcd.

@@ -4,16 +4,17 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::clock::now;
 use crate::connection::Connection;
 use crate::error::BenchError;
 use crate::members::Members;
-use crate::wire::{bytes_of, field, number, number_of};
+use crate::wire::{END_STREAM, bytes_of, field, number, number_of};
 
 /// Keys to write, many in a transaction.
 #[derive(Clone, Copy)]
-pub(super) struct Fill {
+pub(crate) struct Fill {
     count: u32,
     /// When the lease of each key ends, if it has one of its own.
     end: Option<Instant>,
@@ -29,7 +30,7 @@ const KEYS: u32 = 100;
 const VALUE_BYTES: usize = 100;
 
 impl Fill {
-    pub(super) const fn keys(count: u32) -> Self {
+    pub(crate) const fn keys(count: u32) -> Self {
         Self { count, end: None }
     }
 
@@ -38,10 +39,11 @@ impl Fill {
         Self { count, end: Some(end) }
     }
 
-    pub(super) async fn run(self, members: &Members) -> Result<(), BenchError> {
+    /// Writes through the member at that place.
+    pub(crate) async fn run(self, members: &Members, place: usize) -> Result<(), BenchError> {
         let mut clients = JoinSet::new();
         for client in 0..CLIENTS {
-            let connection = members.connect(0).await.map_err(BenchError::server("serve"))?;
+            let connection = members.connect(place).await.map_err(BenchError::server("serve"))?;
             clients.spawn(self.write(connection, client));
         }
         while let Some(written) = clients.join_next().await {
@@ -105,8 +107,9 @@ pub(super) async fn count_leased(client: &mut Connection) -> io::Result<u64> {
     Ok(number_of(&client.call("/etcdserverpb.KV/Range", &all).await?, 4))
 }
 
-/// Lists the first keys in pages, as Kubernetes does.
-pub(super) async fn pages(client: &mut Connection, keys: u32) -> io::Result<()> {
+/// Lists the first keys in pages, as Kubernetes does; gives the mean time of a page.
+pub(super) async fn pages(client: &mut Connection, keys: u32) -> io::Result<Duration> {
+    let (began, mut count) = (now(), 0);
     for first in (0..keys).step_by(PAGE as usize).take(PAGES) {
         let from = name_of(first);
         let range =
@@ -115,9 +118,35 @@ pub(super) async fn pages(client: &mut Connection, keys: u32) -> io::Result<()> 
         if bytes_of(bytes_of(&page, 2), 1) != from.as_bytes() {
             return Err(io::Error::other(format!("a page does not begin with {from}")));
         }
+        count += 1;
+        if began.elapsed() > PAGES_TIME_MAX {
+            break;
+        }
+    }
+    Ok(began.elapsed() / count.max(1))
+}
+
+/// Lists the first keys in one answer, and stops reading for a second after its first bytes.
+pub(super) async fn list(members: &Members, keys: u32) -> io::Result<()> {
+    let mut client = members.connect(0).await?;
+    let range = [field(1, name_of(0).as_bytes()), field(2, name_of(keys).as_bytes())].concat();
+    let stream = client.open("/etcdserverpb.KV/Range").await?;
+    client.send(stream, END_STREAM, &range).await?;
+    let mut bytes = 0;
+    while let Some(part) = client.next_data(stream).await? {
+        if bytes == 0 {
+            sleep(Duration::from_secs(1)).await;
+        }
+        bytes += part.len();
+    }
+    if bytes < keys as usize * VALUE_BYTES {
+        return Err(io::Error::other(format!("a list of {keys} keys has only {bytes} bytes")));
     }
     Ok(())
 }
 
 const PAGE: u32 = 500;
 const PAGES: usize = 200;
+
+/// etcd counts all remaining keys for each page, which takes seconds with ten million.
+const PAGES_TIME_MAX: Duration = Duration::from_secs(10);
