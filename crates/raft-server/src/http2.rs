@@ -5,6 +5,7 @@
 //! * A client is not read from while much waits to be sent to it. So whatever it asks, pings or
 //!   sets, the memory that it costs is bounded.
 //! * Answers that have data take turns, a frame each: a small one does not wait for a large one.
+//!   Connections of one thread take turns, too.
 //! * Requests that stall, and answers that are not read, are cancelled after a time limit.
 //!
 //! The protocol itself is in `raft-http2`. Read next: `http2/stream.rs`, one request and its
@@ -19,13 +20,14 @@ mod stream;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raft_http2::{Connection, ErrorCode, Event, Limits};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep};
 
 use self::ready_set::ReadySet;
@@ -119,6 +121,7 @@ impl Http2 {
     }
 
     fn serve(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut written = 0;
         for _ in 0..ROUNDS {
             let was_listening = self.is_listening();
             let is_heard = match self.hear(context)? {
@@ -128,8 +131,13 @@ impl Http2 {
             };
             loop {
                 self.drive();
-                if self.connection.output().is_empty() || self.speak(context)?.is_pending() {
+                if self.connection.output().is_empty() {
                     break;
+                }
+                let Poll::Ready(bytes) = self.speak(context)? else { break };
+                written += bytes;
+                if written >= WRITTEN_BYTES_MAX {
+                    return yield_thread(context);
                 }
             }
             let is_all_said =
@@ -144,9 +152,7 @@ impl Http2 {
                 return Poll::Pending;
             }
         }
-        // Others are served by this thread, too.
-        context.waker().wake_by_ref();
-        Poll::Pending
+        yield_thread(context)
     }
 
     /// The error for a connection that the client closed.
@@ -265,8 +271,8 @@ impl Http2 {
         }
     }
 
-    /// Sends what can be sent at once.
-    fn speak(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Sends what can be sent at once. Gives how many bytes that were.
+    fn speak(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let output = self.connection.output();
         // Answers may have waited for this.
         self.has_room |= output.len() >= DATA_BYTES_MAX;
@@ -277,7 +283,7 @@ impl Http2 {
         output.drain(..written);
         self.review.full = 0;
         self.is_unflushed = true;
-        Poll::Ready(Ok(()))
+        Poll::Ready(Ok(written))
     }
 
     /// Cancels streams that are late, if a check is due. Returns whether there may be something to
@@ -364,6 +370,16 @@ impl Review {
     }
 }
 
+/// Polls the task again after the other connections of this thread. A task that only woke itself
+/// would run 61 times before tokio looks at their sockets.
+fn yield_thread<T>(context: &mut Context<'_>) -> Poll<T> {
+    _ = pin!(yield_now()).poll(context);
+    Poll::Pending
+}
+
+/// What a connection writes before others have their turn: some hundred microseconds of encoding.
+const WRITTEN_BYTES_MAX: usize = 64 << 10;
+
 /// Reads in which a connection may find something, before others have their turn.
 const ROUNDS: usize = 4;
 
@@ -389,3 +405,28 @@ const fn looks_in(time: Duration) -> u64 {
 
 /// No further check is needed.
 const FOREVER: Duration = Duration::from_hours(24 * 365);
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::io::Write as _;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_yields_lets_a_request_on_another_one_be_read() {
+        let (mut client, server) = UnixStream::pair().unwrap();
+        server.set_nonblocking(true).unwrap();
+        let server = tokio::net::UnixStream::from_std(server).unwrap();
+        let other = tokio::spawn(async move { server.readable().await });
+        client.write_all(b"request").unwrap();
+        let mut turns = 0;
+        let busy = poll_fn(move |context| {
+            turns += 1;
+            if other.is_finished() { Poll::Ready(turns) } else { yield_thread(context) }
+        });
+        let turns = tokio::spawn(busy).await.unwrap();
+        assert!(turns <= 3, "the request waited for {turns} turns");
+    }
+}
