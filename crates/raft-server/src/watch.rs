@@ -22,7 +22,7 @@ use tokio::task::yield_now;
 
 use self::index::Index;
 pub(crate) use self::index::Keys;
-pub(crate) use self::stream::{Refused, WatchStream};
+pub(crate) use self::stream::{ANSWERS_MAX, Refused, WatchStream};
 
 /// All watches of a member.
 #[derive(Debug)]
@@ -197,7 +197,9 @@ impl Watchers {
         let from = watch.from.max(missed.until + 1);
         progress.watches.add(keys, Watch { from, ..watch });
         // Other watches may be behind, and there may be no further command that wakes them.
-        self.news.notify_one();
+        if progress.until < self.store.revision() {
+            self.news.notify_one();
+        }
         Ok((missed, Some(from)))
     }
 

@@ -12,7 +12,7 @@ use super::Api;
 use crate::auth::Caller;
 use crate::grpc::{Streamed, needs_leader};
 use crate::memory_budget::Reservation;
-use crate::watch::{Refused, WatchStream};
+use crate::watch::{ANSWERS_MAX, Refused, WatchStream};
 
 #[async_trait]
 impl Watch for Api {
@@ -35,6 +35,3 @@ impl Watch for Api {
         Ok(Response::new(ReceiverStream::new(waiting)))
     }
 }
-
-/// Answers that wait for the client to take them; what comes after them waits in a mailbox.
-const ANSWERS_MAX: usize = 4;

@@ -72,7 +72,7 @@ fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
-/// All watches by what they watch.
+/// All watches by what they watch. Those of one key or prefix are in the order of their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     keys: BTreeMap<Bytes, Vec<Watch>>,
@@ -91,7 +91,7 @@ impl Index {
         // Most keys have one watch, and a vector would begin with room for four.
         let room = || Vec::with_capacity(1);
         match keys.kind {
-            Kind::One => self.keys.entry(keys.key.clone()).or_insert_with(room).push(watch),
+            Kind::One => insert(self.keys.entry(keys.key.clone()).or_insert_with(room), watch),
             Kind::Prefix => {
                 let prefix = keys.prefix();
                 let len = prefix.len();
@@ -99,7 +99,7 @@ impl Index {
                 if watches.is_empty() {
                     *self.lens.entry(len).or_default() += 1;
                 }
-                watches.push(watch);
+                insert(watches, watch);
             }
             Kind::Other => self.others.push((keys.clone(), watch)),
         }
@@ -139,10 +139,16 @@ impl Index {
     }
 }
 
+fn insert(watches: &mut Vec<Watch>, watch: Watch) {
+    watches.insert(watches.partition_point(|other| other.number < watch.number), watch);
+}
+
 /// Returns whether it was the last one there.
 fn remove(watches: &mut BTreeMap<Bytes, Vec<Watch>>, key: &Bytes, number: u64) -> bool {
     let Some(here) = watches.get_mut(key) else { return false };
-    here.retain(|watch| watch.number != number);
+    if let Ok(place) = here.binary_search_by_key(&number, |watch| watch.number) {
+        here.remove(place);
+    }
     here.is_empty() && watches.remove(key).is_some()
 }
 
@@ -152,6 +158,21 @@ mod tests {
 
     fn keys(key: &'static [u8], range_end: &'static [u8]) -> Option<Keys> {
         Keys::new(Bytes::from_static(key), Bytes::from_static(range_end))
+    }
+
+    /// A watch that had fallen behind is added again after younger ones.
+    #[test]
+    fn watches_of_one_key_are_removed_in_whatever_order_they_came() {
+        let (mut index, key) = (Index::default(), keys(b"k", b"").unwrap());
+        for number in [5, 7, 1, 6, 2] {
+            index.add(&key, Watch { number, from: 0, queue: std::sync::Arc::default() });
+        }
+        for number in [1, 7, 2, 3] {
+            index.remove(&key, number);
+        }
+        let mut left = Vec::new();
+        index.each(|watch| left.push(watch.number));
+        assert_eq!(left, [5, 6]);
     }
 
     /// Each kind of range finds its keys and no others, and leaves nothing behind.

@@ -36,7 +36,7 @@ pub(crate) struct WatchStream {
     pub(crate) caller: Option<Caller>,
     /// Why the client may not watch; as in etcd, the answer to each watch has the reason.
     pub(crate) refused: Option<Refused>,
-    pub(crate) answers: Sender<Result<WatchResponse, Status>>,
+    pub(crate) answers: Answers,
     /// Memory of the stream, including the keys of its watches.
     pub(crate) reservation: Option<Arc<Reservation>>,
     /// Whether the stream ends when there is no leader (metadata `hasleader`).
@@ -58,8 +58,8 @@ struct WatchStreamContext {
     ids: BTreeMap<u64, i64>,
     /// Watches that are not live. There may be thousands, and most events match few of them.
     behind: BTreeSet<i64>,
-    /// Watches with progress notifications.
-    progressing: BTreeSet<i64>,
+    /// No progress notification is due before; `None` if no watch wants them.
+    progress_due: Option<Instant>,
     next_id: i64,
 }
 
@@ -88,6 +88,8 @@ struct Options {
 /// The client has disconnected.
 struct Gone;
 
+type Answers = Sender<Result<WatchResponse, Status>>;
+
 type SendResult = Result<(), Gone>;
 
 impl WatchStream {
@@ -100,7 +102,7 @@ impl WatchStream {
             watches: BTreeMap::new(),
             ids: BTreeMap::new(),
             behind: BTreeSet::new(),
-            progressing: BTreeSet::new(),
+            progress_due: None,
             next_id: 0,
         };
         let Err(status) = context.run(&mut requests).await else {
@@ -120,7 +122,7 @@ impl WatchStreamContext {
         let mut is_silent = false;
         loop {
             let Ok(is_behind) = self.send_queued().await else { return Ok(()) };
-            let due = self.due();
+            let due = self.progress_due;
             let said = tokio::select! {
                 biased;
                 () = asked_to_stop(&mut stopping) => {
@@ -179,7 +181,8 @@ impl WatchStreamContext {
         self.ids.insert(number, id);
         self.behind.insert(id);
         if request.progress_notify {
-            self.progressing.insert(id);
+            let interval = self.with.member.config.clients.progress_interval;
+            self.progress_due.get_or_insert(told_at + interval);
         }
         let options = Options {
             no_put: request.filters.contains(&FilterType::Noput.into()),
@@ -243,7 +246,6 @@ impl WatchStreamContext {
         let Some(watch) = self.watches.remove(&id) else { return false };
         self.ids.remove(&watch.number);
         self.behind.remove(&id);
-        self.progressing.remove(&id);
         if let Some(reservation) = &self.with.reservation {
             reservation.shrink(bytes_of(&watch.keys));
         }
@@ -262,10 +264,13 @@ impl WatchStreamContext {
     async fn send_queued(&mut self) -> Result<bool, Gone> {
         self.take_queued().await?;
         let behind: Vec<i64> = self.behind.iter().copied().collect();
-        let mut is_behind = false;
+        let (mut is_behind, revision) = (false, self.revision());
         for id in behind {
+            let has_history = self.watches.get(&id).is_some_and(|watch| watch.next <= revision);
             is_behind |= self.read_history(id).await?;
-            yield_now().await;
+            if has_history {
+                yield_now().await;
+            }
         }
         Ok(is_behind)
     }
@@ -402,17 +407,12 @@ impl WatchStreamContext {
                 }
             }
         }
+        let wanting = self.watches.values().filter(|watch| watch.options.progress_notify);
+        self.progress_due = wanting.map(|watch| watch.told_at + interval).min();
         for watch_id in quiet {
             self.answer(WatchResponse { watch_id, ..Default::default() }, revision).await?;
         }
         Ok(())
-    }
-
-    /// When the next progress notification is due.
-    fn due(&self) -> Option<Instant> {
-        let interval = self.with.member.config.clients.progress_interval;
-        let noted = self.progressing.iter().filter_map(|id| self.watches.get(id));
-        noted.map(|watch| watch.told_at + interval).min()
     }
 
     fn revision(&self) -> i64 {
@@ -422,7 +422,7 @@ impl WatchStreamContext {
     async fn answer(&self, response: WatchResponse, revision: i64) -> SendResult {
         let header = self.with.member.header(revision);
         let response = WatchResponse { header, ..response };
-        self.with.answers.send(Ok(response)).await.map_err(|_| Gone)?;
+        send(&self.with.answers, response).await?;
         self.with.streamed.sent();
         Ok(())
     }
@@ -445,6 +445,16 @@ impl Open {
             EventKind::Delete => !self.options.no_delete,
         }
     }
+}
+
+/// Queues a response. Small ones leave together, in one write; a large one waits until few others
+/// are queued, which bounds the memory of a client that does not read.
+async fn send(answers: &Answers, response: WatchResponse) -> SendResult {
+    let is_small = response.encoded_len() <= SMALL_ANSWER_BYTES;
+    let free = if is_small { 1 } else { ANSWERS_MAX - LARGE_ANSWERS_MAX + 1 };
+    let mut permits = answers.reserve_many(free).await.map_err(|_| Gone)?;
+    permits.next().ok_or(Gone)?.send(Ok(response));
+    Ok(())
 }
 
 /// What a watch costs for as long as it lasts.
@@ -484,6 +494,13 @@ fn as_go_shows(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
+/// Responses that wait for the client to take them; later events wait in the event queue.
+pub(crate) const ANSWERS_MAX: usize = 64;
+
+/// So many of them may be larger than [`SMALL_ANSWER_BYTES`].
+const LARGE_ANSWERS_MAX: usize = 4;
+const SMALL_ANSWER_BYTES: usize = 4 << 10;
+
 /// What a watch costs beside its keys.
 const WATCH_OVERHEAD_BYTES: u64 = 512;
 
@@ -495,3 +512,20 @@ const PROGRESS_TRIES: usize = 4;
 
 /// A response with more is followed by another one. Many clients take 4 MiB at most.
 const PART_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn many_small_responses_wait_for_a_client_but_few_large_ones() {
+        for (bytes, expected) in [(100, ANSWERS_MAX), (SMALL_ANSWER_BYTES, LARGE_ANSWERS_MAX)] {
+            let (answers, _unread) = tokio::sync::mpsc::channel(ANSWERS_MAX);
+            let response = WatchResponse { cancel_reason: "x".repeat(bytes), ..Default::default() };
+            let queued = std::iter::from_fn(|| send(&answers, response.clone()).now_or_never());
+            assert_eq!(queued.count(), expected, "responses of {bytes} bytes");
+        }
+    }
+}
