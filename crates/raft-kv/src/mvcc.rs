@@ -207,6 +207,6 @@ pub(crate) fn as_u64(len: usize) -> u64 {
 /// The same for all, so that members agree on it.
 const VERSION_BYTES: u64 = 56;
 /// What a key takes in the index: a slot in a leaf three quarters full.
-const SLOT_BYTES: u64 = 32;
+const SLOT_BYTES: u64 = 24;
 /// What a change takes in the history.
-const CHANGE_BYTES: u64 = 32;
+const CHANGE_BYTES: u64 = 16;

@@ -12,9 +12,13 @@ use core::cmp::Ordering;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 use core::ops::{Deref, Range};
-use std::sync::Arc;
 
 use bytes::Bytes;
+use triomphe::ThinArc;
+
+/// Counted bytes. The pointer has half the size of `Arc<[u8]>`, and the store has three for each
+/// key.
+pub(crate) type Allocation = ThinArc<(), u8>;
 
 /// The immutable bytes of a key or a value; a clone shares them.
 ///
@@ -30,18 +34,18 @@ use bytes::Bytes;
 #[derive(Clone, Default)]
 pub struct SharedBytes {
     /// `None` if there are no bytes, which needs no memory.
-    whole: Option<Arc<[u8]>>,
+    whole: Option<Allocation>,
     range: Range<usize>,
 }
 
 impl SharedBytes {
     /// Returns the bytes.
     pub fn as_slice(&self) -> &[u8] {
-        self.whole.as_ref().map_or(&[], |whole| &whole[self.range.clone()])
+        self.whole.as_ref().map_or(&[], |whole| &whole.slice[self.range.clone()])
     }
 
-    pub(crate) fn part_of(whole: &Arc<[u8]>, range: Range<usize>) -> Self {
-        Self { whole: (!range.is_empty()).then(|| Arc::clone(whole)), range }
+    pub(crate) fn part_of(whole: &Allocation, range: Range<usize>) -> Self {
+        Self { whole: (!range.is_empty()).then(|| whole.clone()), range }
     }
 }
 
@@ -87,7 +91,8 @@ impl AsRef<[u8]> for SharedBytes {
 
 impl From<&[u8]> for SharedBytes {
     fn from(bytes: &[u8]) -> Self {
-        Self { whole: (!bytes.is_empty()).then(|| Arc::from(bytes)), range: 0..bytes.len() }
+        let whole = (!bytes.is_empty()).then(|| Allocation::from_header_and_slice((), bytes));
+        Self { whole, range: 0..bytes.len() }
     }
 }
 

@@ -4,12 +4,22 @@
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::time::Duration;
 
+use mimalloc::MiMalloc;
 use raft_server::command::{Command, check_config};
 use raft_server::config::Config;
 use raft_server::recover::chain;
 use raft_server::shutdown::Shutdown;
 use raft_server::{demo, dev, logging, recover, restore, server};
+
+/// glibc's allocator would keep what a compaction frees until the process ends.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+/// How long freed memory is kept for reuse, in milliseconds. With the default of a second, one
+/// thread would return all that a large compaction frees at once, and stall its requests.
+const PURGE_DELAY_MS: std::ffi::c_long = 25;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> =
@@ -52,12 +62,22 @@ fn serve(config: Config) -> ExitCode {
             Ok(shutdown) => shutdown,
             Err(error) => return failed(&error, 1),
         };
+        tokio::spawn(return_freed_memory());
         let stop = async { _ = shutdown.requested().await };
         match server::serve(config, stop).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error, error.exit_status()),
         }
     })
+}
+
+async fn return_freed_memory() {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        // The allocator has no thread of its own, so an idle member would keep the last part.
+        mimalloc::collect(false);
+    }
 }
 
 fn print(text: &str) -> ExitCode {

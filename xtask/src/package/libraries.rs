@@ -28,7 +28,10 @@ pub(super) fn licences(root: &Path) -> Result<String, Box<dyn Error>> {
         }
         let label = format!("{id} ({})", word("license"));
         let folder = Path::new(word("manifest_path")).parent().ok_or("a manifest has a folder")?;
-        for path in files(folder)? {
+        // A crate that wraps a C library has its licence in the folder of that library.
+        let wrapped = word("name").strip_prefix("lib").and_then(|name| name.strip_suffix("-sys"));
+        let wrapped = wrapped.and_then(|name| files(&folder.join(name)).ok()).unwrap_or_default();
+        for path in files(folder)?.into_iter().chain(wrapped) {
             let name = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
             if path.is_file() && NAMES.iter().any(|start| name.starts_with(start)) {
                 texts.entry(fs::read_to_string(path)?).or_default().push(label.clone());

@@ -18,15 +18,15 @@
 
 use core::fmt;
 use core::ops::Range;
-use std::sync::Arc;
 
 use super::revision::{ChangeNumber, Revision};
 use crate::codec::Sink;
+use crate::shared_bytes::Allocation;
 use crate::{KeyValue, SharedBytes};
 
 /// A key, and what it was from one revision until its next change. A clone shares it.
 #[derive(Clone)]
-pub(crate) struct Version(Arc<[u8]>);
+pub(crate) struct Version(Allocation);
 
 /// What a change makes of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,26 +83,26 @@ impl Version {
         bytes[KEY_START_AT] = u8::try_from(bytes.len()).expect("the head is short");
         bytes.write(key);
         bytes.write(written.value);
-        Self(bytes.into())
+        Self(Allocation::from_header_and_slice((), &bytes))
     }
 
     /// The revision that wrote it.
     pub(crate) fn modified(&self) -> Revision {
-        Revision::new(i64::from_le_bytes(*self.0.first_chunk().expect("it begins with it")))
+        Revision::new(i64::from_le_bytes(*self.0.slice.first_chunk().expect("it begins with it")))
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.0[NUMBERS_AT] == 0
+        self.0.slice[NUMBERS_AT] == 0
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        &self.0[self.key_range()]
+        &self.0.slice[self.key_range()]
     }
 
     pub(crate) fn written(&self) -> Written<'_> {
         let [puts, key_len, lease, age] = self.numbers();
         Written {
-            value: &self.0[self.key_of_len(key_len).end..],
+            value: &self.0.slice[self.key_of_len(key_len).end..],
             lease: lease.cast_signed(),
             created: Revision::new(self.modified().get().wrapping_sub(age.cast_signed())),
             puts: puts.cast_signed(),
@@ -121,7 +121,7 @@ impl Version {
     }
 
     pub(crate) fn key_value(&self) -> KeyValue {
-        let value = SharedBytes::part_of(&self.0, self.key_range().end..self.0.len());
+        let value = SharedBytes::part_of(&self.0, self.key_range().end..self.0.slice.len());
         KeyValue { value, ..self.key_only() }
     }
 
@@ -139,7 +139,7 @@ impl Version {
 
     /// The length of key and value.
     pub(crate) fn content_len(&self) -> usize {
-        self.0.len() - usize::from(self.0[KEY_START_AT])
+        self.0.slice.len() - usize::from(self.0.slice[KEY_START_AT])
     }
 
     fn key_range(&self) -> Range<usize> {
@@ -148,7 +148,7 @@ impl Version {
     }
 
     fn key_of_len(&self, len: u64) -> Range<usize> {
-        let start = usize::from(self.0[KEY_START_AT]);
+        let start = usize::from(self.0.slice[KEY_START_AT]);
         start..start + usize::try_from(len).expect("the key is in memory")
     }
 
@@ -158,7 +158,7 @@ impl Version {
         for number in &mut numbers {
             let mut shift = 0;
             loop {
-                let byte = self.0[at];
+                let byte = self.0.slice[at];
                 *number |= u64::from(byte & 0x7f) << shift;
                 (at, shift) = (at + 1, shift + 7);
                 if byte < 0x80 {
@@ -201,6 +201,6 @@ mod tests {
         let revision = Revision::new(10_000_000);
         let written = Written { value: &[0; 100], lease: 0, created: revision, puts: 1 };
         let links = Links { change: 10_000_000, skip: 10_000_000, depth: 0 };
-        assert!(Version::new(&[0; 30], revision, written, links).0.len() <= 150);
+        assert!(Version::new(&[0; 30], revision, written, links).0.slice.len() <= 150);
     }
 }

@@ -1,5 +1,6 @@
 //! What probes, scrapers and operators ask: HTTP/1.1 on the port that also speaks gRPC.
 
+use raft_api::etcdserverpb as pb;
 use raft_tests::{Cluster, HttpAnswer, Settings, eventually, http};
 
 async fn get(cluster: &Cluster, member: usize, path: &str) -> HttpAnswer {
@@ -85,6 +86,29 @@ fn shown<'a>(metrics: &'a str, series: &str) -> &'a str {
 
 fn value(metrics: &str, series: &str) -> f64 {
     shown(metrics, series).parse().unwrap()
+}
+
+/// No defragmentation or restart is needed for it, and no further write.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compaction_returns_memory_to_the_system() {
+    const WRITES: u32 = 2000;
+    const VALUE_BYTES: u32 = 50_000;
+    let cluster = Cluster::of(1).await;
+    let resident =
+        async || value(&get(&cluster, 0, "/metrics").await.body, "process_resident_memory_bytes");
+    let (client, large) = (cluster.client(0), "v".repeat(VALUE_BYTES as usize));
+    for _ in 0..WRITES {
+        client.write("k", &large).await.unwrap();
+    }
+    let full = resident().await;
+    let compaction = pb::CompactionRequest { revision: WRITES.into(), physical: true };
+    client.compact(compaction).await.unwrap();
+    eventually("two thirds of the history are returned", || async {
+        let returned = full - resident().await;
+        if returned > f64::from(WRITES * VALUE_BYTES / 3 * 2) { Ok(()) } else { Err(returned) }
+    })
+    .await;
 }
 
 /// The series that dashboards and alerts are made from are there, and move with what happens.
