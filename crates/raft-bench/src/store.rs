@@ -238,17 +238,20 @@ impl Store {
         Ok(())
     }
 
-    /// The slowest of a hundred puts while something happens, in milliseconds.
+    /// The slowest of a hundred puts while something happens, in milliseconds; the whole time if no
+    /// put succeeds.
     async fn puts<T>(
         &self,
         members: &Members,
         event: impl Future<Output = io::Result<T>>,
     ) -> Result<f64, BenchError> {
         let mut clients = Generator::connect(&members.clients, CONNECTIONS).await?;
+        let began = now();
         let running = clients.begin(Request::Put, Pace::Open { rate: self.rate }, STRETCH);
         let (happened, ()) = tokio::join!(event, sleep(STRETCH));
         happened.map_err(BenchError::server("serve beside puts"))?;
-        Ok(running.finish(&mut clients).await?.times.per_mille_us(990) / 1e3)
+        let p99 = running.finish(&mut clients).await?.times.per_mille_us(990) / 1e3;
+        Ok(if p99.is_nan() { began.elapsed().as_secs_f64() * 1e3 } else { p99 })
     }
 }
 
