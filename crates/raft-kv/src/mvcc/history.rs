@@ -42,7 +42,8 @@ pub(crate) struct History {
 }
 
 /// So many changes share a pointer: what a freeze copies of the tail, and what is freed at once.
-pub(crate) const SEGMENT_CHANGES: usize = 128;
+/// With its counters a segment has 2 KiB, which allocators do not round up.
+pub(crate) const SEGMENT_CHANGES: usize = 127;
 
 impl History {
     /// The number that the next change gets.
