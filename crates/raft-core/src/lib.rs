@@ -73,7 +73,8 @@
 //! # Caveats
 //!
 //! A wiped disk under an old id is recognised once the leader has recorded the incarnations of the
-//! group, which it does with its first heartbeats.
+//! group, which it does with its first heartbeats. If a majority of the initial members is wiped,
+//! start none of them with the initial membership: they could form a second group.
 #![no_std]
 
 extern crate alloc;

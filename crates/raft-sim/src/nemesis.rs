@@ -501,9 +501,18 @@ impl World {
         self.replace_disk(seat);
         // The only voter of a group is elected without other votes.
         let is_alone = self.swarm.nodes == 1;
-        self.seats[seat].joins =
+        let joins =
             id.get() > self.swarm.nodes || is_alone || self.choices.chance(Site::Members, 500_000);
+        self.seats[seat].joins = joins || self.a_first_member_waits_to_join(seat);
         true
+    }
+
+    /// Whether another first member has a new disk without a membership. With the first entries of
+    /// the log it would vote for this node, and the two would make a group of their own.
+    fn a_first_member_waits_to_join(&self, seat: usize) -> bool {
+        let others = self.seats.iter().filter(|other| other.id != self.seats[seat].id);
+        let mut wiped = others.filter(|o| o.was_replaced && o.id.get() <= self.swarm.nodes);
+        wiped.any(|other| self.oracle.images[place(other.id)].membership().is_none())
     }
 
     /// Whether a member may leave and return with another disk: all nodes can distinguish the two.
