@@ -16,8 +16,8 @@ use core::ops::{Deref, Range};
 use bytes::Bytes;
 use triomphe::ThinArc;
 
-/// Counted bytes. The pointer has half the size of `Arc<[u8]>`, and the store has three for each
-/// key.
+/// Reference-counted bytes. The pointer has half the size of `Arc<[u8]>`, which matters because
+/// index and history hold millions of them.
 pub(crate) type Allocation = ThinArc<(), u8>;
 
 /// The immutable bytes of a key or a value; a clone shares them.

@@ -46,7 +46,7 @@ pub(super) struct Child<T> {
 /// At most so many items in a node: what a write after a freeze copies, on each level. Unit tests
 /// use a small one, so that a few keys make a tree with everything in it.
 ///
-/// A node has room for one more, which makes 1 KiB: allocators round a little more up by a quarter.
+/// A leaf reserves one more, so each of its vectors has 1 KiB, a size class of allocators.
 pub(super) const ITEMS_MAX: usize = if cfg!(test) { 8 } else { 127 };
 /// A child with fewer items is joined with a neighbour.
 const ITEMS_MIN: usize = ITEMS_MAX / 4;
