@@ -68,7 +68,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: raftd}
       containers:
         - name: raftd
-          image: raftd:0.1.1
+          image: raftd:0.2.0
           command:
             - raftd
             - --name=$(POD)

@@ -34,7 +34,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
     - --watch-progress-notify-interval=5s
-    image: raftd:0.1.1
+    image: raftd:0.2.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

@@ -7,4 +7,4 @@ spec:
     runAsGroup: 0
   containers:
     - name: etcd
-      image: raftd:0.1.1
+      image: raftd:0.2.0
