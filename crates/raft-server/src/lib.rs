@@ -65,6 +65,7 @@ pub mod metered_io;
 pub mod metrics;
 #[cfg(test)]
 mod pages;
+mod peers;
 pub mod quota;
 mod readiness;
 pub mod recover;

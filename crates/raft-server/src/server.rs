@@ -14,7 +14,7 @@ use std::time::Duration;
 use raft_runtime::{
     Corruption, FileOptions, FileStorage, GroupId, Halted, Host, Keyring, KeyringError, Limits,
     Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport, Restored, SnapshotPolicy,
-    StartError, Storage as _, StorageError, SyncMode, TcpConfig, TcpTransport,
+    StartError, Storage as _, StorageError, SyncMode,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, SetOnce, watch};
@@ -25,7 +25,7 @@ use crate::backup::BACKUPS_MAX;
 use crate::client_port::{ClientPort, Scope};
 use crate::clients::{ClientListener, accept};
 use crate::compaction::compact_periodically;
-use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION, Url};
+use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::corruption::compare_data;
 use crate::data_dir;
 use crate::join::{self, MemberIdentity};
@@ -35,6 +35,7 @@ use crate::log::Log;
 use crate::logging::{name_member, open_outputs};
 use crate::member::Member;
 use crate::metrics::Metrics;
+use crate::peers;
 use crate::quota::Quota;
 use crate::readiness::{announce_when_ready, notify};
 use crate::recover::act::{FENCE, Fence, fence_of};
@@ -400,19 +401,7 @@ fn start_node(
     storage: FileStorage,
     identity: MemberIdentity,
 ) -> Result<(Arc<Member>, Host), ServeError> {
-    let peers = config.listen_peer_urls.first();
-    let listen = peers.map_or_else(|| "127.0.0.1:2380".to_owned(), Url::authority);
-    let transport = TcpTransport::new(TcpConfig {
-        // A member that was down may be contacted first by a leader that joined since (§6).
-        strangers: raft_runtime::UnknownPeerPolicy::Welcome,
-        protection: config.ports.peers.clone(),
-        advertise: config.initial_advertise_peer_urls.first().map(Url::authority),
-        // The largest command must fit into a frame, or nothing behind it is ever replicated.
-        frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
-        ..TcpConfig::listening(listen)
-    });
-    let urls = config.initial_cluster.values().flatten();
-    let transport = transport.with_fallback_addresses(urls.map(Url::authority).collect());
+    let transport = peers::transport(&config);
     let is_extensive = config.has_extensive_metrics;
     let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
     let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
