@@ -191,8 +191,8 @@ pub struct AppendEntriesResponse {
     pub round: Round,
     /// The result of the request.
     pub result: AppendResult,
-    /// Whether the disk of the sender has space for proposals. A leader without it transfers
-    /// leadership.
+    /// Whether the sender is fit to lead: its disk has space for proposals, and its host does not
+    /// keep it from leading. A leader that is not fit transfers leadership to a node that is.
     pub has_room: bool,
 }
 

@@ -99,6 +99,20 @@ impl RaftNode {
         self.finish();
     }
 
+    /// Selects the commands that a leader accepts although its disk has no room
+    /// ([`handle_room`](Self::handle_room)), such as those that free space. The host passes `None`
+    /// when the reserve is used up, too.
+    pub fn reserve_for(&mut self, uses_reserve: Option<fn(&[u8]) -> bool>) {
+        self.state.common.uses_reserve = uses_reserve;
+    }
+
+    /// Keeps this node from leading, or allows it again. It starts no election unless it is the
+    /// only voter or [`campaign`](Self::campaign) is called, and as a leader it hands over as soon
+    /// as another voter is fit to lead. It still votes and acknowledges entries.
+    pub fn avoid_leading(&mut self, avoids: bool) {
+        self.state.common.avoids_leading = avoids;
+    }
+
     /// Reports that the connection to a peer was lost, possibly with messages.
     pub fn handle_unreachable(&mut self, now: Time, peer: NodeId) {
         self.advance(now);

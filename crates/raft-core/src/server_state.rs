@@ -53,6 +53,10 @@ pub(crate) struct ServerState {
     pub(crate) broadcast_time: Duration,
     /// Whether the disk has more free space than the group needs to keep running.
     pub(crate) has_disk_room: bool,
+    /// Selects the commands that a leader appends also without that space.
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
+    /// Whether the host wants this node not to lead.
+    pub(crate) avoids_leading: bool,
     /// The latest time that the host passed in.
     pub(crate) now: Time,
     pub(crate) rng: Rng,
@@ -93,6 +97,8 @@ impl ServerState {
             unreachable: BTreeSet::new(),
             broadcast_time: Duration::ZERO,
             has_disk_room: true,
+            uses_reserve: None,
+            avoids_leading: false,
             now: Time::ZERO,
             epoch,
             forwarding: Forwarding::new(me.node, boot, hard.term),
@@ -186,6 +192,21 @@ impl ServerState {
     /// Whether a membership change is under way: not committed yet, or between two memberships.
     pub(crate) fn is_changing(&self) -> bool {
         self.membership.is_joint() || self.membership.id().index > self.commit_index
+    }
+
+    /// Whether a leader may append this command, as far as its disk is concerned.
+    pub(crate) fn has_disk_room_for(&self, command: &[u8]) -> bool {
+        self.has_disk_room || self.uses_reserve.is_some_and(|uses_reserve| uses_reserve(command))
+    }
+
+    /// Whether this node leaves elections to the other voters. A lone voter has no others.
+    pub(crate) fn declines_to_campaign(&self) -> bool {
+        self.avoids_leading && !self.is_lone_voter()
+    }
+
+    /// Whether this node is a good choice for a leader that hands over. Its answers say so.
+    pub(crate) const fn is_fit_to_lead(&self) -> bool {
+        self.has_disk_room && !self.avoids_leading
     }
 
     /// Whether a committed change took the vote of this node (thesis §4.2.2).

@@ -86,12 +86,12 @@ impl RaftNode {
             Body::AppendEntries(request) => {
                 let (hint, rejected) = (EntryId::ZERO, request.slice.prev().index);
                 let result = AppendResult::Conflict { hint, rejected };
-                let (round, has_room) = (request.round, common.has_disk_room);
+                let (round, has_room) = (request.round, common.is_fit_to_lead());
                 Body::AppendEntriesResponse(AppendEntriesResponse { round, result, has_room })
             }
             Body::InstallSnapshot(offer) => {
                 let result = AppendResult::Conflict { hint: EntryId::ZERO, rejected: Index::ZERO };
-                let (round, has_room) = (offer.round, common.has_disk_room);
+                let (round, has_room) = (offer.round, common.is_fit_to_lead());
                 Body::AppendEntriesResponse(AppendEntriesResponse { round, result, has_room })
             }
             Body::PreVote(_) => Body::PreVoteResponse(PreVoteResponse { granted: false }),

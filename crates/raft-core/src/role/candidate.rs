@@ -118,6 +118,9 @@ impl Candidate {
         if common.is_disk_stalled() {
             return Transition::Follow { leader: None, cause: RoleCause::DiskStalled };
         }
+        if common.declines_to_campaign() {
+            return Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
+        }
         mark!("campaign-without-result");
         let ballot = if common.config.pre_vote { Ballot::PreVote } else { Ballot::Vote };
         Transition::Campaign(ballot, RoleCause::Election(ElectionCause::NoResult))

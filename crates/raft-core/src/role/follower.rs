@@ -192,7 +192,7 @@ impl Follower {
         request: &AppendEntries,
         result: AppendResult,
     ) -> AppendEntriesResponse {
-        AppendEntriesResponse { round: request.round, result, has_room: common.has_disk_room }
+        AppendEntriesResponse { round: request.round, result, has_room: common.is_fit_to_lead() }
     }
 
     fn answer(
@@ -304,7 +304,7 @@ impl Follower {
             out.dropped("not asked by the leader, or without a vote");
             return Transition::Stay;
         }
-        if common.is_disk_stalled() {
+        if common.is_disk_stalled() || common.declines_to_campaign() {
             return Transition::Stay;
         }
         mark!("asked-to-take-over");
@@ -437,6 +437,10 @@ impl Follower {
         }
         if !common.may_campaign() || common.is_disk_stalled() {
             // A learner does not campaign (thesis §4.2.1), nor does a node whose disk is stalled.
+            self.reset_election_timer(common);
+            return Transition::Stay;
+        }
+        if common.declines_to_campaign() {
             self.reset_election_timer(common);
             return Transition::Stay;
         }

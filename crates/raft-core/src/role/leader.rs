@@ -127,7 +127,7 @@ impl Leader {
         if let Some(to) = self.successor() {
             return Err(ProposeError::Transferring { to });
         }
-        if !common.has_disk_room {
+        if !common.has_disk_room_for(payload.bytes()) {
             return Err(ProposeError::StorageFull);
         }
         let max = common.config.limits.uncommitted_bytes_max;
@@ -164,7 +164,7 @@ impl Leader {
             }
             if self.transfer.is_some() {
                 refused.push((origin.ticket, RefusedProposal::NotLeader));
-            } else if !common.has_disk_room {
+            } else if !common.has_disk_room_for(payload.bytes()) {
                 refused.push((origin.ticket, RefusedProposal::StorageFull));
             } else if payload.bytes().len() as u64 > command_max {
                 refused.push((origin.ticket, RefusedProposal::TooLarge));
@@ -469,7 +469,7 @@ impl Leader {
         common.broadcast_time = self.broadcast_time(common);
         self.end_transfer(common, out);
         self.maintain_membership(common, out);
-        self.transfer_if_disk_full(common, out);
+        self.transfer_if_unfit(common, out);
         self.transfer_to_preferred(common, out);
         self.heartbeat(common, out);
         Transition::Stay

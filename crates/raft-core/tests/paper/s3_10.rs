@@ -173,3 +173,31 @@ fn s3_10_a_leader_with_a_full_disk_makes_way() {
     leader.hears_matched(to(&sent, 3)[0]);
     assert_eq!(words(&leader.times_out()), [3], "it has room");
 }
+
+/// The host of a node has found its state to be wrong.
+#[test]
+fn a_node_that_avoids_leading_starts_no_election_and_still_votes() {
+    let mut node = Bench::with_log(3, 1, &[1]);
+    node.raft.avoid_leading(true);
+    let answers = node.hears(2, 1, append(at(1, 1), &[1], 1));
+    let says_unfit = |message: &raft_core::Message| matches!(&message.body, Body::AppendEntriesResponse(answer) if !answer.has_room);
+    assert!(answers.iter().any(says_unfit), "the leader prefers another successor");
+    node.hears(2, 1, Body::TimeoutNow);
+    node.times_out();
+    assert_eq!((node.role(), node.term()), (RoleName::Follower, 1));
+    assert_eq!(vote_in(&node.hears(3, 2, vote_for_me(at(2, 1)))), Some(true));
+    node.raft.avoid_leading(false);
+    node.times_out();
+    assert_eq!(node.role(), RoleName::Candidate);
+    node.raft.avoid_leading(true);
+    node.times_out();
+    assert_eq!(node.role(), RoleName::Follower, "a candidate does not try again");
+}
+
+#[test]
+fn a_leader_that_avoids_leading_hands_over() {
+    let mut leader = Bench::leading(3);
+    assert_eq!(words(&leader.times_out()), [0; 0]);
+    leader.raft.avoid_leading(true);
+    assert_eq!(words(&leader.times_out()).len(), 1);
+}

@@ -63,7 +63,7 @@ impl Leader {
         common.commit_index() < last
             || self.reads.want_round()
             || self.transfer.is_some()
-            || !common.has_disk_room
+            || !common.is_fit_to_lead()
             || !common.membership.promotions().is_empty()
             || self.departing().next().is_some()
             || !self.progress.values().all(|progress| progress.is_idle(last))

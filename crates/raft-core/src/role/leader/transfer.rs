@@ -58,10 +58,10 @@ impl Leader {
         best.map(|(node, _)| node)
     }
 
-    /// A leader whose disk is full accepts no proposals. It transfers leadership to a voter with
-    /// free space, if there is one.
-    pub(super) fn transfer_if_disk_full(&mut self, common: &ServerState, out: &mut Outbox) {
-        if common.has_disk_room || self.is_transfer_blocked(common) {
+    /// A leader whose disk is full, or whose host wants it not to lead, transfers leadership to a
+    /// voter that is fit to lead, if there is one.
+    pub(super) fn transfer_if_unfit(&mut self, common: &ServerState, out: &mut Outbox) {
+        if common.is_fit_to_lead() || self.is_transfer_blocked(common) {
             return;
         }
         let has_room = |node: &NodeId| self.progress.get(node).is_some_and(|it| it.has_room);
