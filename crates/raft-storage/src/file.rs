@@ -306,6 +306,20 @@ impl FileStorage {
         });
         self.own(wal, Scrub::new(Vec::new()), identity, process)
     }
+
+    /// Whether the free space is at least the reserve divided by `divisor`.
+    fn has_part_of_reserve(&self, divisor: u64) -> bool {
+        let State::Owned { wal, .. } = &self.state else { return true };
+        // On a file system that does not report free space, only a failed write shows that it is
+        // full.
+        // The log may be on a file system of its own.
+        [&self.root, &self.root.join("wal")].into_iter().all(|directory| {
+            let free = self.disk.free_bytes(directory).unwrap_or(u64::MAX);
+            let total = self.disk.total_bytes(directory).unwrap_or(u64::MAX);
+            let needed = (RESERVE_SEGMENTS * self.options.segment_bytes).min(total / RESERVE_SHARE);
+            free.saturating_add(wal.filled_bytes()) >= needed / divisor
+        })
+    }
 }
 
 impl Storage for FileStorage {
@@ -426,16 +440,11 @@ impl Storage for FileStorage {
     }
 
     fn has_room(&self) -> bool {
-        let State::Owned { wal, .. } = &self.state else { return true };
-        // On a file system that does not report free space, only a failed write shows that it is
-        // full.
-        // The log may be on a file system of its own.
-        [&self.root, &self.root.join("wal")].into_iter().all(|directory| {
-            let free = self.disk.free_bytes(directory).unwrap_or(u64::MAX);
-            let total = self.disk.total_bytes(directory).unwrap_or(u64::MAX);
-            let needed = (RESERVE_SEGMENTS * self.options.segment_bytes).min(total / RESERVE_SHARE);
-            free.saturating_add(wal.filled_bytes()) >= needed
-        })
+        self.has_part_of_reserve(1)
+    }
+
+    fn has_reserve(&self) -> bool {
+        self.has_part_of_reserve(RESERVE_KEPT_SHARE)
     }
 
     fn stats(&self) -> StorageStats {
@@ -519,6 +528,9 @@ const RESERVE_SEGMENTS: u64 = 4;
 
 /// or this part of a small disk.
 const RESERVE_SHARE: u64 = 10;
+
+/// No command uses this last part of the reserve, so that elections always have space.
+const RESERVE_KEPT_SHARE: u64 = 8;
 
 /// Makes durable what a killed process may have left of `SUPER` in memory only: its name, and
 /// copies it did not sync. An update over copies that are not durable could tear all four.

@@ -118,6 +118,12 @@ pub trait Storage: Send {
         true
     }
 
+    /// Whether there is space for the few commands that an application needs on a disk without
+    /// room ([`RaftNode::reserve_for`](raft_core::RaftNode::reserve_for)).
+    fn has_reserve(&self) -> bool {
+        self.has_room()
+    }
+
     /// Whether this storage compares payloads with their checksums when it writes and when it reads
     /// them. Then a node does not compare them again when it applies them: it only applies entries
     /// that were written.
@@ -210,6 +216,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn has_room(&self) -> bool {
         (**self).has_room()
+    }
+
+    fn has_reserve(&self) -> bool {
+        (**self).has_reserve()
     }
 
     fn verifies_payloads(&self) -> bool {
