@@ -70,6 +70,7 @@ pub(crate) struct GroupSettings {
     pub(crate) session_limits: SessionLimits,
     pub(crate) trace_one_in: u64,
     pub(crate) application_version: u32,
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
 }
 
 impl Builder {
@@ -82,6 +83,7 @@ impl Builder {
             session_limits: SessionLimits::default(),
             trace_one_in: 0,
             application_version: 0,
+            uses_reserve: None,
         };
         Self {
             settings,
@@ -165,6 +167,14 @@ impl Builder {
     /// sets it to [`State::VERSION`](crate::State::VERSION). Default 0.
     pub fn application_version(mut self, version: u32) -> Self {
         self.settings.application_version = version;
+        self
+    }
+
+    /// Selects the commands that are accepted while the disk of the leader is nearly full, such as
+    /// deletions. They use the space that the storage keeps free, until little of it is left; all
+    /// others fail with [`WriteError::StorageFull`](crate::WriteError::StorageFull). Default none.
+    pub fn reserve_for(mut self, uses_reserve: fn(&[u8]) -> bool) -> Self {
+        self.settings.uses_reserve = Some(uses_reserve);
         self
     }
 

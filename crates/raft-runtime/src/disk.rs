@@ -72,6 +72,7 @@ struct Shared {
     /// The handle waits for the end of the thread.
     is_stopping: AtomicBool,
     has_room: AtomicBool,
+    has_reserve: AtomicBool,
     stats: Mutex<StorageStats>,
 }
 
@@ -103,6 +104,7 @@ impl Disk {
             is_inline,
             is_stopping: AtomicBool::new(false),
             has_room: AtomicBool::new(true),
+            has_reserve: AtomicBool::new(true),
             stats: Mutex::new(storage.stats()),
         });
         let theirs = Arc::clone(&shared);
@@ -132,6 +134,9 @@ impl Disk {
 
     /// The disk for one group, which gets the results as events.
     pub(crate) fn of_group(self: &Arc<Self>, group: GroupId, events: Arc<EventQueue>) -> GroupDisk {
+        if !self.shared.has_reserve.load(Ordering::Relaxed) {
+            events.push(HostEvent::DiskReserve(false));
+        }
         if !self.shared.has_room.load(Ordering::Relaxed) {
             events.push(HostEvent::DiskRoom(false));
         }
@@ -335,6 +340,10 @@ impl Worker {
         }
         self.next_space_check = now.after(SPACE_CHECK_INTERVAL);
         let has_room = self.storage.has_room();
+        let has_reserve = has_room || self.storage.has_reserve();
+        if self.shared.has_reserve.swap(has_reserve, Ordering::Relaxed) != has_reserve {
+            self.groups.tell_all(|| HostEvent::DiskReserve(has_reserve));
+        }
         if self.shared.has_room.swap(has_room, Ordering::Relaxed) != has_room {
             self.groups.tell_all(|| HostEvent::DiskRoom(has_room));
         }

@@ -66,6 +66,8 @@ pub(crate) struct HostLoop {
     pub(crate) removed: Option<(Time, Index)>,
     pub(crate) removal_grace: Duration,
     pub(crate) heartbeat_interval: Duration,
+    /// Selects the commands that may use the reserve of a full disk.
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Nodes that were lost, and when the core is told.
     pub(crate) lost: Vec<(Time, NodeId)>,
     /// The message of the panic that stopped the node.
@@ -253,6 +255,10 @@ impl HostLoop {
                 let _ = answer.send(self.node.status());
             }
             HostEvent::DiskRoom(has_room) => self.handle_room(now, has_room),
+            HostEvent::DiskReserve(has_reserve) => {
+                self.node.reserve_for(self.uses_reserve.filter(|_| has_reserve));
+            }
+            HostEvent::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
             HostEvent::DiskFailed(error) => return Err(Halted::Storage(error)),
             HostEvent::Halted(halt) => return Err(Halted::StateMachine(halt)),
             HostEvent::Panicked(thread, message) => {

@@ -45,12 +45,16 @@ pub(crate) enum HostEvent {
     Captured(Box<Captured>),
     Fetched(Box<Fetched>),
     Snapshot(SnapshotAnswer),
-    /// The log of all groups is too long, and this one holds an old part of it.
+    /// The log of this group has to get as short as possible.
     Compact,
     Inspect(Inspect),
     Status(oneshot::Sender<Status>),
     /// The disk got full (`false`), or has enough space again (`true`).
     DiskRoom(bool),
+    /// The reserve of a full disk is used up (`false`), or there again (`true`).
+    DiskReserve(bool),
+    /// The application wants this node not to lead (`true`), or allows it again (`false`).
+    AvoidLeading(bool),
     DiskFailed(Arc<StorageError>),
     Halted(FatalError),
     /// The name of the thread and the message of its panic.

@@ -1,10 +1,14 @@
-//! Membership changes that another node sends to the leader.
+//! Membership changes and commands that another node sends to the leader.
 //!
 //! ```text
 //! request   [2 · group] · version u8 · time limit in ms · flags u8 (1 availability at risk, 2
 //!           expected) · [expected: term, index] · count · changes: kind u8, node, and its fields
 //! response  0 and the encoded membership, or 1, kind u8 and two numbers for a refusal, or 2 if the
 //!           outcome is unknown
+//!
+//! command   3 · group · time limit in ms · the bytes of the command
+//! answer    0 and the answer of the state machine, or 2 if the outcome is unknown, or nothing if
+//!           the command was not applied
 //! ```
 //!
 //! Numbers without a size are varints. Group 0 is not named, as in earlier versions.
@@ -17,13 +21,54 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
 use raft_core::{
     Change, ChangeError as Reason, ChangeRequest, EntryId, GroupId, Incarnation, Index, Membership,
-    NodeId, Promotion, Term,
+    NodeId, Outcome, Promotion, Term,
 };
 
-use crate::error::ChangeError;
+use crate::error::{ChangeError, WriteError};
 
 const VERSION: u8 = 1;
 const VERSION_WITH_GROUP: u8 = 2;
+const COMMAND: u8 = 3;
+
+/// Encodes a command of a group with its time limit.
+pub(crate) fn encode_command(group: GroupId, command: &[u8], limit: Duration) -> Bytes {
+    let mut out = BytesMut::from(&[COMMAND][..]);
+    put_varint(&mut out, group.get());
+    put_varint(&mut out, u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+    out.put_slice(command);
+    out.freeze()
+}
+
+/// Decodes what [`encode_command`] encoded.
+pub(crate) fn decode_command(bytes: Bytes) -> Result<(GroupId, Bytes, Duration), CodecError> {
+    let mut reader = Reader::new(bytes);
+    let kind = reader.byte("kind")?;
+    if kind != COMMAND {
+        return Err(CodecError::Invalid("kind", kind.into()));
+    }
+    let group = GroupId::new(reader.varint("group")?);
+    let limit = Duration::from_millis(reader.varint("time limit")?);
+    Ok((group, reader.into_rest(), limit))
+}
+
+/// Encodes the result of a command.
+pub(crate) fn encode_answer(result: &Result<Bytes, WriteError>) -> Bytes {
+    match result {
+        Ok(answer) => [&[0][..], answer].concat().into(),
+        Err(error) if error.outcome() == Outcome::NotApplied => Bytes::new(),
+        Err(_) => Bytes::from_static(&[2]),
+    }
+}
+
+/// Decodes what [`encode_answer`] encoded. A leader of an earlier release also answers with
+/// nothing, because it cannot decode the request.
+pub(crate) fn decode_answer(bytes: &Bytes, leader: NodeId) -> Result<Bytes, WriteError> {
+    match bytes.first() {
+        Some(0) => Ok(bytes.slice(1..)),
+        None => Err(WriteError::NotLeader { leader: Some(leader) }),
+        Some(_) => Err(WriteError::Dropped),
+    }
+}
 
 /// Encodes a change of a group with the time that is left for it.
 pub(crate) fn encode_request(group: GroupId, request: &ChangeRequest, limit: Duration) -> Bytes {

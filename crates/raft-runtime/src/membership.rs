@@ -15,7 +15,9 @@ use crate::Promotion;
 use crate::error::{ChangeError, TransferError};
 use crate::groups::Groups;
 use crate::host_event::HostEvent;
-use crate::leader_request::{decode_request, decode_response, encode_request, encode_response};
+use crate::leader_request::{
+    decode_command, decode_request, decode_response, encode_answer, encode_request, encode_response,
+};
 use crate::raft::Raft;
 use crate::tickets::Refusal;
 
@@ -215,21 +217,32 @@ impl Raft {
             Err(_) => Err(TransferError::TimedOut { after }),
         }
     }
+
+    /// Keeps this node from leading until it stops, or allows it again: for an application that
+    /// finds its state to be wrong. The node starts no election unless it is the only voter, and as
+    /// a leader it hands over as soon as another voter is fit to lead. It still votes.
+    pub fn avoid_leading(&self, avoids: bool) {
+        self.node.events.push(HostEvent::AvoidLeading(avoids));
+    }
 }
 
-/// Handles the membership changes that other nodes send to this one.
+/// Handles the membership changes and the commands that other nodes send to this one.
 pub(crate) fn leader_requests(groups: &Arc<Groups>, operation_timeout: Duration) -> RequestHandler {
     let groups = Arc::downgrade(groups);
     Arc::new(move |request| Box::pin(handle(Weak::clone(&groups), request, operation_timeout)))
 }
 
-/// Handles a membership change that another node sent. The response is empty if the group does not
-/// run here, or the request cannot be decoded.
+/// Handles a request that another node sent. The response is empty if the group does not run here,
+/// or the request cannot be decoded.
 async fn handle(groups: Weak<Groups>, request: Bytes, operation_timeout: Duration) -> Bytes {
-    let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
-    let Some(node) = groups.upgrade().and_then(|groups| groups.get(group)) else {
-        return Bytes::new();
+    let raft = |group, limit: Duration| {
+        Some(Raft::of(groups.upgrade()?.get(group)?, limit.min(operation_timeout)))
     };
-    let raft = Raft::of(node, limit.min(operation_timeout));
+    if let Ok((group, command, limit)) = decode_command(request.clone()) {
+        let Some(raft) = raft(group, limit) else { return Bytes::new() };
+        return encode_answer(&raft.try_propose(command).await);
+    }
+    let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
+    let Some(raft) = raft(group, limit) else { return Bytes::new() };
     encode_response(&raft.change_membership(request).await)
 }

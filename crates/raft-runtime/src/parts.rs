@@ -94,12 +94,13 @@ impl NodeParts {
     pub(crate) fn group(
         &self,
         group: GroupEvents,
-        Recovered { applier, node }: Recovered,
+        Recovered { applier, mut node }: Recovered,
         settings: &GroupSettings,
     ) -> (Raft, Box<HostLoop>, watch::Sender<Option<End>>) {
         let (id, events) = (group.id, Arc::clone(&group.events));
         let Opened { manager, clock, .. } = &self.opened;
         let timeouts = Timeouts::of(&settings.config, settings.trace_one_in);
+        node.reserve_for(settings.uses_reserve);
         let (shared, status) = share(&node, &applier, settings, self.stages.clone());
         let disk = self.disk.of_group(id, Arc::clone(&events));
         let (ended_sender, ended) = watch::channel(None);
@@ -148,6 +149,7 @@ impl NodeParts {
             removed: None,
             removal_grace: timeouts.removal_grace,
             heartbeat_interval: timeouts.retry_interval,
+            uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             panic: None,
             _running: Arc::clone(&running),

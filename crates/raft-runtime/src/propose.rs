@@ -9,12 +9,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use raft_core::{Payload, SessionError, Time};
+use raft_net::RequestError;
 use raft_storage::seal_command;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::AdmissionPermit;
 use crate::error::WriteError;
 use crate::host_event::Proposal;
+use crate::leader_request::{decode_answer, encode_command};
 use crate::raft::{PendingRequest, Raft};
 use crate::tickets::{Refusal, Response};
 
@@ -110,6 +112,30 @@ impl Raft {
         Proposing { raft: self, command: command.into(), step: Step::New }
     }
 
+    /// Sends a command to the leader, and returns the answer of the leader's state machine. Unlike
+    /// [`propose`](Self::propose), it does not wait for the disk of this node, so a local read may
+    /// miss the command afterwards. Each call opens a connection: use it while this node is behind.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError::NotLeader`] if the leader cannot be reached, refuses the command, or runs a
+    /// release before 0.2.0. Otherwise as [`propose`](Self::propose), without its retries.
+    pub async fn propose_at_leader(&self, command: impl Into<Bytes>) -> Result<Bytes, WriteError> {
+        let (command, after) = (command.into(), self.operation_timeout);
+        let leader = self.leader().ok_or(WriteError::NoLeader)?;
+        if leader == self.id() || self.only_in.is_some() {
+            return self.propose(command).await;
+        }
+        let request = encode_command(self.node.group, &command, after);
+        let sent = self.node.metrics.transport.request(leader, request);
+        match timeout_at(self.deadline(), sent).await {
+            Ok(Ok(answer)) => decode_answer(&answer, leader),
+            Ok(Err(RequestError::NotSent)) => Err(WriteError::NotLeader { leader: Some(leader) }),
+            Ok(Err(RequestError::NoResponse | _)) => Err(WriteError::Dropped),
+            Err(_) => Err(WriteError::TimedOut { after }),
+        }
+    }
+
     /// Proposes a payload until its outcome is known or the time limit, counted from `asked`, is
     /// reached. In a session, attempts of unknown outcome are retried, too, because commands are
     /// deduplicated. `is_doubtful`: an earlier attempt may have been applied.
@@ -157,7 +183,9 @@ impl Raft {
             admitted = timeout_at(deadline, room).await.ok();
             began = Instant::now();
         }
-        let Some(_admitted) = admitted else { return Err(WriteError::Overloaded) };
+        let Some(_admitted) = admitted else {
+            return Err(if is_doubtful { WriteError::Dropped } else { WriteError::Overloaded });
+        };
         let is_repeatable = payload.session().is_some();
         loop {
             let attempt_ends = if is_repeatable {

@@ -513,6 +513,12 @@ impl Raft {
         taken.await.unwrap_or_else(|_| Err(SnapshotError::Io("the node stopped".into())))
     }
 
+    /// Frees disk space in the background: takes a snapshot of the applied state, and deletes the
+    /// log up to it, except for the entries that followers still need.
+    pub fn compact_log(&self) {
+        self.node.events.push(HostEvent::Compact);
+    }
+
     /// Subscribes to the events of this node, such as changes of role and membership with their
     /// causes, and snapshots. Starts with the last [`EVENTS_MAX`](crate::EVENTS_MAX) events.
     pub fn events(&self) -> Events {

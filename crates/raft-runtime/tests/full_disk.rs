@@ -90,6 +90,7 @@ fn node(
         .storage(storage.expect("the directory is empty"))
         .state_machine(InMemoryStateMachine::new())
         .transport(network.join())
+        .reserve_for(|command| command.starts_with(b"urgent"))
         .start()
         .expect("all parts are given")
 }
@@ -187,6 +188,28 @@ async fn a_full_leader_makes_way_and_writes_go_on() {
         let _ = other.propose("key\0meanwhile").await;
     }
     other.propose("key\0after").await.expect("a leader with room takes it");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// The leader accepts the selected commands without room, also from followers, until little of the
+/// reserve is left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn selected_commands_use_the_reserve_but_not_its_last_part() {
+    let (directory, network) = (tempfile::tempdir().unwrap(), Loopback::network());
+    let (ids, free) = ([1, 2, 3], Arc::new(AtomicU64::new(1 << 20)));
+    let nodes = ids.map(|id| {
+        let peers = ids.into_iter().filter(|peer| *peer != id).collect();
+        node(id, peers, (&directory.path().join(id.to_string()), &free), &network)
+    });
+    while nodes[0].propose("key\0usual").await != Err(WriteError::StorageFull) {}
+    for node in &nodes {
+        node.propose("urgent\0value").await.expect("the reserve has room");
+    }
+    free.store(1, Ordering::Relaxed);
+    while nodes[0].propose("urgent\0value").await != Err(WriteError::StorageFull) {}
+    nodes[1].read(Consistency::Linearizable, "urgent").await.expect("reads need no room");
     for node in nodes {
         node.shutdown().await;
     }

@@ -99,3 +99,35 @@ async fn a_request_says_what_became_of_it() {
     other.close().await.unwrap();
     node.shutdown().await;
 }
+
+/// The first attempt is in the log of a leader without a quorum, which may still commit it.
+#[tokio::test]
+async fn a_repeated_request_that_finds_no_room_has_an_unknown_outcome() {
+    let network = Loopback::network();
+    let [one, two] = [(1, 2), (2, 1)].map(|(id, peer)| {
+        Raft::builder(RaftConfig::new(id, vec![peer]))
+            .storage(MemoryStorage::new())
+            .state_machine(Counter(0))
+            .transport(network.join())
+            .admission_bytes_max(1000)
+            .start()
+            .expect("all parts are given")
+    });
+    let impatient = one.with_timeout(Duration::from_millis(200));
+    let session = loop {
+        if let Ok(session) = impatient.open_session().await {
+            break session;
+        }
+    };
+    two.shutdown().await;
+    let request = session.request("a");
+    request.send().await.unwrap_err();
+    let patient = one.with_timeout(Duration::from_mins(1));
+    let error = tokio::select! {
+        biased;
+        ended = patient.propose(vec![0; 1000]) => panic!("{ended:?} without a quorum"),
+        sent = request.send() => sent.unwrap_err(),
+    };
+    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+    one.shutdown().await;
+}

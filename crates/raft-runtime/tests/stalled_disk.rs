@@ -160,3 +160,18 @@ async fn leadership_leaves_a_node_whose_disk_hangs() {
         node.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_whose_disk_hangs_gets_the_answer_of_the_leader() {
+    let (nodes, gates, at, _directories) = start(Duration::from_secs(2)).await;
+    let slow = (at + 1) % 3;
+    nodes[slow].propose("key\0known").await.expect("all three work");
+    gates[slow].close();
+    nodes[slow].propose_at_leader("key\0meanwhile").await.expect("two are enough");
+    let found = nodes[at].read(raft_runtime::Consistency::Stale, "key").await;
+    assert_eq!(found.expect("the node runs"), "meanwhile");
+    gates[slow].open();
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
