@@ -224,9 +224,24 @@ impl Leases {
     /// that was made from a backup of this one count their terms from the start.
     pub(crate) fn begin_anew(&mut self) {
         self.last_tick = (0, 0);
+        self.renew_all();
+    }
+
+    /// Gives all leases their whole time again.
+    pub(crate) fn renew_all(&mut self) {
         let ids: Vec<i64> = self.all.keys().copied().collect();
         for id in ids {
             self.set_age(id, Age::Renewed);
+        }
+    }
+
+    /// Sets the time to live of a lease, and makes the lease if there is none.
+    pub(crate) fn set_ttl(&mut self, id: i64, ttl: i64) {
+        let ttl = ttl.clamp(1, LEASE_TTL_MAX);
+        match self.all.get_mut(&id) {
+            Some(lease) => lease.ttl = ttl,
+            // Only the id 0 is refused, which means no lease.
+            None => _ = self.grant(id, ttl),
         }
     }
 

@@ -52,6 +52,7 @@
 //! | `command.rs`, `response.rs` | requests and answers: types, bytes |
 //! | `validate.rs` | what is refused before the log |
 //! | `store.rs`, `shared.rs` | [`KvStore`], the state machine; [`SharedStore`], read by a server |
+//! | `store/copy.rs` | revisions and leases of another store, taken as they are |
 //! | `mvcc.rs`, `mvcc/*` | the multi-version map: index, history, reads, writes, compaction |
 //! | `auth.rs`, `auth/*` | users, roles, and who may do what |
 //! | `lease.rs` | keys that vanish when nobody wants them any more |

@@ -385,6 +385,16 @@ impl SharedStore {
         self.write().restart_leases();
     }
 
+    /// Changes the store, for a command that a server adds to those of the store. Readers wait
+    /// meanwhile. All nodes have to make the same change at the same entry.
+    pub fn change<T>(&self, change: impl FnOnce(&mut KvStore) -> T) -> T {
+        let mut store = self.write();
+        let changed = change(&mut store);
+        self.copy_switch(&store);
+        self.copy_bytes(&store);
+        changed
+    }
+
     /// Replaces the whole store, for all handles.
     ///
     /// Not replicated: only for a store that is not in use yet.

@@ -3,6 +3,8 @@
 //! Read next: `shared.rs` for a store that a server reads while commands are applied, `mvcc.rs` for
 //! how it works.
 
+mod copy;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -41,6 +41,29 @@ fn every_answer_is_the_naive_models() {
     counts.check();
 }
 
+/// A store that takes the events of another one has its keys and its history.
+#[test]
+fn a_copy_of_any_history_equals_its_source() {
+    for seed in 0..500 {
+        let (mut random, mut source, mut copy) =
+            (Random::new(seed), KvStore::new(), KvStore::new());
+        for _ in 0..COMMANDS {
+            let (command, before) = (random.command(source.revision()), source.revision());
+            _ = source.apply_command(&command);
+            if let Command::Compact(_) = command {
+                _ = copy.apply_command(&command);
+            }
+            let events: Vec<_> = source.events(before + 1).unwrap().collect();
+            copy.copy_revision(&events).unwrap();
+            assert!(events.is_empty() || copy.copy_revision(&events).is_err(), "seed {seed}");
+            if random.once_in(25) {
+                copy = restored(&copy, &mut random);
+            }
+            assert_eq!(copy.digest(), source.digest(), "seed {seed}: {command:?}");
+        }
+    }
+}
+
 #[test]
 fn nodes_agree_byte_by_byte_whatever_they_reclaimed_and_restored() {
     for seed in 0..300 {
