@@ -1,13 +1,14 @@
-//! The public API of the library crates, compared with the released version.
+//! The public API of the library crates, compared with each released version.
 //!
-//! Programs written for the released version have to compile with this one. `cargo semver-checks`,
+//! Programs written for a released version have to compile with this one. `cargo semver-checks`,
 //! which developers install, compares the items of both.
 
 use std::error::Error;
 use std::path::Path;
 
+use crate::cargo;
 use crate::crates::LIBRARIES;
-use crate::{cargo, sources};
+use crate::sources::RELEASES;
 
 /// As applications use the crates: an item that moved behind a feature is missing without it.
 const FEATURES: [&str; 3] = ["--default-features", "--all-features", "--only-explicit-features"];
@@ -17,16 +18,25 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     if !cargo().args(["semver-checks", "--version"]).output()?.status.success() {
         return Err("install the tool: cargo install --locked cargo-semver-checks".into());
     }
-    let released = sources::released(root)?;
-    let mut is_compatible = true;
-    for features in FEATURES {
-        let mut check = cargo();
-        check.args(["semver-checks", "--release-type", "minor", features, "--baseline-root"]);
-        check.arg(&released);
-        for name in LIBRARIES {
-            check.args(["--package", name]);
+    let mut broken = Vec::new();
+    for release in RELEASES {
+        let released = release.sources(root)?;
+        // `raft-etcd` is not in a registry, and the first release did not have it.
+        let names = LIBRARIES.into_iter().chain(["raft-etcd"]);
+        let names = names.filter(|name| released.join("crates").join(name).exists());
+        for features in FEATURES {
+            println!("== compared with {}, {features}", release.version);
+            let mut check = cargo();
+            check.args(["semver-checks", "--release-type", "minor", features, "--baseline-root"]);
+            check.arg(&released).args(names.clone().flat_map(|name| ["--package", name]));
+            if !check.current_dir(root).status()?.success() {
+                broken.push(release.version);
+            }
         }
-        is_compatible &= check.current_dir(root).status()?.success();
     }
-    if is_compatible { Ok(()) } else { Err("programs for the released version break".into()) }
+    broken.dedup();
+    if broken.is_empty() {
+        return Ok(());
+    }
+    Err(format!("programs for {} break", broken.join(" and ")).into())
 }

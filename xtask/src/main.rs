@@ -3,8 +3,8 @@
 //! `tidy` tests what no compiler tests: that dependencies between crates are the ones
 //! ARCHITECTURE.md promises, and the habits of docs/STYLE.md that can be read off the text.
 //! `seeds` simulates: seeds, known bugs, a canary. `mutants` puts known bugs back and hunts them.
-//! `upgrade` upgrades a cluster from the released version. `package` builds the Debian package,
-//! `crates` the packages of the libraries, whose public API `api` compares with the released one.
+//! `upgrade` upgrades a cluster from each released version. `package` builds the Debian package,
+//! `crates` the packages of the libraries, whose public API `api` compares with the released ones.
 //! `ci` runs what CI runs, with the time each step took. This crate imports nothing of the house,
 //! so that a house that does not build can still be inspected.
 //!
@@ -39,9 +39,9 @@ usage: cargo xtask COMMAND
   mutants --tests ID run the tests with one of them
   mutants --renew    write the patches anew after the copy in target/mutants/source was edited
   mutants --simulator ...  run raft-sim from the copy
-  upgrade            upgrade a cluster from the released version under load
+  upgrade            upgrade a cluster from each released version under load
   package            build the Debian package of raftd and raftctl
-  api                compare the public API of the libraries with the released version
+  api                compare the public API of the libraries with each released version
   crates [URL]       package the committed libraries for a crate registry; URL: their repository";
 
 fn main() -> ExitCode {

@@ -7,16 +7,28 @@ use std::process::{Command, Stdio};
 
 use crate::succeed;
 
-/// The commit of the released version, 0.1.0.
-const RELEASED: &str = "9f5ed762fa5e3655f220729d417a318544e76913";
+/// A released version.
+#[derive(Clone, Copy)]
+pub(crate) struct Release {
+    pub(crate) version: &'static str,
+    commit: &'static str,
+}
 
-/// The sources of the released version, extracted once.
-pub(crate) fn released(root: &Path) -> Result<PathBuf, Box<dyn Error>> {
-    let folder = root.join("target/released").join(RELEASED);
-    if !folder.exists() {
-        extract(root, RELEASED, &folder)?;
+/// All released versions, oldest first.
+pub(crate) const RELEASES: [Release; 2] = [
+    Release { version: "0.1.0", commit: "9f5ed762fa5e3655f220729d417a318544e76913" },
+    Release { version: "0.1.1", commit: "422214cefc44b022af28f773ae47b15379419cbc" },
+];
+
+impl Release {
+    /// The sources of this version, extracted once.
+    pub(crate) fn sources(self, root: &Path) -> Result<PathBuf, Box<dyn Error>> {
+        let folder = root.join("target/released").join(self.commit);
+        if !folder.exists() {
+            extract(root, self.commit, &folder)?;
+        }
+        Ok(folder)
     }
-    Ok(folder)
 }
 
 /// Puts the files of a commit into a folder, which is there only when all are.

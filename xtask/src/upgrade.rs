@@ -1,23 +1,28 @@
-//! The rolling upgrade from the released version, with real members of both.
+//! The rolling upgrade from each released version, with real members of both.
 //!
-//! The released version is built from its commit, once, below `target/upgrade`. What is done with
+//! A released version is built from its commit, once, below `target/upgrade`. What is done with
 //! the two programs is `crates/raft-tests/src/bin/upgrade.rs`.
 
 use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{sources, succeed};
+use crate::sources::RELEASES;
+use crate::succeed;
 
-/// Builds both versions and upgrades a cluster.
+/// Builds all versions, and upgrades a cluster of each released one.
 pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
-    let (source, built) = (sources::released(root)?, root.join("target/upgrade"));
-    cargo(&source, &built, &["--bin", "raftd"])?;
-    let target = root.join("target");
+    let (target, built) = (root.join("target"), root.join("target/upgrade"));
     cargo(root, &target, &["--bin", "raftd"])?;
     cargo(root, &target, &["--package", "raft-tests", "--bin", "upgrade"])?;
-    let [old, new] = [&built, &target].map(|built| built.join("release/raftd"));
-    succeed(Command::new(target.join("release/upgrade")).arg(old).arg(new))
+    for release in RELEASES {
+        // The releases share their dependencies, and each build replaces the program.
+        cargo(&release.sources(root)?, &built, &["--bin", "raftd"])?;
+        println!("== upgrade from {}", release.version);
+        let [old, new] = [&built, &target].map(|built| built.join("release/raftd"));
+        succeed(Command::new(target.join("release/upgrade")).arg(old).arg(new))?;
+    }
+    Ok(())
 }
 
 fn cargo(source: &Path, target: &Path, what: &[&str]) -> Result<(), Box<dyn Error>> {
