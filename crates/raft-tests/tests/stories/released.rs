@@ -7,9 +7,9 @@ use raft_api::etcdserverpb::{LeaseLeasesRequest, RangeRequest};
 use raft_tests::{Cluster, Settings};
 use ruzstd::decoding::StreamingDecoder;
 
-/// Data directories of three members, each file compressed with Zstandard. Version 0.1.0 stopped in
-/// order and left them.
-const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/released-0.1.0");
+/// For each released version, the data directories of three members that stopped in order. Each
+/// file is compressed with Zstandard.
+const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
 
 fn unpack(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -26,15 +26,24 @@ fn unpack(from: &Path, to: &Path) {
     }
 }
 
-/// Keys, their history, a lease, users and their permissions exist, and the cluster serves
-/// requests. It has other addresses than it had.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_version_0_1_0_opens_whole() {
+    opens_whole("released-0.1.0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_version_0_1_1_opens_whole() {
+    opens_whole("released-0.1.1").await;
+}
+
+/// Keys, their history, a lease, users and their permissions exist, and the cluster serves
+/// requests. It has other addresses than it had.
+async fn opens_whole(release: &str) {
     let flags = vec!["--initial-cluster-state=existing".to_owned()];
     let settings = Settings { token: "released".to_owned(), flags, ..Settings::default() };
     let mut cluster = Cluster::prepare(settings);
     for member in 0..cluster.len() {
-        let from = Path::new(RELEASED).join(cluster.name(member));
+        let from = Path::new(DATA).join(release).join(cluster.name(member));
         unpack(&from, &cluster.data_dir(member));
         cluster.launch(member);
     }
