@@ -54,7 +54,7 @@ fn rename_fields(files: &mut FileDescriptorSet) {
 const RUST_NAMES: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
 /// Imports come along by themselves; these are the roots.
-const PROTOS: [&str; 10] = [
+const PROTOS: [&str; 11] = [
     "kv.proto",
     "watch.proto",
     "lease.proto",
@@ -65,4 +65,5 @@ const PROTOS: [&str; 10] = [
     "election.proto",
     "health.proto",
     "membership.proto",
+    "mirror.proto",
 ];

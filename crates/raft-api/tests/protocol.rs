@@ -61,7 +61,7 @@ fn every_method_has_the_expected_path_and_streams() {
 
 /// What etcd does not have stands in a package of its own.
 fn is_own(name: &str) -> bool {
-    name.starts_with("raft.v1.")
+    name.starts_with("raft.v1.") || name.starts_with("mirrorpb.")
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! * Every call comes through here before its service sees it ([`Users::admit`]); what it may do
 //!   with single keys is decided where the keys are, in `raft-kv`.
 //! * A caller is identified by a token, else by the common name of its verified client certificate.
+//! * A call that waited for the cluster is checked again ([`Users::must_still_have`]), and one that
+//!   stays open is checked for each message (`auth/opener.rs`).
 //! * While authentication is off, nothing here runs.
 //! * No password leaves the member that received it, and none is logged.
 //! * All errors are in etcd's codes and words.
@@ -13,6 +15,7 @@
 mod access;
 pub mod audit;
 pub mod jwt;
+mod opener;
 mod passwords;
 mod tokens;
 
@@ -25,6 +28,7 @@ use http::{Extensions, HeaderMap, HeaderValue};
 use raft_api::EtcdError;
 use raft_api::tonic::{Request, Status};
 use raft_kv::{AuthChange, Command, Response, SharedStore};
+use raft_runtime::{EntryId, WriteError};
 
 use crate::convert;
 use crate::identity::ClientName;
@@ -32,6 +36,7 @@ use crate::log::{Log, write_refused};
 
 pub use access::{ACCESS, Access, access_of};
 use jwt::{JwtKeys, TokenKind};
+pub(crate) use opener::Opener;
 pub use passwords::Passwords;
 pub(crate) use tokens::TOKEN_COMMAND;
 pub use tokens::Tokens;
@@ -198,6 +203,24 @@ impl Users {
         checked.map_err(|error| convert::refused(&error.into()))
     }
 
+    /// Checks a caller again after its call has waited for the cluster: the users that admitted it
+    /// may have been old.
+    pub(crate) fn must_still_have(
+        &self,
+        access: Access,
+        caller: Option<&Caller>,
+    ) -> Result<(), Status> {
+        let auth = self.store.auth();
+        if access == Access::Open || !auth.is_enabled() {
+            return Ok(());
+        }
+        let caller = caller.ok_or(EtcdError::UserEmpty)?;
+        if caller.token.is_some() && !auth.honours(caller.known()) {
+            return Err(EtcdError::InvalidAuthToken.into());
+        }
+        if access == Access::Root { self.must_be_root(Some(caller)) } else { Ok(()) }
+    }
+
     /// The caller at the current auth revision. This member may have been behind when it identified
     /// the caller, which must not fail the write.
     pub(crate) async fn checked(
@@ -242,6 +265,9 @@ impl Users {
             return Err(Status::internal("etcdserver: another change was made"));
         };
         audit::changed(caller.as_ref(), change);
+        // A disk records that an entry is committed only together with the next one. Without this
+        // empty command, a member that restarts without a quorum would use the earlier users.
+        _ = self.log.raft.try_propose(Vec::new()).await;
         Ok(answer.revision)
     }
 
@@ -283,8 +309,16 @@ impl Users {
         let (letters, proposal) = tokens::draw(user, auth_revision).map_err(|error| {
             Status::internal(format!("etcdserver: cannot get random bytes: {error}"))
         })?;
-        let answer =
-            self.log.raft.try_propose(proposal).await.map_err(|error| write_refused(&error))?;
+        let answer = match self.log.raft.try_propose(proposal.clone()).await {
+            Ok(answer) => answer,
+            // Clients must be able to read and to take a backup however full the disks are, so
+            // this member alone remembers the token.
+            Err(WriteError::StorageFull) => {
+                let applied = self.tokens.apply(EntryId::ZERO, &proposal[1..], &self.store.auth());
+                applied.map_err(Status::internal)?
+            }
+            Err(error) => return Err(write_refused(&error)),
+        };
         Ok(tokens::issued_at(&answer).map(|index| format!("{letters}.{index}")))
     }
 

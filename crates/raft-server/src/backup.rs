@@ -2,7 +2,8 @@
 //!
 //! * It is a database of etcd (`backup/database.rs`) or has raftd's own format: see
 //!   [`BackupFormat`].
-//! * It holds every write acknowledged, anywhere, before it was asked for; any member gives it.
+//! * It holds every write acknowledged, anywhere, before it was asked for; any member gives it. A
+//!   member without a quorum gives what it has, as with etcd, and says so.
 //! * Entries are applied during a backup: the state is frozen between two entries, which copies
 //!   nothing.
 //! * Its length has to be known before its first byte, so the frozen state is read twice.
@@ -14,9 +15,11 @@ use std::time::Duration;
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
-use raft_api::tonic::Status;
+use raft_api::tonic::codegen::BoxStream;
+use raft_api::tonic::codegen::tokio_stream::StreamExt as _;
 use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use raft_api::tonic::metadata::MetadataMap;
+use raft_api::tonic::metadata::{MetadataMap, MetadataValue};
+use raft_api::tonic::{Response, Status};
 use raft_backup::{Encoder, Header};
 use raft_kv::Export;
 use raft_runtime::StateMachine as _;
@@ -26,7 +29,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::auth::{Access, Opener};
 use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
+use crate::freshness::Freshness;
 use crate::log::read_refused;
 use crate::member::Member;
 use crate::state_machine::Machine;
@@ -34,7 +39,7 @@ use crate::state_machine::Machine;
 mod database;
 
 /// The messages of a backup.
-pub type BackupStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
+pub type BackupStream = BoxStream<pb::SnapshotResponse>;
 
 /// Maximum number of concurrent backups. Each keeps in memory what is overwritten while it runs.
 pub const BACKUPS_MAX: usize = 4;
@@ -57,8 +62,8 @@ pub enum BackupFormat {
 impl BackupFormat {
     /// The format for a client: the one it asks for in [`FORMAT_HEADER`], else etcd's.
     ///
-    /// `raftctl` 0.1 accepts only raftd's format and does not ask. What it sends is the name of the
-    /// library tonic, so every client with this name alone gets raftd's format.
+    /// `raftctl` 0.1.0 accepts only raftd's format and does not ask, so a client with exactly its
+    /// user agent gets that format.
     ///
     /// # Errors
     ///
@@ -71,9 +76,7 @@ impl BackupFormat {
             Some(other) => Err(Status::invalid_argument(format!(
                 "etcdserver: {FORMAT_HEADER}: unknown format {other:?}, write etcd or raftd"
             ))),
-            None if text("user-agent").is_some_and(|agent| agent.starts_with("tonic/")) => {
-                Ok(Self::Raftd)
-            }
+            None if text("user-agent") == Some(RAFTCTL_0_1_0_AGENT) => Ok(Self::Raftd),
             None => Ok(Self::Etcd),
         }
     }
@@ -81,6 +84,12 @@ impl BackupFormat {
 
 /// The metadata with which a client asks for a format: `etcd` or `raftd`.
 pub const FORMAT_HEADER: &str = "raftd-backup-format";
+
+/// The metadata of a backup that may lack acknowledged writes, with the value `true`.
+pub const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+
+/// The user agent of `raftctl` 0.1.0, which is the name of its gRPC library.
+const RAFTCTL_0_1_0_AGENT: &str = "tonic/0.14.9";
 
 /// The state between two entries.
 struct Frozen {
@@ -118,20 +127,43 @@ impl Content {
 /// # Errors
 ///
 /// In etcd's codes and words; also if [`BACKUPS_MAX`] are under way.
-pub async fn begin(member: &Arc<Member>, format: BackupFormat) -> Result<BackupStream, Status> {
+pub(crate) async fn begin(
+    member: &Arc<Member>,
+    format: BackupFormat,
+    opener: Opener,
+) -> Result<Response<BackupStream>, Status> {
+    member.must_have_right_data()?;
     let permit = Arc::clone(&member.backups).try_acquire_owned();
     let permit = permit.map_err(|_| Status::from(EtcdError::TooManyRequests))?;
+    let has_quorum = member.read_index_or(|freshness| freshness == Freshness::CutOff).await;
+    let has_quorum = has_quorum == Ok(true);
+    if !has_quorum {
+        member.must_have_caught_up().await?;
+    }
     let (store, announced) = (member.store.clone(), member.announced.clone());
     let machine = Machine { store, announced, ..Machine::default() };
-    let frozen = member.raft.inspect(Consistency::Linearizable, move |applied| {
+    let frozen = member.raft.inspect(Consistency::Stale, move |applied| {
         let content = Content::freeze(&machine, format)?;
         Ok::<_, FatalError>(Frozen { applied, revision: machine.store.revision(), content })
     });
     let frozen = frozen.await.map_err(|error| read_refused(&error))?;
     let frozen = frozen.map_err(|halt| Status::internal(format!("etcdserver: {halt}")))?;
+    // The store is frozen, so the users that decide from here on are not older than the backup.
+    member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
     let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
-    tokio::spawn(run(Arc::clone(member), frozen, sender, permit));
-    Ok(ReceiverStream::new(receiver))
+    let member = Arc::clone(member);
+    tokio::spawn(run(Arc::clone(&member), frozen, sender, permit));
+    let messages = ReceiverStream::new(receiver).map(move |message| {
+        member.must_serve_streams()?;
+        member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
+        message
+    });
+    let mut response = Response::new(Box::pin(messages) as BackupStream);
+    if !has_quorum {
+        tracing::warn!("no quorum confirmed this backup, so it may lack acknowledged writes");
+        response.metadata_mut().insert(WITHOUT_QUORUM_HEADER, MetadataValue::from_static("true"));
+    }
+    Ok(response)
 }
 
 type Sender = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
@@ -242,5 +274,25 @@ fn listed(member: pb::Member) -> raft_backup::Member {
         is_learner: member.is_learner,
         peer_urls: member.peer_urls,
         client_urls: member.client_urls,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_raftctl_gets_the_format_of_raftd_without_asking() {
+        for (agent, format) in [
+            ("tonic/0.14.9", BackupFormat::Raftd),
+            ("tonic/0.12.3", BackupFormat::Etcd),
+            ("tonic/0.14.90", BackupFormat::Etcd),
+            ("operator tonic/0.14.9", BackupFormat::Etcd),
+            ("grpc-go/1.71.0", BackupFormat::Etcd),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", MetadataValue::from_static(agent));
+            assert_eq!(BackupFormat::of(&metadata).unwrap(), format, "{agent}");
+        }
     }
 }

@@ -3,7 +3,8 @@
 //! * It only looks. It shows the same as `endpoint status`, `member list` and `/metrics`, and the
 //!   events of each member, but no keys or values.
 //! * The files of the page are open, like a login screen. It requires the permission for
-//!   `Maintenance.Status`: none while authentication is off.
+//!   `Maintenance.Status`: none while authentication is off. A member that has never caught up
+//!   cannot tell, and shows nothing.
 //! * Each member shows the whole cluster: it asks the others at their client ports, once for all
 //!   open pages.
 //! * The page loads nothing from other hosts, and the headers forbid it.
@@ -54,7 +55,7 @@ impl Console {
 
     /// Answers one request, if its path belongs to the console and that is switched on.
     pub async fn answer(&self, request: &Parts, from: SocketAddr) -> Option<Response<Full<Bytes>>> {
-        let path = request.uri.path().strip_prefix("/console")?;
+        let path = request.uri.path().strip_prefix(PATH)?;
         if !self.member.config.clients.has_console {
             return None;
         }
@@ -94,6 +95,7 @@ impl Console {
 
     /// The state of all members, at most [`FRESH`] old.
     async fn cluster_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
+        self.member.must_have_caught_up().await?;
         let caller = self.admit(request, from).await?;
         let mut latest = self.latest.lock().await;
         if let Some((at, state)) = &*latest
@@ -112,6 +114,7 @@ impl Console {
 
     /// Checks the permission for the status of a member.
     async fn admit(&self, request: &Parts, from: SocketAddr) -> Result<Option<Caller>, Status> {
+        self.member.must_know_users()?;
         if !self.member.store.is_auth_enabled() {
             return Ok(None);
         }
@@ -184,6 +187,9 @@ fn respond(
     }
     response
 }
+
+/// The beginning of all paths of the console.
+pub(crate) const PATH: &str = "/console";
 
 /// Members that are looked at by many are asked this often at most.
 const FRESH: Duration = Duration::from_millis(200);

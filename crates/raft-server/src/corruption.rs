@@ -4,11 +4,10 @@
 //!   its own data with that of the others and decides only about itself, so the alarm is raised by
 //!   the member whose data is wrong.
 //! * Members that do not answer, or are a little behind, count for neither side.
-//! * A member with the alarm takes no writes and is not ready, as with etcd. It keeps the alarm
-//!   until it is disarmed or the member starts anew.
+//! * A member with the alarm serves no data and no backup, does not lead and is not ready. It keeps
+//!   the alarm, also over a restart, until it is disarmed or the data directory is replaced.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -25,10 +24,25 @@ use crate::convert;
 use crate::dial::connect;
 use crate::member::Member;
 
+impl Member {
+    /// Raises or disarms the alarm of this member.
+    pub(crate) async fn set_corrupt(&self, is_corrupt: bool) {
+        self.raft.avoid_leading(is_corrupt);
+        self.corrupt.set(is_corrupt).await;
+    }
+}
+
 /// Compares at the configured times.
 pub(crate) async fn compare_data(member: Arc<Member>) {
     let checks = member.config.checks;
-    member.is_awake.wait().await;
+    if member.corrupt.is_set() {
+        tracing::error!(
+            "this member found earlier that its data differs from that of the others, so it serves \
+             no data: move its data directory away, start it with an empty one and run raftctl \
+             member readmit"
+        );
+    }
+    member.catch_up.since_start.wait().await;
     if checks.at_start {
         for _ in 0..STARTS_MAX {
             if compare(&member).await {
@@ -85,22 +99,23 @@ async fn compare(member: &Arc<Member>) -> bool {
             );
         }
         Verdict::Wrong => {
-            member.is_corrupt.store(true, Ordering::Relaxed);
+            member.set_corrupt(true).await;
             tracing::error!(
                 revision,
                 members,
-                "the data of this member differs from that of the majority, so it refuses writes: \
-                 move its data directory away, start it with an empty one and run raftctl member \
-                 readmit"
+                "the data of this member differs from that of the majority, so it serves no \
+                 data: move its data directory away, start it with an empty one and run raftctl \
+                 member readmit"
             );
         }
         Verdict::Undecided => {
-            member.is_corrupt.store(true, Ordering::Relaxed);
+            member.set_corrupt(true).await;
             tracing::error!(
                 revision,
                 members,
-                "the data of the members differs and no majority agrees, so this member refuses \
-                 writes: compare the data with a backup before removing a member"
+                "the data of the members differs and no majority agrees, so this member serves no \
+                 data: run raftctl alarm disarm at each member to save its backup, and compare \
+                 the backups before removing a member"
             );
         }
     }

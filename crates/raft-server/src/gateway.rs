@@ -12,14 +12,17 @@
 //! Read next: `grpc.rs`; `gateway/websocket.rs`.
 
 pub(crate) mod browsers;
+mod counted_socket;
 mod websocket;
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use http::header::{
+    ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, ORIGIN,
+};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Frame;
@@ -29,14 +32,15 @@ use prost_reflect::{
 };
 use raft_api::EtcdError;
 use raft_api::tonic::body::Body;
-use raft_api::tonic::codegen::tokio_stream::StreamExt as _;
 use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use raft_api::tonic::codegen::tokio_stream::{self, StreamExt as _};
 use raft_api::tonic::{Code, Status};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::client::Client;
 use crate::grpc::framing::{PREFIX_BYTES, framed, message_len, too_long};
 use crate::grpc::{Services, deadline};
 use crate::member::HAS_LEADER;
@@ -70,7 +74,7 @@ fn method_at(path: &str) -> Option<&'static str> {
 pub(crate) async fn answer(
     services: &Services,
     (parts, body, reservation): (&Parts, Bytes, Arc<Reservation>),
-    from: SocketAddr,
+    client: &Client,
 ) -> Response<Body> {
     if parts.method != Method::POST {
         let mut refusal = Response::new(Body::new(Full::from("Method Not Allowed\n")));
@@ -81,16 +85,13 @@ pub(crate) async fn answer(
     let Some((path, method)) = find(parts.uri.path()) else {
         return refuse(&Status::not_found("Not Found"));
     };
-    let messages = match read(&method, &body) {
+    let messages = match read(&method, &body, services.member.config.message_bytes_max()) {
         Ok(messages) => messages,
         Err(status) => return refuse(&status),
     };
     drop(body);
-    let bytes_max = services.member.config.message_bytes_max();
-    if let Some(len) = message_len(&messages).filter(|len| *len > bytes_max) {
-        return refuse(&too_long(len, bytes_max));
-    }
-    let mut request = call(&path, &parts.headers, Body::new(Full::from(messages)));
+    let mut request = call(&path, &parts.headers);
+    identify(&mut request, &parts.headers, client);
     request.extensions_mut().insert(Arc::clone(&reservation));
     let needs_leader = request.headers().get(HAS_LEADER).is_some_and(|value| value == "true");
     if needs_leader
@@ -99,7 +100,7 @@ pub(crate) async fn answer(
     {
         return refuse(&status);
     }
-    let answering = begin(services.call_for(request, from), method, reservation);
+    let answering = begin(services.call_with(request, messages, client.from), method, reservation);
     let Some(limit) = parts.headers.get("grpc-timeout") else { return answering.await };
     match deadline::read(limit.as_bytes()) {
         Ok(limit) => {
@@ -118,23 +119,33 @@ async fn begin(
     reservation: Arc<Reservation>,
 ) -> Response<Body> {
     let answer = answering.await;
-    if method.is_server_streaming() {
-        return go_on(answer, method).await;
+    let mut answers = Answers::of(answer, method, Arc::clone(&reservation));
+    if answers.method.is_server_streaming() {
+        return go_on(answers).await;
     }
-    let mut answers = Answers::of(answer, method);
     match answers.next().await {
-        Some(Ok(message)) => {
-            let message = reservation.offer(message.into());
-            as_json(StatusCode::OK, Body::new(Full::from(message)))
-        }
+        Some(Ok(message)) => in_pieces(reservation.offer(message.into())),
         Some(Err(status)) => refuse(&status),
         None => refuse(&Status::internal("the call had no answer")),
     }
 }
 
+/// An answer that leaves piece by piece. HTTP/1.1 would copy a whole one into its buffer, where the
+/// memory budget no longer counts it.
+fn in_pieces(message: Bytes) -> Response<Body> {
+    let len = message.len();
+    let pieces = (0..len)
+        .step_by(PIECE_BYTES)
+        .map(move |at| Ok::<_, Status>(Frame::data(message.slice(at..len.min(at + PIECE_BYTES)))));
+    let mut answer =
+        as_json(StatusCode::OK, Body::new(StreamBody::new(tokio_stream::iter(pieces))));
+    answer.headers_mut().insert(CONTENT_LENGTH, len.into());
+    answer
+}
+
 /// A call of a method, with the metadata that its client gave in headers.
-fn call(path: &str, headers: &HeaderMap, body: Body) -> Request<Body> {
-    let mut request = Request::new(body);
+fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
+    let mut request = Request::new(Body::empty());
     *request.method_mut() = Method::POST;
     *request.uri_mut() = path.parse().expect("the path of a method is one");
     let metadata = headers.iter().filter_map(|(name, value)| {
@@ -147,6 +158,14 @@ fn call(path: &str, headers: &HeaderMap, body: Body) -> Request<Body> {
     let grpc = HeaderValue::from_static("application/grpc");
     request.headers_mut().insert(CONTENT_TYPE, grpc);
     request
+}
+
+/// Lets the certificate of the client name the user, unless a web page makes the call: a browser
+/// shows its certificate in the calls of every site.
+fn identify(request: &mut Request<Body>, headers: &HeaderMap, client: &Client) {
+    if !headers.contains_key(ORIGIN) {
+        client.extend(request.extensions_mut());
+    }
 }
 
 /// Whether a header belongs to gRPC and is no metadata.
@@ -163,13 +182,17 @@ fn find(path: &str) -> Option<(String, MethodDescriptor)> {
 }
 
 /// Reads one message, or several for a client stream. None at all is an empty one.
-fn read(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, Status> {
+fn read(method: &MethodDescriptor, body: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     let things = body.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
     if things > THINGS_MAX {
         return Err(EtcdError::TooManyOps.into());
     }
     let messages = translate_request(method, body);
-    messages.map_err(|error| Status::invalid_argument(error.to_string()))
+    let messages = messages.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    match message_len(&messages).filter(|len| *len > bytes_max) {
+        Some(len) => Err(too_long(len, bytes_max)),
+        None => Ok(messages),
+    }
 }
 
 fn translate_request(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, serde_json::Error> {
@@ -198,16 +221,25 @@ struct Answers {
     /// The status, once it is known.
     status: Option<Status>,
     method: MethodDescriptor,
+    /// Takes the memory of a long answer that is one message, which may be the whole store.
+    reservation: Option<Arc<Reservation>>,
 }
 
 impl Answers {
-    fn of(answer: Response<Body>, method: MethodDescriptor) -> Self {
+    fn of(answer: Response<Body>, method: MethodDescriptor, reservation: Arc<Reservation>) -> Self {
         let (parts, body) = answer.into_parts();
-        Self { body, came: BytesMut::new(), status: failure(&parts.headers), method }
+        let reservation = (!method.is_server_streaming()).then_some(reservation);
+        Self { body, came: BytesMut::new(), status: failure(&parts.headers), method, reservation }
     }
 
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
+            if let Some(len) = message_len(&self.came).filter(|len| *len >= LONG_BYTES)
+                && let Some(reservation) = self.reservation.take()
+            {
+                // The message and its JSON, which is a third longer, are in memory together.
+                reservation.grow_for_answer(len as u64 * 5 / 2).await;
+            }
             if let Some(len) = message_len(&self.came)
                 && self.came.len() >= PREFIX_BYTES + len
             {
@@ -251,8 +283,7 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
 }
 
 /// Translates a streamed answer message by message. One that begins with an error has its code.
-async fn go_on(answer: Response<Body>, method: MethodDescriptor) -> Response<Body> {
-    let mut answers = Answers::of(answer, method);
+async fn go_on(mut answers: Answers) -> Response<Body> {
     let mut next = answers.next().await;
     if let Some(Err(status)) = next {
         let code = status_code(status.code());
@@ -335,17 +366,23 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     pool.expect("the description of the protocol is made with the crate")
 });
 
+/// Time for a request over HTTP/1.1, and for a message over a web socket.
+pub(crate) const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
+
 /// A request has at most so many things in it: each is much larger in memory than in JSON.
 const THINGS_MAX: usize = 50_000;
 
 /// To translate a longer message takes milliseconds.
 const LONG_BYTES: usize = 256 << 10;
 
+/// A piece of a long answer.
+const PIECE_BYTES: usize = 64 << 10;
+
 /// Lines that wait for the client to take them.
 const LINES_MAX: usize = 4;
 
 /// The methods behind `/v3/`, as etcd has them.
-const ROUTES: &[(&str, &str)] = &[
+pub const ROUTES: &[(&str, &str)] = &[
     ("kv/range", "etcdserverpb.KV/Range"),
     ("kv/put", "etcdserverpb.KV/Put"),
     ("kv/deleterange", "etcdserverpb.KV/DeleteRange"),
@@ -405,7 +442,8 @@ mod tests {
 
     fn messages(path: &str, body: &str) -> Result<Vec<DynamicMessage>, String> {
         let (_, method) = find(path).unwrap();
-        let mut bytes = read(&method, body.as_bytes()).map_err(|error| error.to_string())?;
+        let mut bytes =
+            read(&method, body.as_bytes(), usize::MAX).map_err(|error| error.to_string())?;
         let mut messages = Vec::new();
         while let Some(len) = message_len(&bytes) {
             bytes.advance(PREFIX_BYTES);
@@ -435,7 +473,7 @@ mod tests {
         for name in ["grpc-metadata-token", "authorization", "grpc-metadata-content-type", "x"] {
             headers.insert(name, HeaderValue::from_static("given"));
         }
-        let request = call("/etcdserverpb.KV/Range", &headers, Body::empty());
+        let request = call("/etcdserverpb.KV/Range", &headers);
         let value = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
         assert_eq!([value("token"), value("authorization")], [Some(&b"given"[..]); 2]);
         assert_eq!(value("content-type"), Some(&b"application/grpc"[..]));

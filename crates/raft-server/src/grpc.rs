@@ -37,6 +37,7 @@ use raft_api::etcdserverpb::maintenance_server::MaintenanceServer;
 use raft_api::etcdserverpb::watch_server::WatchServer;
 use raft_api::health::health_server::HealthServer;
 use raft_api::membership::membership_server::MembershipServer;
+use raft_api::mirrorpb::mirror_server::MirrorServer;
 use raft_api::tonic::body::Body;
 use raft_api::tonic::{Code, Status};
 use raft_api::v3electionpb::election_server::ElectionServer;
@@ -51,6 +52,7 @@ pub(crate) use self::streamed::{Streamed, needs_leader};
 use crate::api::Api;
 use crate::auth::{ACCESS, audit};
 use crate::client::Client;
+use crate::http::not_found;
 use crate::member::Member;
 use crate::memory_budget::Reservation;
 use crate::metrics::MethodMetrics;
@@ -70,6 +72,7 @@ pub(crate) struct Services {
     election: ElectionServer<Api>,
     health: HealthServer<Api>,
     membership: MembershipServer<Api>,
+    mirror: MirrorServer<Api>,
 }
 
 /// A request over HTTP/2 that can be answered.
@@ -122,6 +125,7 @@ impl Services {
             election: service!(ElectionServer),
             health: service!(HealthServer),
             membership: service!(MembershipServer),
+            mirror: service!(MirrorServer),
             api,
             member,
         }
@@ -202,7 +206,7 @@ impl Services {
         Ok(is_gzip)
     }
 
-    /// Answers a call that did not come as gRPC.
+    /// Answers a call that did not come as gRPC, while its messages arrive.
     pub(crate) async fn call_for(
         &self,
         request: Request<Body>,
@@ -211,6 +215,26 @@ impl Services {
         let method = self.begin(request.uri().path(), None);
         let _timer = method.as_ref().and_then(MethodMetrics::answer_timer);
         self.go_on(method, request, from).await
+    }
+
+    /// Answers a call that did not come as gRPC, with all of its messages. A long answer of the
+    /// store is encoded only when it is read.
+    pub(crate) async fn call_with(
+        &self,
+        request: Request<Body>,
+        messages: Bytes,
+        from: SocketAddr,
+    ) -> Response<Body> {
+        let path = request.uri().path();
+        let Some(Ok(call)) = StoreCall::read(path, &messages) else {
+            return self.call_for(request.map(|_| Body::new(Full::from(messages))), from).await;
+        };
+        let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };
+        let _timer = method.answer_timer();
+        match ask_store_for(Arc::clone(&self.api), call, (request, None), from, &method).await {
+            Reply::Message(message) => Response::new(Body::new(Full::from(message))),
+            Reply::Http(answer) => answer,
+        }
     }
 
     /// Counts that a call began.
@@ -265,22 +289,11 @@ impl Services {
                 reply(call.answer(api, Extensions::new(), gzip).await, &method)
             });
         }
-        let Some(mut request) = request(head, Body::empty(), client) else {
+        let Some(request) = request(head, Body::empty(), client) else {
             return malformed(Some(&method));
         };
         let from = client.from;
-        Box::pin(async move {
-            let caller = match credentials::check(&api.0, &mut request, from).await {
-                Ok(caller) => caller,
-                Err(status) => return reply(Err(status), &method),
-            };
-            let (parts, _) = request.into_parts();
-            let reply = reply(call.answer(api, parts.extensions, gzip).await, &method);
-            if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
-                audit::answered(caller, parts.uri.path(), from, answer.headers());
-            }
-            reply
-        })
+        Box::pin(async move { ask_store_for(api, call, (request, gzip), from, &method).await })
     }
 
     /// Passes a call to its service. `is_known`: the API has such a method.
@@ -309,10 +322,31 @@ impl Services {
             "v3electionpb.Election" => self.election.clone().call(request).await,
             "grpc.health.v1.Health" => self.health.clone().call(request).await,
             "raft.v1.Membership" => self.membership.clone().call(request).await,
+            "mirrorpb.Mirror" => self.mirror.clone().call(request).await,
             _ => Ok(Status::internal(format!("{service} has rules and is not there")).into_http()),
         };
         answer
     }
+}
+
+/// Answers a call of the store for the caller that the request names.
+async fn ask_store_for(
+    api: Arc<Api>,
+    call: StoreCall,
+    (mut request, gzip): (Request<Body>, Option<Arc<Reservation>>),
+    from: SocketAddr,
+    method: &MethodMetrics,
+) -> Reply {
+    let caller = match credentials::check(&api.0, &mut request, from).await {
+        Ok(caller) => caller,
+        Err(status) => return reply(Err(status), method),
+    };
+    let (parts, _) = request.into_parts();
+    let reply = reply(call.answer(api, parts.extensions, gzip).await, method);
+    if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
+        audit::answered(caller, parts.uri.path(), from, answer.headers());
+    }
+    reply
 }
 
 /// The header or trailer with the code of a call: an error of a unary call is in the headers, a

@@ -5,9 +5,9 @@
 //! every member can be asked for one, and a new leader knows all that the old one knew.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::AlarmType;
 use raft_api::tonic::Status;
@@ -16,7 +16,9 @@ use raft_runtime::RoleName;
 use tokio::time::{Instant, sleep};
 
 use crate::auth::{Caller, known};
+use crate::log::{decode, partly_applied, write_refused};
 use crate::member::Member;
+use crate::quota::LEASE_COST_BYTES;
 
 /// Grants, renews or revokes a lease for the caller.
 pub(crate) async fn change(
@@ -25,27 +27,63 @@ pub(crate) async fn change(
     change: LeaseChange,
 ) -> Result<LeaseResponse, Status> {
     // As with etcd, an alarm that a client raised does not end the leases of others.
-    let is_renewal = matches!(change, LeaseChange::Renew { .. });
-    if !is_renewal || member.is_corrupt.load(Ordering::Relaxed) {
+    if let LeaseChange::Renew { .. } = change {
+        member.must_serve_streams()?;
+    } else {
         member.must_not_be_corrupt()?;
     }
-    if let LeaseChange::Grant { .. } = change
-        && (member.quota.is_full() || member.has_raised(AlarmType::Nospace))
-    {
-        return Err(EtcdError::NoSpace.into());
-    }
-    let mut answer = member.log.propose(change.encode_for(known(caller.as_ref()))).await;
+    let is_grant = matches!(change, LeaseChange::Grant { .. });
+    let _room = member.reserve_room(if is_grant { LEASE_COST_BYTES } else { 0 })?;
+    let mut answer = propose(member, change, caller.as_ref()).await;
     // Users changed since the caller was known, and nothing was done.
     if answer.as_ref().err().and_then(EtcdError::from_status) == Some(EtcdError::AuthOldRevision)
         && let Some(late) = caller
     {
         let caller = member.users.renewed(late).await?;
-        answer = member.log.propose(change.encode_for(Some(caller.known()))).await;
+        answer = propose(member, change, Some(&caller)).await;
     }
-    let Response::Lease(changed) = answer? else {
+    answer
+}
+
+async fn propose(
+    member: &Member,
+    change: LeaseChange,
+    caller: Option<&Caller>,
+) -> Result<LeaseResponse, Status> {
+    let command = Bytes::from(change.encode_for(known(caller)));
+    let answer = if let LeaseChange::Renew { .. } = change {
+        renew(member, command).await?
+    } else {
+        member.log.propose(command).await?
+    };
+    let Response::Lease(changed) = answer else {
         return Err(Status::internal("etcdserver: another change was made"));
     };
     Ok(changed)
+}
+
+/// Proposes a renewal. A member answers only what its own disk holds, so with a slow disk it also
+/// asks the leader: the client would give up a lease that is alive. A second renewal does no harm.
+async fn renew(member: &Member, command: Bytes) -> Result<Response, Status> {
+    let (raft, mut was_sent) = (&member.raft, false);
+    let at_leader = async {
+        loop {
+            let committed = raft.commit_index();
+            sleep(member.config.heartbeat_interval).await;
+            if raft.applied_index() < committed && raft.leader() != Some(raft.id()) {
+                let _permit = member.renewals_at_leader.acquire().await;
+                was_sent = true;
+                if let Ok(answer) = raft.propose_at_leader(command.clone()).await {
+                    return answer;
+                }
+            }
+        }
+    };
+    let answer = tokio::select! {
+        answer = raft.try_propose(command.clone()) => answer.map_err(|error| write_refused(&error)),
+        answer = at_leader => Ok(answer),
+    };
+    decode(&answer.map_err(|status| if was_sent { partly_applied(status) } else { status })?)
 }
 
 /// The minimum time to live, in seconds, as in etcd: a lease outlives an election.
@@ -72,7 +110,9 @@ pub(crate) async fn tick_leases(member: Arc<Member>) {
 /// Proposes a tick if it changes something. Returns how many leases ended.
 async fn tick(member: &Member, clock: &mut LeaseClock) -> u64 {
     let status = member.raft.metrics().status();
-    let next = member.store.next_lease_change().filter(|_| status.role == RoleName::Leader);
+    // In the destination of a mirror, leases end when they end in the source.
+    let counts_time = status.role == RoleName::Leader && !member.mirror.is_running();
+    let next = member.store.next_lease_change().filter(|_| counts_time);
     let Some(next) = next.map(Duration::from_millis) else {
         clock.last = None;
         return 0;
@@ -82,7 +122,12 @@ async fn tick(member: &Member, clock: &mut LeaseClock) -> u64 {
         return 0;
     }
     let (tick, counted) = clock.tick(status.term.get(), now);
-    let Ok(ticked) = change(member, None, tick).await else { return 0 };
+    // Under an alarm that a client raised, no key is deleted. A leader with an alarm of its own
+    // goes on counting, because the other members hold the right data.
+    if member.has_raised(AlarmType::Corrupt) {
+        return 0;
+    }
+    let Ok(ticked) = propose(member, tick, None).await else { return 0 };
     clock.last = Some(counted);
     ticked.ended
 }
@@ -114,6 +159,10 @@ impl LeaseClock {
         (tick, (term, now - Duration::from_nanos(rest.into())))
     }
 }
+
+/// Renewals that a member sends to the leader at the same time. The leader takes 16 such requests
+/// from all members together.
+pub(crate) const RENEWALS_AT_LEADER_MAX: usize = 4;
 
 /// Time between two looks at the leases.
 const LOOK_INTERVAL: Duration = Duration::from_millis(125);

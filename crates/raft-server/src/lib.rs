@@ -45,6 +45,7 @@ pub mod demo;
 pub mod dev;
 pub mod dial;
 pub mod flags;
+mod freshness;
 mod gateway;
 pub mod grpc;
 pub mod http;
@@ -59,10 +60,12 @@ mod listener;
 pub mod load;
 pub mod log;
 pub mod logging;
+mod marker;
 pub mod member;
 pub mod memory_budget;
 pub mod metered_io;
 pub mod metrics;
+mod mirror;
 #[cfg(test)]
 mod pages;
 mod peers;
@@ -79,3 +82,6 @@ pub mod state_machine;
 pub mod tls;
 pub mod watch;
 pub mod worker_pool;
+
+#[doc(hidden)]
+pub use gateway::ROUTES;

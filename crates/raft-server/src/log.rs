@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
 use raft_kv::{Response, decode_answer};
-use raft_runtime::{Consistency, Raft, ReadError, WriteError};
+use raft_runtime::{Consistency, Outcome, Raft, ReadError, WriteError};
 
 use crate::convert;
 use crate::metrics::Metrics;
@@ -27,9 +27,7 @@ impl Log {
     /// outcome is unknown.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Response, Status> {
         let answer = self.raft.try_propose(command).await.map_err(|error| write_refused(&error))?;
-        let answer = decode_answer(&answer)
-            .map_err(|error| Status::internal(format!("etcdserver: answer: {error}")))?;
-        answer.map_err(|error| convert::refused(&error))
+        decode(&answer)
     }
 
     /// Waits until the local store may be read linearizably.
@@ -47,21 +45,33 @@ impl Log {
     }
 }
 
-/// A write that has no answer, in etcd's words.
+/// Reads the answer of the store to a command.
+pub(crate) fn decode(answer: &Bytes) -> Result<Response, Status> {
+    let answer = decode_answer(answer)
+        .map_err(|error| Status::internal(format!("etcdserver: answer: {error}")))?;
+    answer.map_err(|error| convert::refused(&error))
+}
+
+/// A write that has no answer, in etcd's words. The outcome decides first, so that no error says
+/// *not applied* without a proof.
 pub(crate) fn write_refused(error: &WriteError) -> Status {
-    let known = match error {
-        WriteError::NoLeader
-        | WriteError::NotLeader { .. }
-        | WriteError::NotAdmitted { .. }
-        | WriteError::Transferring => EtcdError::NoLeader,
-        WriteError::TooLarge { .. } => EtcdError::RequestTooLarge,
-        WriteError::Overloaded => EtcdError::TooManyRequests,
-        WriteError::StorageFull => EtcdError::NoSpace,
-        WriteError::Dropped => EtcdError::TimeoutDueToLeaderFail,
-        WriteError::Stopped { .. } => EtcdError::Stopped,
-        WriteError::TimedOut { .. } | _ => EtcdError::Timeout,
+    let known = match (error.outcome(), error) {
+        (Outcome::NotApplied, WriteError::TooLarge { .. }) => EtcdError::RequestTooLarge,
+        (Outcome::NotApplied, WriteError::Overloaded) => EtcdError::TooManyRequests,
+        (Outcome::NotApplied, WriteError::StorageFull) => EtcdError::NoSpace,
+        (_, WriteError::Stopped { .. }) => EtcdError::Stopped,
+        (Outcome::NotApplied, _) => EtcdError::NoLeader,
+        (_, WriteError::Dropped) => EtcdError::TimeoutDueToLeaderFail,
+        _ => EtcdError::Timeout,
     };
     known.into()
+}
+
+/// The error of a call after one of its steps may have been applied. Clients take most errors to
+/// mean that nothing was changed, so these become one of unknown outcome.
+pub(crate) fn partly_applied(status: Status) -> Status {
+    let is_ambiguous = EtcdError::from_status(&status).is_some_and(EtcdError::is_ambiguous);
+    if is_ambiguous { status } else { EtcdError::Timeout.into() }
 }
 
 /// A read that has no answer, in etcd's words.
@@ -73,4 +83,42 @@ pub(crate) fn read_refused(error: &ReadError) -> Status {
         ReadError::TimedOut { .. } | _ => EtcdError::Timeout,
     };
     known.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raft_runtime::SessionError;
+
+    use super::*;
+
+    #[test]
+    fn a_write_is_reported_as_not_applied_only_if_it_was_not() {
+        for error in [
+            WriteError::NoLeader,
+            WriteError::NotLeader { leader: None },
+            WriteError::TooLarge { bytes: 2, max: Some(1) },
+            WriteError::Transferring,
+            WriteError::Overloaded,
+            WriteError::StorageFull,
+            WriteError::Dropped,
+            WriteError::TimedOut { after: Duration::ZERO },
+            WriteError::NotAdmitted { reason: String::new() },
+            WriteError::Stopped { accepted: true },
+            WriteError::NoSession,
+            WriteError::Session(SessionError::Expired),
+        ] {
+            let said = EtcdError::from_status(&write_refused(&error)).unwrap();
+            assert_eq!(said.is_ambiguous(), error.outcome() != Outcome::NotApplied, "{error:?}");
+        }
+    }
+
+    #[test]
+    fn no_error_after_the_first_step_says_that_nothing_was_changed() {
+        for error in EtcdError::ALL {
+            let said = EtcdError::from_status(&partly_applied((*error).into()));
+            assert!(said.unwrap().is_ambiguous(), "{error}");
+        }
+    }
 }

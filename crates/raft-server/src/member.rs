@@ -10,23 +10,26 @@ mod changes;
 mod list;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::{self as pb, AlarmType, ResponseHeader};
 use raft_api::prost::{Message, length_delimiter_len};
 use raft_api::tonic::Status;
-use raft_kv::{Command, Limits, Response, SharedStore};
-use raft_runtime::{ClusterId, Consistency, Index, NodeId, Raft, ReadError, WriteError};
-use tokio::sync::{Semaphore, SetOnce, watch};
+use raft_kv::{Command, Limits, Query, RangeRequest, Response, SharedStore};
+use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::auth::{Access, Caller, Users, known};
+use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
+use crate::convert;
+use crate::freshness::CatchUp;
 use crate::log::Log;
+use crate::marker::Marker;
 use crate::metrics::Metrics;
-use crate::quota::Quota;
+use crate::mirror::Mirror;
+use crate::quota::{self, Quota};
 use crate::state_machine::{Announced, announcement};
 use crate::watch::Watchers;
 
@@ -59,14 +62,16 @@ pub struct Member {
     pub cluster_id: u64,
     /// The cluster id between members.
     pub raft_cluster: ClusterId,
-    /// The last entry that was known to be committed when this member started.
-    pub replay_until: Index,
     /// The size limit of the store.
     pub quota: Quota,
     /// The alarm about data that differs from that of the other members.
-    pub(crate) is_corrupt: AtomicBool,
-    /// Set when this member has caught up with its state before the restart, or cannot.
-    pub is_awake: SetOnce<()>,
+    pub(crate) corrupt: Marker,
+    /// Whether this member may answer from its own store.
+    pub(crate) catch_up: CatchUp,
+    /// Whether this cluster is the destination of a mirror.
+    pub(crate) mirror: Mirror,
+    /// Permits for renewals that the leader answers in the place of this member.
+    pub(crate) renewals_at_leader: Semaphore,
     /// Permits for concurrent backups.
     pub backups: Arc<Semaphore>,
     /// Set when the member stops: streaming answers then end.
@@ -94,13 +99,62 @@ impl Member {
         Limits { max_txn_ops: self.config.max_txn_ops }
     }
 
-    /// Refuses writes while the alarm about other data is raised.
+    /// Refuses writes while the alarm about other data is raised, here or by a client.
     pub(crate) fn must_not_be_corrupt(&self) -> Result<(), EtcdError> {
-        let is_corrupt = self.is_corrupt.load(Ordering::Relaxed);
-        if is_corrupt || self.has_raised(AlarmType::Corrupt) {
+        if self.has_raised(AlarmType::Corrupt) {
             return Err(EtcdError::Corrupt);
         }
-        Ok(())
+        self.must_have_right_data()
+    }
+
+    /// Refuses reads while the data of this member is known to differ from that of the others.
+    pub(crate) fn must_have_right_data(&self) -> Result<(), EtcdError> {
+        if self.corrupt.is_set() { Err(EtcdError::Corrupt) } else { Ok(()) }
+    }
+
+    /// Ends a stream at a member that serves no data any more. The code is `Unavailable`, because
+    /// etcd's clients then continue at another member.
+    pub(crate) fn must_serve_streams(&self) -> Result<(), Status> {
+        if self.corrupt.is_set() {
+            return Err(Status::unavailable(
+                "etcdserver: the data of this member differs from that of the others; use another \
+                 member",
+            ));
+        }
+        Ok(self.must_not_be_excluded()?)
+    }
+
+    /// Waits until the store may be read linearizably, and checks the caller against it.
+    pub(crate) async fn linearizable_for(
+        &self,
+        access: Access,
+        caller: Option<&Caller>,
+    ) -> Result<(), Status> {
+        self.log.linearizable().await?;
+        self.users.must_still_have(access, caller)
+    }
+
+    /// Checks that the client of an open call may read a range of keys under the present users.
+    pub(crate) fn must_be_allowed_to_read(
+        &self,
+        opener: &Opener,
+        (key, range_end): (&[u8], &[u8]),
+    ) -> Result<(), Status> {
+        if !self.store.is_auth_enabled() {
+            return Ok(());
+        }
+        let caller = opener.caller(&self.users)?;
+        let range = Query::Range(RangeRequest { key, range_end, ..RangeRequest::default() });
+        let checked = self.store.auth().check_query(known(caller.as_ref()), &range);
+        checked.map_err(|error| convert::refused(&error.into()))
+    }
+
+    /// Reserves room for a write that makes the store larger by `cost` bytes.
+    pub(crate) fn reserve_room(&self, cost: u64) -> Result<quota::Room<'_>, EtcdError> {
+        if cost > 0 && self.has_raised(AlarmType::Nospace) {
+            return Err(EtcdError::NoSpace);
+        }
+        self.quota.reserve(cost)
     }
 
     /// Proposes a validated command for the caller, and returns the store's answer. `message` is
@@ -120,46 +174,9 @@ impl Member {
             return Err(EtcdError::RequestTooLarge.into());
         }
         self.must_not_be_corrupt()?;
-        self.quota.must_have_room_for(command)?;
-        if command.has_put() && self.has_raised(AlarmType::Nospace) {
-            return Err(EtcdError::NoSpace.into());
-        }
         let caller = self.users.checked(caller, command).await?;
+        let _room = self.reserve_room(quota::cost_of(command))?;
         self.log.propose(command.encode_for(known(caller.as_ref()))).await
-    }
-
-    /// Whether this member has started but not yet caught up with what it knew before: it does not
-    /// even know whether authentication is on.
-    pub fn is_replaying(&self) -> bool {
-        self.raft.applied_index() < self.replay_until
-    }
-
-    /// Waits until this member has caught up with its state before the restart, for calls that need
-    /// it.
-    ///
-    /// # Errors
-    ///
-    /// [`EtcdError::TimeoutWaitAppliedIndex`], [`EtcdError::Stopped`].
-    pub async fn replayed(&self, access: Access) -> Result<(), Status> {
-        let is_harmless = matches!(access, Access::Open | Access::User);
-        if is_harmless || !self.is_replaying() {
-            return Ok(());
-        }
-        let replayed = self.raft.wait_applied(self.replay_until);
-        match timeout(self.config.operation_timeout(), replayed).await {
-            Ok(replayed) => replayed.map_err(|_| EtcdError::Stopped.into()),
-            Err(_) => Err(EtcdError::TimeoutWaitAppliedIndex.into()),
-        }
-    }
-
-    /// Waits until a local read is not older than answers from before the restart. What was
-    /// committed last is not known on its disk alone; without a leader to ask, the member answers
-    /// with what it has.
-    pub(crate) async fn awake(&self) {
-        if !self.is_awake.initialized() {
-            _ = timeout(3 * self.config.election_timeout, self.is_awake.wait()).await;
-            _ = self.is_awake.set(());
-        }
     }
 
     /// Waits until there was no leader for three election timeouts, and gives what a client hears
@@ -189,7 +206,8 @@ impl Member {
             return Ok(());
         }
         if self.has_never_had_leader() {
-            self.awake().await;
+            // The error below says that the member is starting.
+            _ = self.must_have_caught_up().await;
         }
         let mut status = self.raft.status();
         let led = status.wait_for(|status| status.leader.is_some());
@@ -229,7 +247,6 @@ impl Member {
                 sleep(ANNOUNCE_PAUSE).await;
                 continue;
             }
-            _ = self.is_awake.set(());
             // One that has not caught up would take tokens of the past for new ones.
             self.users.tokens.listen();
             me.peer_urls = self.own_peer_urls(&self.raft.membership().await);

@@ -5,19 +5,24 @@
 //!   limit, and a hundred greedy ones leave another client as much as each of them has.
 //! * All connections from one address may hold three times what is left, so that a quarter of all
 //!   is there for other addresses.
+//! * An answer that has to be built whole and does not fit waits for its turn: one at a time may
+//!   exceed the limit, so that a long list is slow and not impossible.
 //!
 //! Read next: `http2/stream.rs`, where bytes are counted.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Memory limit for the requests of all clients.
 #[derive(Debug)]
 pub struct MemoryBudget {
     max: u64,
     used: AtomicU64,
+    /// The permit for the one answer that exceeds the limit.
+    excess: Arc<Semaphore>,
 }
 
 /// Memory held by the requests of one connection.
@@ -35,6 +40,7 @@ pub struct Reservation {
     budget: Arc<ConnectionBudget>,
     bytes: AtomicU64,
     is_refused: bool,
+    excess: OnceLock<OwnedSemaphorePermit>,
 }
 
 /// The memory limit is reached.
@@ -48,7 +54,7 @@ impl MemoryBudget {
     }
 
     fn new(max: u64) -> Arc<Self> {
-        Arc::new(Self { max, used: AtomicU64::new(0) })
+        Arc::new(Self { max, used: AtomicU64::new(0), excess: Arc::new(Semaphore::new(1)) })
     }
 
     /// Bytes in flight.
@@ -77,7 +83,8 @@ impl ConnectionBudget {
     /// Begins a request. At the limit, it [is refused](Reservation::is_refused).
     pub fn begin(self: &Arc<Self>) -> Arc<Reservation> {
         let (budget, bytes) = (Arc::clone(self), AtomicU64::new(0));
-        let mut reservation = Reservation { budget, bytes, is_refused: false };
+        let mut reservation =
+            Reservation { budget, bytes, is_refused: false, excess: OnceLock::new() };
         if reservation.grow(REQUEST_OVERHEAD_BYTES).is_err() {
             reservation.is_refused = true;
         }
@@ -109,6 +116,17 @@ impl Reservation {
         }
         self.shrink(bytes);
         Err(Exhausted)
+    }
+
+    /// Reserves the bytes of an answer, or waits until no other answer exceeds the limit. It never
+    /// refuses, because the call may have been applied.
+    pub async fn grow_for_answer(&self, bytes: u64) {
+        if self.grow(bytes).is_err()
+            && self.excess.get().is_none()
+            && let Ok(permit) = Arc::clone(&self.budget.memory.excess).acquire_owned().await
+        {
+            self.excess.get_or_init(|| permit);
+        }
     }
 
     /// Releases all but this number of bytes.

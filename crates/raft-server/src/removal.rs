@@ -100,7 +100,7 @@ fn log_other_cluster(refusal: &str) {
 }
 
 /// Whether a quorum, asked through any other member, does not list this member any more.
-async fn is_removed_for_others(member: &Member) -> bool {
+pub(crate) async fn is_removed_for_others(member: &Member) -> bool {
     let membership = member.raft.metrics().status().membership;
     // A member that waits to be added is not listed either.
     if !membership.members().contains_key(&member.raft.id()) {

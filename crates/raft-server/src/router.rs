@@ -133,10 +133,11 @@ impl Router {
             } else if let Some(status) = asked.refusal {
                 gateway::refuse(&status)
             } else {
-                gateway::answer(&router.services, (&request, body, asked.reservation), client.from)
+                gateway::answer(&router.services, (&request, body, asked.reservation), &client)
                     .await
             };
-            browsers::allow(&router.member.config.cors, &request.headers, answer.headers_mut());
+            let (origins, path) = (&router.member.config.cors, request.uri.path());
+            browsers::allow(origins, path, &request.headers, answer.headers_mut());
             let is_only_asked = request.method == Method::HEAD;
             Reply::Http(answer.map(|body| if is_only_asked { Body::empty() } else { body }))
         })
@@ -151,13 +152,13 @@ impl Router {
         if !client.is_served(request.uri().path()) {
             return not_found().map(Body::new);
         }
-        let headers = request.headers().clone();
+        let (headers, uri) = (request.headers().clone(), request.uri().clone());
         let mut answer = if request.method() == Method::OPTIONS {
             Response::new(Body::empty())
         } else {
             self.answer_served(request, client).await
         };
-        browsers::allow(&self.member.config.cors, &headers, answer.headers_mut());
+        browsers::allow(&self.member.config.cors, uri.path(), &headers, answer.headers_mut());
         answer
     }
 
@@ -178,7 +179,8 @@ impl Router {
         let (mut request, body) = request.into_parts();
         if is_method {
             let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
-            let Ok(body) = timeout(BODY_TIME_MAX, take_body(body, &reservation, bytes_max)).await
+            let Ok(body) =
+                timeout(gateway::ARRIVAL_TIME_MAX, take_body(body, &reservation, bytes_max)).await
             else {
                 return gateway::refuse(&Status::deadline_exceeded("the request did not arrive"));
             };
@@ -186,7 +188,7 @@ impl Router {
                 // Keeps the reservation until the answer, even if the service drops it earlier.
                 Ok(body) => {
                     let asked = (&request, body, Arc::clone(&reservation));
-                    gateway::answer(&self.services, asked, client.from).await
+                    gateway::answer(&self.services, asked, client).await
                 }
                 Err(Some(status)) => gateway::refuse(&status),
                 Err(None) => gateway::refuse(&self.refuse_busy(client)),
@@ -248,6 +250,3 @@ async fn take_body(
     }
     Ok(all.freeze())
 }
-
-/// Time for a request over HTTP/1.1.
-const BODY_TIME_MAX: Duration = Duration::from_mins(2);

@@ -8,7 +8,6 @@ use std::fmt;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use raft_runtime::{
@@ -17,7 +16,7 @@ use raft_runtime::{
     StartError, Storage as _, StorageError, SyncMode,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::sync::{Semaphore, SetOnce, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::auth::{Passwords, Tokens, Users};
@@ -28,20 +27,23 @@ use crate::compaction::compact_periodically;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::corruption::compare_data;
 use crate::data_dir;
+use crate::freshness::{CatchUp, follow_cluster};
 use crate::join::{self, MemberIdentity};
-use crate::leases::tick_leases;
+use crate::leases::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::listener::Listener;
 use crate::log::Log;
 use crate::logging::{name_member, open_outputs};
+use crate::marker::{self, Marker};
 use crate::member::Member;
 use crate::metrics::Metrics;
+use crate::mirror::MIRROR_VERSION;
 use crate::peers;
 use crate::quota::Quota;
 use crate::readiness::{announce_when_ready, notify};
 use crate::recover::act::{FENCE, Fence, fence_of};
 use crate::refusals::Refusals;
 use crate::removal;
-use crate::state_machine::Machine;
+use crate::state_machine::{Machine, uses_reserve};
 use crate::tls::{CertificateError, watch_certificates};
 use crate::worker_pool::WorkerPool;
 
@@ -314,12 +316,13 @@ fn log_recovery(report: &RecoveryReport, restored: &Restored) {
 /// What a member does besides answering, until these are dropped.
 fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
     let mut background = JoinSet::new();
+    background.spawn(follow_cluster(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     let (raft, store) = (member.raft.clone(), member.store.clone());
     background.spawn(compact_periodically(raft, store, member.config.retention));
     let own = Arc::clone(member);
-    background.spawn(async move { own.quota.watch().await });
+    background.spawn(async move { own.quota.watch(&own.raft).await });
     background.spawn(compare_data(Arc::clone(member)));
     let (ports, metrics) = (member.config.ports.clone(), Arc::clone(&member.metrics));
     background.spawn(watch_certificates(ports, metrics));
@@ -401,13 +404,17 @@ fn start_node(
     storage: FileStorage,
     identity: MemberIdentity,
 ) -> Result<(Arc<Member>, Host), ServeError> {
+    if storage.identity().is_none() {
+        marker::remove_all(&config.data_dir)
+            .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
+    }
     let transport = peers::transport(&config);
     let is_extensive = config.has_extensive_metrics;
     let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
     let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
     let machine = Machine { tokens: tokens.clone(), metrics: counted, ..Machine::default() };
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
-    let watchers = Arc::clone(&machine.watchers);
+    let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
     let host = Raft::builder(raft_config(&config, identity))
         .storage(storage)
         .state_machine(machine)
@@ -415,13 +422,17 @@ fn start_node(
         .snapshot_compression(config.snapshot_compression)
         .trace_one_in(config.trace_one_in)
         .operation_timeout(config.operation_timeout())
+        .application_version(MIRROR_VERSION)
+        .reserve_for(uses_reserve)
         .build()
         .map_err(|error| ServeError::Start(Box::new(error)))?;
     let cluster_id = identity.cluster_id();
     let raft = host.handle();
     let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
-    let replay_until = raft.commit_index();
-    metrics.count_after(replay_until);
+    metrics.count_after(raft.commit_index());
+    let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
+    raft.avoid_leading(corrupt.is_set());
+    let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
     let log = Log { raft: raft.clone(), metrics: Arc::clone(&metrics) };
     let users = Users {
         log: log.clone(),
@@ -442,10 +453,11 @@ fn start_node(
         config,
         cluster_id,
         raft_cluster,
-        replay_until,
         quota,
-        is_corrupt: AtomicBool::new(false),
-        is_awake: SetOnce::new(),
+        corrupt,
+        catch_up,
+        mirror,
+        renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
         backups,
         stopping: watch::Sender::new(false),
     };

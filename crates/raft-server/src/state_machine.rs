@@ -4,7 +4,8 @@
 //!   clients ask for. They travel through the log, so every member shows the same list.
 //! * A *note* is an announcement about the cluster: an alarm that a client raised, or a downgrade.
 //!   It has an id that no member has, so members of earlier versions keep it and pass it on.
-//! * Or it is an issued token, which all members store (`auth/tokens.rs`).
+//! * Or it is an issued token, which all members store (`auth/tokens.rs`), or a step of a mirror
+//!   (`mirror.rs`).
 //! * The first byte distinguishes them: the store's commands start with the version of their
 //!   format.
 //!
@@ -17,7 +18,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::Message;
-use raft_kv::SharedStore;
+use raft_kv::{Action, LeaseChange, Proposal, SharedStore, decode_answer};
 use raft_runtime::{
     EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
@@ -26,10 +27,14 @@ use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::identity::MemberId;
 use crate::logging::name_member;
 use crate::metrics::{BatchClock, Metrics};
+use crate::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
 use crate::watch::Watchers;
 
 /// The first byte of an announcement; far above any version of the store's commands.
 const ANNOUNCEMENT: u8 = 0xa0;
+
+/// Set in the length of the announcements of a snapshot if the state of a mirror follows them.
+const HAS_MIRROR: u64 = 1 << 63;
 
 /// The announced members by id, and notes. Clones are the same list.
 #[derive(Clone, Debug, Default)]
@@ -126,6 +131,27 @@ pub fn announcement(member: &Member) -> Bytes {
     out.freeze()
 }
 
+/// Whether a command may use the space that a full disk keeps free: it makes the store smaller, or
+/// an operator needs it to get there.
+pub(crate) fn uses_reserve(command: &[u8]) -> bool {
+    if let Some(&(ANNOUNCEMENT | TOKEN)) | None = command.first() {
+        return true;
+    }
+    Proposal::decode(command).is_ok_and(|proposal| match proposal.action {
+        Action::Command(command) => !command.has_put(),
+        Action::Lease(change) => matches!(change, LeaseChange::Revoke { .. }),
+        Action::Auth(_) | Action::Forget(_) => true,
+    })
+}
+
+/// Whether a client granted, renewed or revoked a lease with this command.
+fn has_changed_lease(command: &[u8], answer: &Bytes) -> bool {
+    let Ok(Proposal { action: Action::Lease(change), .. }) = Proposal::decode(command) else {
+        return false;
+    };
+    !matches!(change, LeaseChange::Tick { .. }) && matches!(decode_answer(answer), Ok(Ok(_)))
+}
+
 /// The state machine of a member. The server keeps clones of its parts to read them.
 #[derive(Debug)]
 pub struct Machine {
@@ -137,6 +163,8 @@ pub struct Machine {
     pub watchers: Arc<Watchers>,
     /// Issued tokens: not in snapshots, because each member expires them itself.
     pub tokens: Tokens,
+    /// The state of a mirror into this cluster.
+    pub(crate) mirror: Mirror,
     /// Where applied commands are counted.
     pub metrics: Arc<Metrics>,
     /// Measures them.
@@ -151,6 +179,7 @@ impl Default for Machine {
             store,
             announced: Announced::default(),
             tokens: Tokens::default(),
+            mirror: Mirror::default(),
             metrics: Arc::default(),
             clock: BatchClock::default(),
         }
@@ -184,8 +213,15 @@ impl Machine {
         self.watchers.catch_up();
         let mut cursor = SnapshotCursor::new(snapshot);
         let len = cursor.read(8)?.get_u64_le();
-        let announced = cursor.read(len)?;
+        let announced = cursor.read(len & !HAS_MIRROR)?;
+        let mirror = if len & HAS_MIRROR == 0 {
+            None
+        } else {
+            let len = cursor.read(8)?.get_u64_le();
+            Some(cursor.read(len)?)
+        };
         self.store.restore(&mut cursor)?;
+        self.mirror.restore(mirror);
         self.watchers.wake();
         self.announced.replace(announced)
     }
@@ -205,17 +241,28 @@ impl StateMachine for Machine {
                 let applied = self.tokens.apply(id, body, &self.store.auth());
                 applied.map_err(|error| FatalError::new(format!("token in entry {id}: {error}")))
             }
-            Some(_) | None => {
-                let answer = self.apply_to_store(id, command);
+            Some((&MIRROR, body)) => {
+                let answer = self.mirror.apply(body, &self.store);
                 self.watchers.wake();
-                answer
+                Ok(answer)
+            }
+            Some(_) | None => {
+                let mirrored = self.mirror.is_running().then(|| self.store.revision());
+                let answer = self.apply_to_store(id, command)?;
+                if let Some(revision) = mirrored
+                    && (self.store.revision() != revision || has_changed_lease(command, &answer))
+                {
+                    self.mirror.end();
+                }
+                self.watchers.wake();
+                Ok(answer)
             }
         }
     }
 
     fn is_quick(&self, command: &[u8]) -> bool {
         match command.first() {
-            Some(&(ANNOUNCEMENT | TOKEN)) | None => false,
+            Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) | None => false,
             Some(_) => self.store.is_quick(command),
         }
     }
@@ -227,8 +274,13 @@ impl StateMachine for Machine {
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
         let announced = self.announced.encode();
         let mut head = BytesMut::with_capacity(8 + announced.len());
-        head.put_u64_le(announced.len() as u64);
+        let mirror = self.mirror.encode();
+        head.put_u64_le(announced.len() as u64 | if mirror.is_some() { HAS_MIRROR } else { 0 });
         head.put_slice(&announced);
+        if let Some(mirror) = mirror {
+            head.put_u64_le(mirror.len() as u64);
+            head.put_slice(&mirror);
+        }
         Ok(Box::new(MachineSnapshot { head: Some(head.freeze()), store: self.store.snapshot()? }))
     }
 
@@ -252,7 +304,7 @@ impl StateMachine for Machine {
     }
 }
 
-/// The announcements behind their length, then the store.
+/// The announcements and the state of a mirror, each behind its length, then the store.
 struct MachineSnapshot {
     head: Option<Bytes>,
     store: Box<dyn SnapshotSource>,

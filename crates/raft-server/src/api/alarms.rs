@@ -4,20 +4,21 @@
 //! members and last until they are disarmed, as with etcd.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use raft_api::tonic::Status;
 
-use crate::log::write_refused;
+use crate::auth::{Access, Caller};
+use crate::freshness::Freshness;
+use crate::log::{partly_applied, read_refused, write_refused};
 use crate::member::Member;
 use crate::state_machine::note;
 
 impl Member {
     /// The alarms that clients raised, each with the member it was raised for; 0 for none.
-    pub(crate) fn raised_alarms(&self) -> Vec<(u64, AlarmType)> {
+    fn raised_alarms(&self) -> Vec<(u64, AlarmType)> {
         self.announced.notes().iter().filter_map(|note| read(note)).collect()
     }
 
@@ -26,12 +27,12 @@ impl Member {
         self.raised_alarms().iter().any(|(_, raised)| *raised == alarm)
     }
 
-    /// What this member finds out about itself.
-    fn own_alarms(&self) -> impl Iterator<Item = AlarmType> {
+    /// All alarms: what this member finds out about itself, and what clients raised.
+    pub(crate) fn alarms(&self) -> BTreeSet<(u64, AlarmType)> {
         let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
-        let is_corrupt = self.is_corrupt.load(Ordering::Relaxed);
-        let own = [(lacks_space, AlarmType::Nospace), (is_corrupt, AlarmType::Corrupt)];
-        own.into_iter().filter_map(|(is_raised, alarm)| is_raised.then_some(alarm))
+        let own = [(lacks_space, AlarmType::Nospace), (self.corrupt.is_set(), AlarmType::Corrupt)];
+        let own = own.into_iter().filter(|(is_raised, _)| *is_raised);
+        own.map(|(_, alarm)| (self.id(), alarm)).chain(self.raised_alarms()).collect()
     }
 
     /// Lists, raises or disarms alarms; returns those that it was about.
@@ -39,45 +40,56 @@ impl Member {
         &self,
         action: AlarmAction,
         request: AlarmRequest,
+        caller: Option<&Caller>,
     ) -> Result<Vec<AlarmMember>, Status> {
         let AlarmRequest { member_id, alarm, .. } = request;
         let alarm = AlarmType::try_from(alarm)
             .map_err(|_| Status::invalid_argument(format!("etcdserver: unknown alarm {alarm}")))?;
-        if self.leader() != 0 {
-            // Others may have raised one. Without a leader this member tells what it knows.
-            self.log.linearizable().await?;
-        }
+        // Others may have raised one. Without a quorum this member tells what it knows.
+        let is_cut_off = |freshness| freshness == Freshness::CutOff;
+        let has_quorum =
+            self.read_index_or(is_cut_off).await.map_err(|error| read_refused(&error))?;
+        let access = if action == AlarmAction::Get { Access::User } else { Access::Root };
+        self.users.must_still_have(access, caller)?;
         let is_any = alarm == AlarmType::None;
-        let own = self.own_alarms().filter(|own| is_any || *own == alarm);
-        let own = own.map(|own| (self.id(), own));
-        let raised = self.raised_alarms().into_iter();
+        let raised = self.raised_alarms();
+        let mut all = self.alarms();
+        all.retain(|(_, kind)| is_any || *kind == alarm);
         let listed: BTreeSet<(u64, AlarmType)> = match action {
-            AlarmAction::Get => {
-                own.chain(raised.filter(|(_, raised)| is_any || *raised == alarm)).collect()
-            }
+            AlarmAction::Get => all,
             AlarmAction::Activate if is_any => BTreeSet::new(),
             AlarmAction::Activate => {
                 if raised.len() >= ALARMS_MAX {
                     return Err(EtcdError::TooManyRequests.into());
+                }
+                if !has_quorum {
+                    return Err(EtcdError::NoLeader.into());
                 }
                 self.write_note(&text(member_id, alarm), true).await?;
                 BTreeSet::from([(member_id, alarm)])
             }
             AlarmAction::Deactivate => {
                 let is_all = is_any && member_id == 0;
-                let meant: Vec<_> =
-                    raised.filter(|raised| is_all || *raised == (member_id, alarm)).collect();
-                let listed = own.chain(meant.iter().copied()).collect();
-                for (member, alarm) in meant {
-                    self.write_note(&text(member, alarm), false).await?;
+                let is_meant = |raised: &(u64, AlarmType)| is_all || *raised == (member_id, alarm);
+                let meant: Vec<_> = raised.iter().copied().filter(is_meant).collect();
+                if !has_quorum && !meant.is_empty() {
+                    return Err(EtcdError::NoLeader.into());
+                }
+                for (done, (member, alarm)) in meant.iter().enumerate() {
+                    let written = self.write_note(&text(*member, *alarm), false).await;
+                    written
+                        .map_err(|error| if done > 0 { partly_applied(error) } else { error })?;
                 }
                 if is_any || alarm == AlarmType::Nospace {
                     self.quota.disarm();
                 }
-                if is_any || alarm == AlarmType::Corrupt {
-                    self.is_corrupt.store(false, Ordering::Relaxed);
+                // The alarm of another member says nothing about the data of this one.
+                let is_own = member_id == 0 || member_id == self.id();
+                if is_own && (is_any || alarm == AlarmType::Corrupt) {
+                    self.set_corrupt(false).await;
                 }
-                listed
+                all.retain(|listed| is_meant(listed) || is_own && !raised.contains(listed));
+                all
             }
         };
         let listed = listed.into_iter();

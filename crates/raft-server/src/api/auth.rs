@@ -10,7 +10,7 @@ use raft_api::{EtcdError, authpb};
 use raft_kv::{AuthChange, AuthError, PasswordHash};
 
 use super::Api;
-use crate::auth::{Caller, audit};
+use crate::auth::{Access, Caller, audit};
 use crate::client::Remote;
 use crate::convert;
 
@@ -26,9 +26,14 @@ impl Api {
         Ok(self.0.header(revision))
     }
 
-    /// Waits until this member knows of all changes; gives the header of the answer.
-    async fn look(&self) -> Result<Option<pb::ResponseHeader>, Status> {
-        self.0.log.linearizable().await?;
+    /// Waits until this member knows of all changes, and checks the caller against them; gives the
+    /// header of the answer.
+    async fn look(
+        &self,
+        access: Access,
+        caller: Option<&Caller>,
+    ) -> Result<Option<pb::ResponseHeader>, Status> {
+        self.0.linearizable_for(access, caller).await?;
         Ok(self.0.header(self.0.store.revision()))
     }
 }
@@ -61,7 +66,7 @@ impl Auth for Api {
         &self,
         _: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        let header = self.look().await?;
+        let header = self.look(Access::Open, None).await?;
         let auth = self.0.store.auth();
         let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
@@ -103,7 +108,7 @@ impl Auth for Api {
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let (caller, pb::AuthUserGetRequest { name }) = Caller::take(request);
-        let header = self.look().await?;
+        let header = self.look(Access::User, caller.as_ref()).await?;
         if caller.as_ref().is_none_or(|caller| caller.user() != name) {
             self.0.users.must_be_root(caller.as_ref())?;
         }
@@ -114,9 +119,9 @@ impl Auth for Api {
 
     async fn user_list(
         &self,
-        _: Request<pb::AuthUserListRequest>,
+        request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        let header = self.look().await?;
+        let header = self.look(Access::Root, Caller::of(&request).as_ref()).await?;
         let users = self.0.store.auth().users().map(str::to_owned).collect();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
@@ -176,7 +181,7 @@ impl Auth for Api {
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (caller, pb::AuthRoleGetRequest { role }) = Caller::take(request);
-        let header = self.look().await?;
+        let header = self.look(Access::User, caller.as_ref()).await?;
         let auth = self.0.store.auth();
         let has_role = caller.as_ref().is_some_and(|caller| {
             auth.roles_of(caller.user()).is_ok_and(|mut roles| roles.any(|held| held == role))
@@ -191,9 +196,9 @@ impl Auth for Api {
 
     async fn role_list(
         &self,
-        _: Request<pb::AuthRoleListRequest>,
+        request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        let header = self.look().await?;
+        let header = self.look(Access::Root, Caller::of(&request).as_ref()).await?;
         let roles = self.0.store.auth().roles().map(str::to_owned).collect();
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
     }

@@ -11,6 +11,7 @@ use raft_api::membership::change::Kind;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 
 use super::Api;
+use crate::auth::{Access, Caller};
 use crate::member::{RequestOrigin, etcd};
 
 impl Api {
@@ -36,8 +37,9 @@ impl Cluster for Api {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        if request.into_inner().linearizable {
-            self.0.log.linearizable().await?;
+        let (caller, request) = Caller::take(request);
+        if request.linearizable {
+            self.0.linearizable_for(Access::User, caller.as_ref()).await?;
         }
         let members = self.0.members().await;
         Ok(Response::new(pb::MemberListResponse { header: self.0.header(0), members }))

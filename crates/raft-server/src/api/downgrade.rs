@@ -8,6 +8,7 @@ use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
 use raft_api::etcdserverpb::{DowngradeInfo, DowngradeRequest};
 use raft_api::tonic::Status;
 
+use crate::auth::{Access, Caller};
 use crate::config::CLUSTER_VERSION;
 use crate::member::Member;
 
@@ -23,14 +24,18 @@ impl Member {
     }
 
     /// Checks whether a downgrade is possible, enables or cancels it. To cancel none is no error.
-    pub(super) async fn downgrade(&self, request: &DowngradeRequest) -> Result<(), Status> {
+    pub(super) async fn downgrade(
+        &self,
+        request: &DowngradeRequest,
+        caller: Option<&Caller>,
+    ) -> Result<(), Status> {
         let action = DowngradeAction::try_from(request.action)
             .map_err(|_| Status::unknown("etcdserver: unknown method"))?;
         let target = match action {
             DowngradeAction::Validate | DowngradeAction::Enable => Some(target(&request.version)?),
             DowngradeAction::Cancel => None,
         };
-        self.log.linearizable().await?;
+        self.linearizable_for(Access::Root, caller).await?;
         let info = self.downgrade_info();
         let Some((major, minor)) = target else {
             if info.enabled {

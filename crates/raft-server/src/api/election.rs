@@ -13,10 +13,12 @@ use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_api::v3electionpb as pb;
 use raft_api::v3electionpb::election_server::Election;
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::sync::watch::Receiver;
 
 use super::Api;
 use super::waiter::{Done, Waiter, created_at, refused, waiting_keys};
-use crate::auth::Caller;
+use crate::auth::{Caller, Opener};
+use crate::freshness::Freshness;
 use crate::memory_budget::Reservation;
 use crate::shutdown::asked_to_stop;
 use crate::watch::Keys;
@@ -77,11 +79,11 @@ impl Election for Api {
         mut request: Request<pb::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let reservation = request.extensions_mut().remove::<Arc<Reservation>>();
-        let (caller, pb::LeaderRequest { name }) = Caller::take(request);
+        let (opener, pb::LeaderRequest { name }) = (Opener::of(&request), request.into_inner());
         let (answers, waiting) = channel(1);
         let api = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = api.send_elected(caller, (&name, reservation), &answers).await {
+            if let Err(status) = api.send_elected(&opener, (&name, reservation), &answers).await {
                 _ = answers.send(Err(refused(status))).await;
             }
         });
@@ -115,18 +117,29 @@ impl Api {
         Ok((revision, found.into_iter().next()))
     }
 
+    /// Waits until a client may no longer read these keys at this member.
+    async fn loses_access(&self, opener: &Opener, keys: &Keys, rules: &mut Receiver<Freshness>) {
+        let is_allowed = || {
+            self.0.must_serve_streams().is_ok()
+                && self.0.must_be_allowed_to_read(opener, keys.range()).is_ok()
+        };
+        while rules.changed().await.is_ok() && is_allowed() {}
+    }
+
     /// Sends the elected client and its value after each change, until the caller closes the
     /// stream. Of several announcements at once it may be the last one only. What the client's
     /// request holds counts for as long, with the key that is watched.
     async fn send_elected(
         &self,
-        caller: Option<Caller>,
+        opener: &Opener,
         (name, reservation): (&[u8], Option<Arc<Reservation>>),
         answers: &Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
         let mut stopping = self.0.stopping.subscribe();
-        let mut told = (0, 0);
+        let (mut told, mut rules) = ((0, 0), self.0.catch_up.changes());
         loop {
+            self.0.must_serve_streams()?;
+            let caller = opener.caller(&self.0.users)?;
             let (revision, kv) = self.elected(caller.as_ref(), name).await?;
             // While this key exists, no other client is elected.
             let keys = if let Some(kv) = &kv {
@@ -150,6 +163,7 @@ impl Api {
             }
             tokio::select! {
                 () = self.0.watchers.wait(&keys, revision) => (),
+                () = self.loses_access(opener, &keys, &mut rules) => (),
                 () = answers.closed() => return Ok(()),
                 () = asked_to_stop(&mut stopping) => return Err(EtcdError::Stopped.into()),
             }

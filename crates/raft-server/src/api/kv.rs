@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_api::etcdserverpb::kv_server::Kv;
-use raft_api::tonic::codegen::tokio_stream;
+use raft_api::tonic::codegen::{BoxStream, tokio_stream};
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_api::{EtcdError, etcdserverpb as pb};
 use raft_kv::{Command, CompactionRequest, Response as Answer, TxnResponse};
@@ -11,12 +11,22 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::Api;
-use crate::auth::{Caller, known};
+use crate::auth::{Caller, Opener, known};
 use crate::convert;
 use crate::grpc::range_message::RangeMessage;
 use crate::grpc::range_parts::{self, RangeParts};
 
 impl Api {
+    /// Waits until the local store may answer a read.
+    pub(super) async fn wait_until_readable(&self, is_serializable: bool) -> Result<(), Status> {
+        self.0.must_have_right_data()?;
+        if is_serializable {
+            self.0.must_have_caught_up().await
+        } else {
+            self.0.log.linearizable().await
+        }
+    }
+
     /// Reads a range for an answer that is encoded while it is sent.
     pub(crate) async fn read_range(
         &self,
@@ -25,11 +35,7 @@ impl Api {
         let (caller, request) = Caller::take(request);
         let range = convert::range(&request);
         range.validate().map_err(|error| convert::refused(&error))?;
-        if request.serializable {
-            self.0.awake().await;
-        } else {
-            self.0.log.linearizable().await?;
-        }
+        self.wait_until_readable(request.serializable).await?;
         let (member, is_short) = (Arc::clone(&self.0), self.0.store.is_short(&range));
         let read = move || -> Result<_, Status> {
             let range = convert::range(&request);
@@ -56,11 +62,7 @@ impl Api {
         command.validate(&self.0.limits()).map_err(|error| convert::refused(&error))?;
         let answer = if is_read_only {
             drop(command);
-            if is_serializable(&request) {
-                self.0.awake().await;
-            } else {
-                self.0.log.linearizable().await?;
-            }
+            self.wait_until_readable(is_serializable(&request)).await?;
             let (store, metrics) = (self.0.store.clone(), Arc::clone(&self.0.metrics));
             let read = move || {
                 let txn = convert::txn(&request)?;
@@ -81,7 +83,7 @@ impl Api {
 
 #[async_trait]
 impl Kv for Api {
-    type RangeStreamStream = tokio_stream::Iter<RangeParts>;
+    type RangeStreamStream = BoxStream<pb::RangeStreamResponse>;
 
     async fn range(
         &self,
@@ -98,8 +100,13 @@ impl Kv for Api {
         let asked = request.get_ref();
         convert::range(asked).validate().map_err(|error| convert::refused(&error))?;
         range_parts::check(asked)?;
-        let parts = RangeParts::new(self.read_range(request).await?);
-        Ok(Response::new(tokio_stream::iter(parts)))
+        let (member, opener, asked) = (Arc::clone(&self.0), Opener::of(&request), asked.clone());
+        let parts = RangeParts::new(self.read_range(request).await?).map(move |part| {
+            member.must_serve_streams()?;
+            member.must_be_allowed_to_read(&opener, (&asked.key, &asked.range_end))?;
+            part
+        });
+        Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
     }
 
     async fn put(

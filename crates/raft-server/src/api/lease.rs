@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::Api;
-use crate::auth::{Caller, known};
+use crate::auth::{Access, Caller, Opener, known};
 use crate::convert;
 use crate::grpc::{Streamed, needs_leader};
 use crate::leases;
@@ -55,7 +55,7 @@ impl Lease for Api {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let needs_leader = needs_leader(&request);
-        let (caller, mut requests) = Caller::take(request);
+        let (opener, mut requests) = (Opener::of(&request), request.into_inner());
         let mut streamed = Streamed::new(&self.0, "/etcdserverpb.Lease/LeaseKeepAlive");
         let (answers, waiting) = mpsc::channel::<JoinHandle<_>>(RENEWALS_MAX);
         let (api, mut stopping) = (self.clone(), self.0.stopping.subscribe());
@@ -70,14 +70,16 @@ impl Lease for Api {
                     }
                     status = lost_leader.as_mut(), if needs_leader => Err(status),
                 };
-                let (api, caller) = (api.clone(), caller.clone());
+                let api = api.clone();
+                let request =
+                    request.and_then(|request| Ok((request, opener.caller(&member.users)?)));
                 let answer = match request {
-                    Ok(Some(request)) => {
+                    Ok((Some(request), caller)) => {
                         streamed.received();
                         streamed.sent();
                         tokio::spawn(api.keep_alive(caller, request.id))
                     }
-                    Ok(None) => return,
+                    Ok((None, _)) => return,
                     Err(status) => {
                         streamed.end(status.code());
                         _ = answers.send(tokio::spawn(async { Err(status) })).await;
@@ -100,7 +102,8 @@ impl Lease for Api {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let (caller, pb::LeaseTimeToLiveRequest { id, keys }) = Caller::take(request);
-        self.0.log.linearizable().await?;
+        self.wait_until_readable(false).await?;
+        self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
         let lease = self.0.store.lease_for(known(caller.as_ref()), id, keys);
         let lease = lease.map_err(|error| convert::refused(&error))?;
         let header = self.0.header(self.0.store.revision());
@@ -119,7 +122,8 @@ impl Lease for Api {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (caller, _) = Caller::take(request);
-        self.0.log.linearizable().await?;
+        self.wait_until_readable(false).await?;
+        self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
         let leases = self.0.store.leases_for(known(caller.as_ref()));
         let leases = leases.map_err(|error| convert::refused(&error))?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();

@@ -11,7 +11,7 @@ use raft_kv::KeysHash;
 use raft_runtime::{RoleName, SyncMode};
 
 use super::Api;
-use crate::auth::Caller;
+use crate::auth::{Caller, Opener};
 use crate::backup::{self, BackupFormat, BackupStream};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::corruption::hash;
@@ -32,12 +32,7 @@ impl Maintenance for Api {
         let size = i64::try_from(store.bytes).unwrap_or(i64::MAX).max(1);
         let leader = status.leader.map_or(0, raft_runtime::NodeId::get);
         let no_leader = (leader == 0).then(|| EtcdError::NoLeader.text().to_owned());
-        let lacks_space = member.quota.is_full() || !member.raft.metrics().has_disk_room();
-        let mut alarms = member.raised_alarms();
-        if lacks_space && !alarms.contains(&(member.id(), pb::AlarmType::Nospace)) {
-            alarms.push((member.id(), pb::AlarmType::Nospace));
-        }
-        let alarms = alarms.into_iter().map(|(member, alarm)| {
+        let alarms = member.alarms().into_iter().map(|(member, alarm)| {
             let alarm = alarm.as_str_name();
             if member == 0 {
                 format!("alarm:{alarm}")
@@ -79,7 +74,7 @@ impl Maintenance for Api {
             self.0.users.must_be_root(caller.as_ref())?;
         }
         let action = action.map_err(|_| Status::unknown("etcdserver: unknown method"))?;
-        let alarms = self.0.change_alarms(action, request).await?;
+        let alarms = self.0.change_alarms(action, request, caller.as_ref()).await?;
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::AlarmResponse { header, alarms }))
     }
@@ -88,7 +83,11 @@ impl Maintenance for Api {
         &self,
         _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        // The store reclaims as it goes; there is nothing to do. The answer of etcd has no header.
+        // The store reclaims as it goes, and only a full disk cannot wait for the next snapshot.
+        if !self.0.raft.metrics().has_disk_room() {
+            self.0.raft.compact_log();
+        }
+        // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
@@ -118,7 +117,7 @@ impl Maintenance for Api {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let format = BackupFormat::of(request.metadata())?;
-        backup::begin(&self.0, format).await.map(Response::new)
+        backup::begin(&self.0, format, Opener::of(&request)).await
     }
 
     async fn move_leader(
@@ -140,7 +139,8 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.0.downgrade(&request.into_inner()).await?;
+        let (caller, request) = Caller::take(request);
+        self.0.downgrade(&request, caller.as_ref()).await?;
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::DowngradeResponse { header, version: CLUSTER_VERSION.to_owned() }))
     }

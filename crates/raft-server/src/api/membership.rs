@@ -7,15 +7,16 @@ use raft_api::membership::membership_server::Membership;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 
 use super::Api;
+use crate::auth::{Access, Caller};
 use crate::member::RequestOrigin;
 
 #[async_trait]
 impl Membership for Api {
     async fn show(
         &self,
-        _: Request<own::ShowRequest>,
+        request: Request<own::ShowRequest>,
     ) -> Result<Response<own::ShowResponse>, Status> {
-        self.0.log.linearizable().await?;
+        self.0.linearizable_for(Access::User, Caller::of(&request).as_ref()).await?;
         Ok(Response::new(self.0.show().await))
     }
 

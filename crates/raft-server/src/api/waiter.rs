@@ -24,6 +24,7 @@ use tokio::time::{Instant, interval_at};
 
 use super::Api;
 use crate::auth::Caller;
+use crate::log::partly_applied;
 use crate::shutdown::asked_to_stop;
 use crate::watch::Keys;
 
@@ -108,7 +109,10 @@ impl Waiter {
     /// Waits until this client is the first, and leaves the key to it. `None`: the key is gone, and
     /// so is the turn.
     pub(super) async fn wait(mut self) -> Result<Option<First>, Status> {
-        let waited = self.wait_for_turn().await;
+        // The key was written, and its deletion below needs a leader, too.
+        let waited = self.wait_for_turn().await.map_err(|status| {
+            if status.code() == Code::Unavailable { partly_applied(status) } else { status }
+        });
         if let Ok(Some(_)) = waited {
             self.is_kept = true;
         } else if !self.is_kept {

@@ -9,7 +9,7 @@ use raft_api::tonic::{Request, Response, Status, Streaming, async_trait};
 use tokio::sync::mpsc;
 
 use super::Api;
-use crate::auth::Caller;
+use crate::auth::Opener;
 use crate::grpc::{Streamed, needs_leader};
 use crate::memory_budget::Reservation;
 use crate::watch::{ANSWERS_MAX, Refused, WatchStream};
@@ -22,15 +22,16 @@ impl Watch for Api {
         &self,
         mut request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        self.0.must_serve_streams()?;
         let needs_leader = needs_leader(&request);
         let refused = request.extensions_mut().remove::<Refused>();
         let reservation = request.extensions_mut().remove::<Arc<Reservation>>();
         let streamed = Streamed::new(&self.0, "/etcdserverpb.Watch/Watch");
-        let (caller, requests) = Caller::take(request);
+        let (opener, requests) = (Opener::of(&request), request.into_inner());
         let (answers, waiting) = mpsc::channel(ANSWERS_MAX);
         let member = Arc::clone(&self.0);
         let stream =
-            WatchStream { member, caller, refused, answers, reservation, needs_leader, streamed };
+            WatchStream { member, opener, refused, answers, reservation, needs_leader, streamed };
         tokio::spawn(stream.hold(requests));
         Ok(Response::new(ReceiverStream::new(waiting)))
     }

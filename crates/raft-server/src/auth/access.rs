@@ -87,6 +87,7 @@ pub const ACCESS: &[(&str, Access)] = &[
     ("/raft.v1.Membership/TransferLeadership", Access::Root),
     // A member that was removed asks so, and has no name.
     ("/raft.v1.Membership/IsMember", Access::Open),
+    ("/mirrorpb.Mirror/Copy", Access::Root),
 ];
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! a page counts exactly up to 2^53.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use raft_api::EtcdError;
@@ -57,7 +56,7 @@ pub(super) async fn of(member: &Member) -> Result<View, Status> {
             "quota": member.config.quota,
             "is_full": member.quota.is_full(),
         },
-        "is_corrupt": member.is_corrupt.load(Ordering::Relaxed),
+        "is_corrupt": member.corrupt.is_set(),
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
         "serving": network.snapshots.serving,

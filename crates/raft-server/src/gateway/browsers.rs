@@ -1,7 +1,7 @@
 //! Tells browsers which pages may read the answers to HTTP requests (CORS, `--cors`).
 //!
 //! As with etcd, each answer says so, also one to OPTIONS on any path, with which a browser asks
-//! before its page may send a request.
+//! before its page may send a request. The console is an exception: only its own page reads it.
 
 use http::HeaderMap;
 use http::header::{
@@ -9,19 +9,26 @@ use http::header::{
     HeaderValue, ORIGIN,
 };
 
-/// Allows the origin of a request to read the answer, if it is one of `origins`. Any origin may if
-/// there are none, or one is `*`.
-pub(crate) fn allow(origins: &[String], request: &HeaderMap, answer: &mut HeaderMap) {
-    let origin = if origins.is_empty() || origins.iter().any(|origin| origin == "*") {
-        HeaderValue::from_static("*")
-    } else {
-        let asked = request.get(ORIGIN);
-        let Some(asked) = asked.filter(|asked| origins.iter().any(|origin| *asked == origin))
-        else {
-            return;
-        };
-        asked.clone()
-    };
+use crate::console;
+
+/// Whether a request comes from no page, or from one of `origins`. Any origin is allowed if there
+/// are none, or one is `*`.
+pub(super) fn is_allowed(origins: &[String], request: &HeaderMap) -> bool {
+    let asked = request.get(ORIGIN);
+    allows_any(origins) || asked.is_none_or(|asked| origins.iter().any(|origin| asked == origin))
+}
+
+fn allows_any(origins: &[String]) -> bool {
+    origins.is_empty() || origins.iter().any(|origin| origin == "*")
+}
+
+/// Allows the origin of a request for this path to read the answer, if it is one of `origins`.
+pub(crate) fn allow(origins: &[String], path: &str, request: &HeaderMap, answer: &mut HeaderMap) {
+    if path.starts_with(console::PATH) || !is_allowed(origins, request) {
+        return;
+    }
+    let any = allows_any(origins).then(|| HeaderValue::from_static("*"));
+    let Some(origin) = any.or_else(|| request.get(ORIGIN).cloned()) else { return };
     answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     answer.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
     answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(HEADERS));
@@ -41,7 +48,7 @@ mod tests {
             let origins: Vec<String> = origins.iter().map(ToString::to_string).collect();
             let asked = asked.map(|origin| (ORIGIN, HeaderValue::from_static(origin)));
             let mut answer = HeaderMap::new();
-            allow(&origins, &asked.into_iter().collect(), &mut answer);
+            allow(&origins, "/v3/kv/range", &asked.into_iter().collect(), &mut answer);
             answer
                 .get(ACCESS_CONTROL_ALLOW_ORIGIN)
                 .map(|origin| origin.to_str().unwrap().to_owned())

@@ -2,6 +2,8 @@
 //!
 //! Each message of the client is a message of the call in JSON, and each answer is a message of its
 //! own, as with the web socket proxy in etcd. When the client closes the socket, its call ends.
+//!
+//! Read next: `counted_socket.rs`, the limits.
 
 use std::sync::Arc;
 
@@ -26,17 +28,22 @@ use raft_api::tonic::body::Body;
 use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use sha1::{Digest as _, Sha1};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::{Answers, call, describe, describe_next, find, read, refuse, text_bytes_max};
+use super::counted_socket::{Count, CountedSocket};
+use super::{
+    ARRIVAL_TIME_MAX, Answers, browsers, call, describe, describe_next, find, identify, read,
+    refuse, text_bytes_max,
+};
 use crate::client::Client;
 use crate::grpc::Services;
 use crate::memory_budget::Reservation;
 use crate::shutdown::asked_to_stop;
 
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+type Socket = WebSocketStream<CountedSocket<TokioIo<Upgraded>>>;
 
 /// Whether a request asks for a web socket.
 pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
@@ -60,6 +67,10 @@ pub(crate) fn accept(
         let text = "a web socket needs the headers Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
         return refuse(&Status::invalid_argument(text));
     };
+    // A browser does not ask for permission before it opens a web socket.
+    if !browsers::is_allowed(&services.member.config.cors, &headers) {
+        return refuse(&Status::permission_denied("the origin of this page is not in --cors"));
+    }
     let token = token_in_protocol(&headers);
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -70,7 +81,8 @@ pub(crate) fn accept(
         answer.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
         headers.insert(AUTHORIZATION, token);
     }
-    let request = call(&path, &headers, Body::empty());
+    let mut request = call(&path, &headers);
+    identify(&mut request, &headers, client);
     let (services, client) = (Arc::clone(services), client.clone());
     tokio::spawn(async move {
         // It fails if the client left before it had the answer.
@@ -86,45 +98,57 @@ pub(crate) fn accept(
 async fn serve(
     services: &Services,
     upgraded: Upgraded,
-    (request, method): (Request<Body>, MethodDescriptor),
+    (mut request, method): (Request<Body>, MethodDescriptor),
     (reservation, client): (Arc<Reservation>, Client),
 ) {
     let bytes_max = text_bytes_max(services.member.config.message_bytes_max());
     let limits = WebSocketConfig::default()
+        .read_buffer_size(READ_BUFFER_BYTES)
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
-    let upgraded = TokioIo::new(upgraded);
+    let (upgraded, count) = CountedSocket::new(TokioIo::new(upgraded), Arc::clone(&reservation));
     let socket = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits)).await;
     let (answers, asked) = socket.split();
-    let (messages, body) = mpsc::channel::<Result<Bytes, Status>>(MESSAGES_MAX);
-    let body = ReceiverStream::new(body).map(|data| data.map(Frame::data));
-    let mut request = request.map(|_| Body::new(StreamBody::new(body)));
-    request.extensions_mut().insert(reservation);
+    let (messages, mut body) = mpsc::channel::<Result<Bytes, Status>>(1);
+    request.extensions_mut().insert(Arc::clone(&reservation));
     let answering = async {
-        let answer = services.call_for(request, client.from).await;
-        send(Answers::of(answer, method.clone()), &method, answers).await;
+        let answer = if method.is_client_streaming() {
+            let body = ReceiverStream::new(body).map(|data| data.map(Frame::data));
+            services.call_for(request.map(|_| Body::new(StreamBody::new(body))), client.from).await
+        } else {
+            match timeout(ARRIVAL_TIME_MAX, body.recv()).await {
+                Ok(Some(Ok(message))) => services.call_with(request, message, client.from).await,
+                Ok(Some(Err(status))) => status.into_http(),
+                Ok(None) | Err(_) => return,
+            }
+        };
+        send(Answers::of(answer, method.clone(), reservation), &method, answers).await;
     };
     let mut stopping = services.member.stopping.subscribe();
     tokio::select! {
         () = answering => {}
-        () = receive(asked, &method, messages) => {}
+        () = receive((asked, &count), (&method, services.member.config.message_bytes_max()), messages) => {}
         () = asked_to_stop(&mut stopping) => {}
     }
 }
 
 /// Passes on what the client says, until it closes the socket.
 async fn receive(
-    mut asked: SplitStream<Socket>,
-    method: &MethodDescriptor,
+    (mut asked, count): (SplitStream<Socket>, &Count),
+    (method, bytes_max): (&MethodDescriptor, usize),
     messages: mpsc::Sender<Result<Bytes, Status>>,
 ) {
     let mut messages = Some(messages);
     while let Some(Ok(message)) = asked.next().await {
         if !message.is_text() && !message.is_binary() {
-            continue;
+            if count.end_control_frame(message.len()) {
+                continue;
+            }
+            return;
         }
+        count.end_message();
         let Some(open) = &messages else { continue };
-        let message = read(method, &message.into_data());
+        let message = read(method, &message.into_data(), bytes_max);
         let is_last = message.is_err() || !method.is_client_streaming();
         // Where nothing is taken any more the call is over, and its answer on the way.
         if open.send(message).await.is_err() || is_last {
@@ -170,8 +194,8 @@ fn token_in_protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 /// Of the protocol.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Messages that wait for their service.
-const MESSAGES_MAX: usize = 4;
+/// Most messages are short, and an idle socket keeps this buffer.
+const READ_BUFFER_BYTES: usize = 4 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -32,7 +32,7 @@ use crate::auth::{Caller, TOKEN};
 use crate::config::Url;
 use crate::dial::connect_to_member;
 use crate::identity::MemberId;
-use crate::log::write_refused;
+use crate::log::{partly_applied, write_refused};
 use crate::state_machine::announcement;
 
 /// Whether a request came from a client or from another member.
@@ -253,7 +253,7 @@ impl Member {
             Err(error) => return Err(change_refused(&error, is_promotion)),
         };
         for (node, urls) in told {
-            self.announce_for(node, urls).await?;
+            self.announce_for(node, urls).await.map_err(partly_applied)?;
         }
         Ok(own::ChangeResponse { membership: Some(self.shown(&after)), added })
     }

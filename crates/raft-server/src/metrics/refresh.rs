@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
 
-use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{
     Event, EventRecord, Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats,
 };
@@ -65,11 +63,7 @@ impl Member {
 
     /// The alarms of this member and those that clients raised, each behind its member.
     fn present_alarms(&self) -> BTreeSet<Vec<String>> {
-        let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
-        let is_corrupt = self.is_corrupt.load(Ordering::Relaxed);
-        let own = [(lacks_space, AlarmType::Nospace), (is_corrupt, AlarmType::Corrupt)];
-        let own = own.into_iter().filter(|(is_raised, _)| *is_raised);
-        let all = own.map(|(_, alarm)| (self.id(), alarm)).chain(self.raised_alarms());
+        let all = self.alarms().into_iter();
         all.map(|(id, alarm)| vec![format!("{id:x}"), alarm.as_str_name().to_owned()]).collect()
     }
 

@@ -4,6 +4,9 @@
 //! a watch comes before its events, the last one after them, and a progress notification after all
 //! events up to its revision. It waits for a client that does not read; its events stay in the
 //! history.
+//!
+//! The permission is checked for every answer with events, after they were read: the users that
+//! decide are never older than the events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,14 +19,14 @@ use raft_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use raft_api::mvccpb;
 use raft_api::prost::Message as _;
 use raft_api::tonic::{Code, Status, Streaming};
-use raft_kv::{Event, EventKind, Query, RangeRequest, RequestError};
+use raft_kv::{Event, EventKind, RequestError};
 use tokio::sync::mpsc::Sender;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use super::index::Keys;
 use super::{EventQueue, Watch};
-use crate::auth::{Caller, known};
+use crate::auth::Opener;
 use crate::convert;
 use crate::grpc::Streamed;
 use crate::member::Member;
@@ -33,7 +36,7 @@ use crate::shutdown::asked_to_stop;
 /// A watch stream of a client.
 pub(crate) struct WatchStream {
     pub(crate) member: Arc<Member>,
-    pub(crate) caller: Option<Caller>,
+    pub(crate) opener: Opener,
     /// Why the client may not watch; as in etcd, the answer to each watch has the reason.
     pub(crate) refused: Option<Refused>,
     pub(crate) answers: Answers,
@@ -85,12 +88,23 @@ struct Options {
     progress_notify: bool,
 }
 
-/// The client has disconnected.
-struct Gone;
+/// Why a stream ends.
+enum End {
+    /// The client has disconnected.
+    Gone,
+    /// The member ends it with this error.
+    Refused(Status),
+}
+
+impl From<Status> for End {
+    fn from(status: Status) -> Self {
+        Self::Refused(status)
+    }
+}
 
 type Answers = Sender<Result<WatchResponse, Status>>;
 
-type SendResult = Result<(), Gone>;
+type SendResult = Result<(), End>;
 
 impl WatchStream {
     /// Serves the stream until the client or the member ends it.
@@ -105,7 +119,7 @@ impl WatchStream {
             progress_due: None,
             next_id: 0,
         };
-        let Err(status) = context.run(&mut requests).await else {
+        let Err(End::Refused(status)) = context.run(&mut requests).await else {
             // The client went away, which is how nearly all watches end.
             return context.with.streamed.end(Code::Cancelled);
         };
@@ -115,21 +129,22 @@ impl WatchStream {
 }
 
 impl WatchStreamContext {
-    async fn run(&mut self, requests: &mut Streaming<WatchRequest>) -> Result<(), Status> {
+    async fn run(&mut self, requests: &mut Streaming<WatchRequest>) -> SendResult {
         let mut stopping = self.with.member.stopping.subscribe();
         let member = Arc::clone(&self.with.member);
         let mut lost_leader = std::pin::pin!(member.lost_leader());
-        let mut is_silent = false;
+        let (mut is_silent, mut rules) = (false, member.catch_up.changes());
         loop {
-            let Ok(is_behind) = self.send_queued().await else { return Ok(()) };
+            let is_behind = self.send_queued().await?;
             let due = self.progress_due;
             let said = tokio::select! {
                 biased;
                 () = asked_to_stop(&mut stopping) => {
-                    return Err(EtcdError::Stopped.into());
+                    return Err(End::Refused(EtcdError::Stopped.into()));
                 }
                 () = self.with.answers.closed() => return Ok(()),
-                status = lost_leader.as_mut(), if self.with.needs_leader => return Err(status),
+                status = lost_leader.as_mut(), if self.with.needs_leader => return Err(status.into()),
+                Ok(()) = rules.changed() => self.check_all().await,
                 request = requests.message(), if !is_silent => {
                     let request = request?;
                     // As in etcd, a client that closes its side still gets events.
@@ -143,9 +158,7 @@ impl WatchStreamContext {
                     self.schedule_progress().await
                 }
             };
-            if said.is_err() {
-                return Ok(());
-            }
+            said?;
         }
     }
 
@@ -159,7 +172,38 @@ impl WatchStreamContext {
         }
     }
 
+    /// Ends the watches that the present users forbid, without waiting for their next event.
+    async fn check_all(&mut self) -> SendResult {
+        self.with.member.must_serve_streams()?;
+        for id in self.watches.keys().copied().collect::<Vec<_>>() {
+            self.cancel_if_forbidden(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a watch whose permission is gone, and the whole stream if its credentials are.
+    async fn cancel_if_forbidden(&mut self, watch_id: i64) -> SendResult {
+        let (member, opener) = (&self.with.member, &self.with.opener);
+        member.must_serve_streams()?;
+        let Some(watch) = self.watches.get(&watch_id) else { return Ok(()) };
+        let Err(status) = member.must_be_allowed_to_read(opener, watch.keys.range()) else {
+            return Ok(());
+        };
+        if status.code() == Code::Unavailable {
+            return Err(status.into());
+        }
+        self.forget(watch_id);
+        let cancel_reason = as_go_shows(&status);
+        let ended = WatchResponse { watch_id, canceled: true, cancel_reason, ..Default::default() };
+        self.answer(ended, self.revision()).await
+    }
+
     async fn create(&mut self, mut request: WatchCreateRequest) -> SendResult {
+        self.with.member.must_serve_streams()?;
+        self.with.member.must_have_caught_up().await?;
+        if self.with.refused.is_none() {
+            self.with.opener.caller(&self.with.member.users)?;
+        }
         // What came is a part of something larger, which would stay as long as the watch.
         request.key = Bytes::copy_from_slice(&request.key);
         request.range_end = Bytes::copy_from_slice(&request.range_end);
@@ -204,11 +248,8 @@ impl WatchStreamContext {
         }
         let keys = Keys::new(request.key.clone(), request.range_end.clone());
         let keys = keys.ok_or("mvcc: watcher range is empty")?;
-        let (key, range_end) = keys.range();
-        let range = Query::Range(RangeRequest { key, range_end, ..RangeRequest::default() });
-        let auth = self.with.member.store.auth();
-        auth.check_query(known(self.with.caller.as_ref()), &range)
-            .map_err(|error| as_go_shows(&convert::refused(&error.into())))?;
+        let allowed = self.with.member.must_be_allowed_to_read(&self.with.opener, keys.range());
+        allowed.map_err(|status| as_go_shows(&status))?;
         if request.start_revision < 0 {
             return Err(Status::from(EtcdError::Compacted).message().to_owned());
         }
@@ -261,7 +302,7 @@ impl WatchStreamContext {
 
     /// Tells what is in the mailbox, and a part of the history to each watch that is behind.
     /// Returns whether there is more of it.
-    async fn send_queued(&mut self) -> Result<bool, Gone> {
+    async fn send_queued(&mut self) -> Result<bool, End> {
         self.take_queued().await?;
         let behind: Vec<i64> = self.behind.iter().copied().collect();
         let (mut is_behind, revision) = (false, self.revision());
@@ -312,7 +353,7 @@ impl WatchStreamContext {
 
     /// Tells a part of the history, or ends a watch for which there is none any more. Returns
     /// whether the watch is still behind.
-    async fn read_history(&mut self, id: i64) -> Result<bool, Gone> {
+    async fn read_history(&mut self, id: i64) -> Result<bool, End> {
         let Some(watch) = self.watches.get(&id) else { return Ok(false) };
         let member = Arc::clone(&self.with.member);
         let is_far = member.store.revision() - watch.next > NEAR_REVISIONS;
@@ -352,6 +393,7 @@ impl WatchStreamContext {
 
     /// Tells a watch what happened, as far as it wants to know.
     async fn tell(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
+        self.cancel_if_forbidden(id).await?;
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
         let has_previous = watch.options.prev_kv;
         let wanted = events.filter(|event| watch.wants(event.kind));
@@ -452,8 +494,8 @@ impl Open {
 async fn send(answers: &Answers, response: WatchResponse) -> SendResult {
     let is_small = response.encoded_len() <= SMALL_ANSWER_BYTES;
     let free = if is_small { 1 } else { ANSWERS_MAX - LARGE_ANSWERS_MAX + 1 };
-    let mut permits = answers.reserve_many(free).await.map_err(|_| Gone)?;
-    permits.next().ok_or(Gone)?.send(Ok(response));
+    let mut permits = answers.reserve_many(free).await.map_err(|_| End::Gone)?;
+    permits.next().ok_or(End::Gone)?.send(Ok(response));
     Ok(())
 }
 

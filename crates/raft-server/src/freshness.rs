@@ -1,0 +1,256 @@
+//! Whether a member may answer from its own store, which also holds the users and permissions.
+//!
+//! * A member that has never caught up knows neither the data nor whether authentication is on.
+//! * A member that is behind a working leader catches up before it answers.
+//! * A member without a quorum answers with the data and the users that it has, as etcd does. The
+//!   users are never older than the data, so no key leaves under rules that it was not stored under.
+//!
+//! Read next: `grpc/credentials.rs`, which asks before every call.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use raft_api::EtcdError;
+use raft_api::tonic::Status;
+use raft_runtime::{Consistency, ReadError};
+use tokio::sync::{SetOnce, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::marker::Marker;
+use crate::member::Member;
+use crate::removal;
+
+/// How the store of a member relates to the log of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The member has never caught up since its data directory was created.
+    Empty,
+    /// The member lacks committed entries, or has not found out yet.
+    Behind,
+    /// The member has caught up with the present leader, and keeps up.
+    Current,
+    /// The member has applied all that it knows of, and reaches no quorum.
+    CutOff,
+    /// The other members refuse the disk of this one, or have removed it.
+    Excluded,
+}
+
+/// What a member knows about its own progress.
+#[derive(Debug)]
+pub(crate) struct CatchUp {
+    /// Changes also when users or permissions change, so that open streams check them again.
+    freshness: watch::Sender<Freshness>,
+    /// The term in which the member is current, or zero. Reads load it without a lock.
+    current_in: AtomicU64,
+    /// Whether the member has ever caught up with this data directory.
+    once: Marker,
+    /// Set when this process has caught up for the first time.
+    pub(crate) since_start: SetOnce<()>,
+}
+
+impl CatchUp {
+    pub(crate) fn new(once: Marker) -> Self {
+        let first = if once.is_set() { Freshness::Behind } else { Freshness::Empty };
+        let (freshness, current_in) = (watch::Sender::new(first), AtomicU64::new(0));
+        Self { freshness, current_in, once, since_start: SetOnce::new() }
+    }
+
+    /// Wakes an open stream soon after anything changed that its permission depends on.
+    pub(crate) fn changes(&self) -> watch::Receiver<Freshness> {
+        self.freshness.subscribe()
+    }
+}
+
+impl Member {
+    /// The freshness as of now.
+    pub(crate) fn freshness(&self) -> Freshness {
+        let term = self.raft.term().get();
+        if term != 0 && self.catch_up.current_in.load(Ordering::Acquire) == term {
+            return Freshness::Current;
+        }
+        let noted = *self.catch_up.freshness.borrow();
+        // A new leader may have entries that this member has not heard of.
+        if noted == Freshness::Current { Freshness::Behind } else { noted }
+    }
+
+    /// Waits until this member may decide from its own users and answer from its own state.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` with the reason, so that the client goes to another member.
+    pub(crate) async fn must_have_caught_up(&self) -> Result<(), Status> {
+        if self.freshness() == Freshness::Current {
+            return Ok(());
+        }
+        Box::pin(self.wait_until_caught_up()).await
+    }
+
+    async fn wait_until_caught_up(&self) -> Result<(), Status> {
+        let is_decided = |freshness| matches!(freshness, Freshness::CutOff | Freshness::Excluded);
+        let limit = (QUIET_TIMEOUTS + 1) * self.config.election_timeout;
+        if timeout(limit, self.read_index_or(is_decided)).await == Ok(Ok(true)) {
+            return Ok(());
+        }
+        match self.freshness() {
+            Freshness::Current | Freshness::CutOff => Ok(()),
+            Freshness::Behind => Err(Status::unavailable(
+                "etcdserver: this member is behind its cluster; use another member",
+            )),
+            Freshness::Empty | Freshness::Excluded => Err(self.has_no_data()),
+        }
+    }
+
+    /// Waits until the store may be read linearizably and returns `true`, or until `gives_up`
+    /// accepts the freshness.
+    pub(crate) async fn read_index_or(
+        &self,
+        gives_up: impl Fn(Freshness) -> bool + Send,
+    ) -> Result<bool, ReadError> {
+        let mut changes = self.catch_up.changes();
+        tokio::select! {
+            biased;
+            _ = changes.wait_for(|freshness| gives_up(*freshness)) => Ok(false),
+            read = self.raft.barrier(Consistency::Linearizable) => read.map(|_| true),
+        }
+    }
+
+    /// Refuses, without waiting, at a member that cannot know the users of its cluster.
+    pub(crate) fn must_know_users(&self) -> Result<(), Status> {
+        match self.freshness() {
+            Freshness::Behind | Freshness::Current | Freshness::CutOff => Ok(()),
+            Freshness::Empty | Freshness::Excluded => Err(self.has_no_data()),
+        }
+    }
+
+    /// Refuses a call that goes through the log at a member that the others exclude. Nothing was
+    /// proposed yet, so the error may say that the call was not applied.
+    pub(crate) fn must_not_be_excluded(&self) -> Result<(), EtcdError> {
+        if self.freshness() == Freshness::Excluded { Err(EtcdError::NoLeader) } else { Ok(()) }
+    }
+
+    fn has_no_data(&self) -> Status {
+        Status::unavailable(if self.is_removed() && self.catch_up.once.is_set() {
+            "etcdserver: this member was removed from its cluster; use another member"
+        } else if removal::refusal(self).is_some() {
+            "etcdserver: the other members refuse the data directory of this one; use another \
+             member, and run raftctl member readmit there"
+        } else {
+            "etcdserver: server is starting and has not caught up with its cluster yet"
+        })
+    }
+
+    fn publish(&self, freshness: Freshness, seen: &mut Rules) {
+        let auth = self.store.auth();
+        let rules = Rules {
+            auth: auth.is_enabled().then(|| auth.revision()),
+            is_corrupt: self.corrupt.is_set(),
+        };
+        let has_changed = std::mem::replace(seen, rules) != rules;
+        let channel = &self.catch_up.freshness;
+        channel
+            .send_if_modified(|old| std::mem::replace(old, freshness) != freshness || has_changed);
+    }
+
+    fn is_fetching_snapshot(&self) -> bool {
+        self.raft.metrics().network().snapshots.fetching() > 0
+    }
+}
+
+/// What open streams depend on, beside the freshness.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Rules {
+    auth: Option<u64>,
+    is_corrupt: bool,
+}
+
+/// Keeps the freshness of a member up to date for as long as it runs.
+pub(crate) async fn follow_cluster(member: Arc<Member>) {
+    let mut rules = Rules::default();
+    loop {
+        let term = tokio::select! {
+            term = confirm(&member) => term,
+            never = judge_unconfirmed(&member, &mut rules) => match never {},
+        };
+        member.catch_up.current_in.store(term, Ordering::Release);
+        keep_up(&member, term, &mut rules).await;
+        member.catch_up.current_in.store(0, Ordering::Release);
+    }
+}
+
+/// Waits until this member has caught up within an election timeout, and returns the term.
+async fn confirm(member: &Arc<Member>) -> u64 {
+    let mut status = member.raft.status();
+    loop {
+        // An error means that the node has stopped, which ends the member.
+        _ = status.wait_for(|status| status.leader.is_some()).await;
+        let (term, began) = (member.raft.term(), Instant::now());
+        if member.raft.barrier(Consistency::Linearizable).await.is_err() || member.is_removed() {
+            sleep(member.config.heartbeat_interval).await;
+            continue;
+        }
+        if member.catch_up.since_start.set(()).is_ok() && !member.catch_up.once.is_set() {
+            member.catch_up.once.set(true).await;
+        }
+        if began.elapsed() <= member.config.election_timeout && member.raft.term() == term {
+            return term.get();
+        }
+    }
+}
+
+/// Publishes the freshness of a member that is not current.
+async fn judge_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::Infallible {
+    let progress = || (member.raft.applied_index(), member.raft.leader());
+    let (mut last, mut quiet_since) = (progress(), Instant::now());
+    // A member that was removed while it was down hears nothing, like one without a quorum.
+    let mut may_be_removed = !member.catch_up.since_start.initialized();
+    loop {
+        if progress() != last {
+            (last, quiet_since) = (progress(), Instant::now());
+        }
+        let is_quiet = quiet_since.elapsed() >= QUIET_TIMEOUTS * member.config.election_timeout;
+        if is_quiet && std::mem::take(&mut may_be_removed) {
+            if removal::is_removed_for_others(member).await {
+                member.publish(Freshness::Excluded, rules);
+                return std::future::pending().await;
+            }
+            continue;
+        }
+        let has_lost_leader = last.1.is_none() && member.catch_up.since_start.initialized();
+        let has_caught_up = member.catch_up.once.is_set();
+        let freshness =
+            if removal::refusal(member).is_some() || has_caught_up && member.is_removed() {
+                Freshness::Excluded
+            } else if !has_caught_up {
+                Freshness::Empty
+            } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
+                Freshness::Behind
+            } else if has_lost_leader || is_quiet {
+                Freshness::CutOff
+            } else {
+                Freshness::Behind
+            };
+        member.publish(freshness, rules);
+        sleep(member.config.heartbeat_interval).await;
+    }
+}
+
+/// Returns when this member is no longer current.
+async fn keep_up(member: &Member, term: u64, rules: &mut Rules) {
+    let (mut committed, mut noted_at) = (member.raft.commit_index(), Instant::now());
+    loop {
+        member.publish(Freshness::Current, rules);
+        sleep(member.config.heartbeat_interval).await;
+        if member.raft.applied_index() >= committed {
+            (committed, noted_at) = (member.raft.commit_index(), Instant::now());
+        }
+        let is_led = member.raft.leader().is_some() && member.raft.term().get() == term;
+        let is_slow = noted_at.elapsed() > member.config.election_timeout;
+        if !is_led || is_slow || member.is_fetching_snapshot() || member.is_removed() {
+            return;
+        }
+    }
+}
+
+/// A member that makes no progress for so many election timeouts has no quorum. After a start it
+/// waits as long for its first leader.
+const QUIET_TIMEOUTS: u32 = 3;

@@ -1,0 +1,70 @@
+//! Facts that a member remembers over a restart, each as an empty file in its data directory.
+//!
+//! An empty file needs no block, so a member can usually write it on a full disk, too.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::task::spawn_blocking;
+
+/// The member has caught up with its cluster at least once.
+pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
+
+/// The data of the member differs from that of the others.
+pub(crate) const CORRUPT: &str = "CORRUPT";
+
+/// One fact about the data in a directory.
+#[derive(Debug)]
+pub(crate) struct Marker {
+    directory: PathBuf,
+    name: &'static str,
+    is_set: AtomicBool,
+}
+
+impl Marker {
+    /// Reads a marker.
+    pub(crate) fn read(directory: &Path, name: &'static str) -> Self {
+        let is_set = AtomicBool::new(directory.join(name).exists());
+        Self { directory: directory.to_owned(), name, is_set }
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Acquire)
+    }
+
+    /// Sets or clears the marker at once, and waits until the disk has the change. An error of the
+    /// disk is logged, because the fact holds for this process anyway.
+    pub(crate) async fn set(&self, is_set: bool) {
+        self.is_set.store(is_set, Ordering::Release);
+        let (directory, name) = (self.directory.clone(), self.name);
+        if let Ok(Err(error)) = spawn_blocking(move || write(&directory, name, is_set)).await {
+            let path = self.directory.join(name);
+            tracing::error!(
+                path = %path.display(),
+                %error,
+                "cannot {} this file; do it by hand before the member starts again",
+                if is_set { "create" } else { "remove" }
+            );
+        }
+    }
+}
+
+/// Removes the markers that an earlier log has left in a directory, before a new log begins there.
+pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
+    [CAUGHT_UP, CORRUPT].into_iter().try_for_each(|name| write(directory, name, false))
+}
+
+fn write(directory: &Path, name: &str, is_set: bool) -> io::Result<()> {
+    let path = directory.join(name);
+    if is_set {
+        File::options().append(true).create(true).mode(0o600).open(path)?;
+    } else if path.exists() {
+        fs::remove_file(path)?;
+    } else {
+        return Ok(());
+    }
+    File::open(directory)?.sync_all()
+}
