@@ -24,6 +24,7 @@ use raft_api::etcdserverpb::lease_client::LeaseClient;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::watch_client::WatchClient;
 use raft_api::membership::membership_client::MembershipClient;
+use raft_api::mirrorpb::mirror_client::MirrorClient;
 use raft_api::v3electionpb::election_client::ElectionClient;
 use raft_api::v3lockpb::lock_client::LockClient;
 use tokio::time::{Instant, timeout};
@@ -384,6 +385,11 @@ impl Connection {
     /// raftd's own service about the membership.
     pub(crate) fn membership(self) -> MembershipClient<Known> {
         MembershipClient::with_interceptor(self.channel, self.token)
+    }
+
+    /// raftd's own service for the destination of a mirror.
+    pub(crate) fn mirror(self) -> MirrorClient<Known> {
+        MirrorClient::with_interceptor(self.channel, self.token)
     }
 
     /// The lock service.

@@ -247,6 +247,11 @@ impl CallError {
         self.last().1.is_worth_another_endpoint()
     }
 
+    /// The error that the last endpoint answered with, if it answered.
+    pub(crate) fn status(&self) -> Option<&Status> {
+        if let Failure::Status(status) = &self.last().1 { Some(status) } else { None }
+    }
+
     fn last(&self) -> &(Endpoint, Failure) {
         self.attempts.last().expect("a call tries at least one endpoint")
     }
@@ -315,7 +320,10 @@ impl Failure {
         match self {
             Self::Dial(_) | Self::DialTimeout(_) | Self::Timeout(_) => true,
             // A status with a source was made here, from a broken connection, not by the server.
-            Self::Status(status) => status.code() == Code::Unavailable || status.source().is_some(),
+            Self::Status(status) => {
+                let is_corrupt = EtcdError::from_status(status) == Some(EtcdError::Corrupt);
+                status.code() == Code::Unavailable || status.source().is_some() || is_corrupt
+            }
         }
     }
 
@@ -337,12 +345,21 @@ impl Failure {
     }
 }
 
+/// How a server, and gRPC in this program, begin to say that the request itself is too large.
+const REQUEST_TOO_LARGE: [&str; 2] =
+    ["grpc: received message", "Error, encoded message length too large"];
+
 fn status_outcome(status: &Status) -> Outcome {
     if status.source().is_some() {
         return Outcome::Unknown;
     }
     if let Some(error) = EtcdError::from_status(status) {
         return if error.is_ambiguous() { Outcome::Unknown } else { Outcome::NotApplied };
+    }
+    // A proxy or gRPC itself may refuse an answer for its size, with the codes for a request.
+    let is_about_size = matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange);
+    if is_about_size && !REQUEST_TOO_LARGE.iter().any(|text| status.message().starts_with(text)) {
+        return Outcome::Unknown;
     }
     match status.code() {
         // These judge the request or the caller, which happens before anything is done.
@@ -436,12 +453,18 @@ mod tests {
     fn a_failed_write_says_what_became_of_it() {
         let sure = "; the write was not applied";
         let unsure = "; it is unknown whether the write was applied: read before repeating it";
+        let long_request = "grpc: received message larger than max (9 vs. 8)";
+        let long_answer = "Error, decoded message length too large: found 9 bytes";
+        let unsent_answer = "trying to send message larger than max (9 vs. 8)";
         for (failure, remark) in [
             (Failure::Dial("refused".to_owned()), sure),
             (Failure::DialTimeout(Duration::from_secs(2)), sure),
             (refused(EtcdError::NoSpace), sure),
             (refused(EtcdError::NoLeader), sure),
             (Failure::Status(Box::new(Status::permission_denied("no"))), sure),
+            (Failure::Status(Box::new(Status::resource_exhausted(long_request))), sure),
+            (Failure::Status(Box::new(Status::out_of_range(long_answer))), unsure),
+            (Failure::Status(Box::new(Status::resource_exhausted(unsent_answer))), unsure),
             (Failure::Timeout(Duration::from_secs(5)), unsure),
             (refused(EtcdError::Timeout), unsure),
             (Failure::Status(Box::new(Status::unavailable("going away"))), unsure),

@@ -3,6 +3,8 @@
 //! Keys and values are copied; leases, revisions and users are not, unless the other cluster was
 //! restored from a snapshot of this one (`mirror/revisions.rs`). Read next: `watch/follow.rs`.
 
+mod leases;
+mod link;
 mod revisions;
 
 use core::cell::Cell;
@@ -22,7 +24,6 @@ use raft_api::prost::Message as _;
 use tokio::time::sleep;
 use tonic::Response;
 
-use self::revisions::Twins;
 use crate::client::{Client, Connection};
 use crate::endpoint::{Endpoint, parse_listed};
 use crate::error::{CallError, CliError};
@@ -37,9 +38,10 @@ use crate::watch::{Progress, follow};
 /// Runs until it is interrupted, and prints the number of copied keys every 30 seconds. Leases,
 /// revisions and users are not copied.
 ///
-/// With --same-revisions, the other cluster has to be a restored snapshot of this one. It then gets
-/// each change at the same revision, and leases. Every two seconds, the last copied revision and
-/// the newest one of this cluster are printed.
+/// With --same-revisions, the other cluster has to be raftd, restored from a snapshot of this one.
+/// It then gets each revision as it is, and leases, which do not expire there until the mirror
+/// ends. Every two seconds, the last copied revision and the newest one of this cluster are
+/// printed; they are equal only if the keys and leases of both clusters are.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   raftctl --endpoints db1:2379 make-mirror other1:2379
@@ -113,13 +115,8 @@ pub(crate) async fn run(
     }
     let destination = client.of_another(destination, tls, user.transpose()?);
     if args.same_revisions {
-        let copied = Cell::new(0);
-        let twins = Twins::compare(client, &destination, &copied).await?;
         // Boxed, because commands share one future, which is as large as the largest.
-        tokio::select! {
-            ended = Box::pin(twins.run()) => ended?,
-            ended = report_revisions(client, &copied) => ended?,
-        }
+        Box::pin(revisions::run(client, &destination)).await?;
         return Ok(Report::default());
     }
     let copied = Cell::new(0);
@@ -151,17 +148,6 @@ async fn report(copied: &Cell<u64>) -> Result<(), CliError> {
         if !say_line(&copied.get().to_string())? {
             return Ok(());
         }
-    }
-}
-
-/// Prints how far the copy is until standard output is closed.
-async fn report_revisions(source: &Client, copied: &Cell<i64>) -> Result<(), CliError> {
-    loop {
-        let newest = revisions::newest(source).await?;
-        if !say_line(&format!("revision {} of {newest}", copied.get()))? {
-            return Ok(());
-        }
-        sleep(REVISION_INTERVAL).await;
     }
 }
 
@@ -277,9 +263,6 @@ const PAGE_KEYS: i64 = 1000;
 
 /// Well below the 1.5 MiB that a server takes in one request; one larger operation goes alone.
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
-
-/// Time between two reports of the copied revision.
-const REVISION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time between two reports of the number of copied keys.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

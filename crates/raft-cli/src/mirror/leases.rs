@@ -1,0 +1,78 @@
+//! Finds the differences between the leases of a source and those of its mirror.
+//!
+//! No watch reports leases, so both lists are compared. A lease may also end and be granted again
+//! under its id with another time to live, which only a question about that lease shows.
+
+use core::cell::RefCell;
+use std::collections::BTreeSet;
+
+use raft_api::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
+use raft_api::mirrorpb::Lease;
+
+use super::link::Link;
+use crate::client::Connection;
+use crate::error::CallError;
+
+/// The leases whose time to live has to be asked for, beside those that are new.
+#[derive(Default)]
+pub(super) struct Leases {
+    /// The leases that copied keys have named since the last comparison. The destination may have
+    /// made them with a time of its own.
+    named: RefCell<BTreeSet<i64>>,
+    /// The leases that were asked for since all of them last were.
+    asked: RefCell<Option<BTreeSet<i64>>>,
+}
+
+impl Leases {
+    /// Notes the leases of keys that the destination has taken.
+    pub(super) fn note(&self, leases: impl Iterator<Item = i64>) {
+        self.named.borrow_mut().extend(leases);
+    }
+
+    /// The changes that make the leases of the destination equal to those of the source.
+    pub(super) async fn compare(
+        &self,
+        source: &Link<'_>,
+        destination: &Link<'_>,
+    ) -> Result<Vec<Lease>, CallError> {
+        // In this order, a lease that only the destination lists has ended in the source.
+        let copied = list(destination).await?;
+        let alive = list(source).await?;
+        let mut changes: Vec<Lease> =
+            copied.difference(&alive).map(|id| Lease { id: *id, ttl: 0 }).collect();
+        for id in self.doubtful(&alive, &copied) {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let call = async |to: Connection| to.lease().lease_time_to_live(request).await;
+            // A lease that has ended since the list has no granted time, which ends it here, too.
+            changes.push(Lease { id, ttl: source.call(call).await?.into_inner().granted_ttl });
+        }
+        Ok(changes)
+    }
+
+    /// The leases to ask for: all at first, later the new and the named ones, and some in turn.
+    fn doubtful(&self, alive: &BTreeSet<i64>, copied: &BTreeSet<i64>) -> BTreeSet<i64> {
+        let named = self.named.take();
+        let Some(mut asked) = self.asked.replace(Some(BTreeSet::new())) else {
+            return alive.clone();
+        };
+        let in_turn: BTreeSet<i64> = alive.difference(&asked).take(IN_TURN_MAX).copied().collect();
+        if in_turn.len() == IN_TURN_MAX {
+            asked.extend(&in_turn);
+            self.asked.replace(Some(asked));
+        }
+        let is_doubtful =
+            |id: &&i64| !copied.contains(id) || named.contains(id) || in_turn.contains(id);
+        alive.iter().filter(is_doubtful).copied().collect()
+    }
+}
+
+async fn list(cluster: &Link<'_>) -> Result<BTreeSet<i64>, CallError> {
+    let call = async |to: Connection| {
+        let mut service = to.lease().max_decoding_message_size(usize::MAX);
+        service.lease_leases(LeaseLeasesRequest {}).await
+    };
+    Ok(cluster.call(call).await?.into_inner().leases.iter().map(|lease| lease.id).collect())
+}
+
+/// Each comparison asks for so many leases without a sign of change, which costs the source little.
+const IN_TURN_MAX: usize = 256;
