@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{env, fs, process};
 
-use fuser::{BackgroundSession, Config, Errno, MountOption, Session};
+use fuser::{BackgroundSession, Config, Errno, MountOption, ReplyEmpty, Session};
 use rustix::mount::{UnmountFlags, unmount};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -53,6 +53,10 @@ struct State {
     /// So many more calls that change or sync something, and the power fails; zero for never.
     calls_left: u64,
     is_off: bool,
+    /// The free space that the disk reports; `None` for all of it. Writes succeed anyway.
+    free_bytes: Option<u64>,
+    /// The answers to syncs that are held back, while they are.
+    held_syncs: Option<Vec<ReplyEmpty>>,
 }
 
 /// The effect of a power failure.
@@ -89,7 +93,13 @@ impl VolatileDisk {
     fn try_mount() -> io::Result<Self> {
         unmount_leftovers()?;
         let dir = tempfile::tempdir()?;
-        let state = State { tree: Tree::new(), calls_left: 0, is_off: false };
+        let state = State {
+            tree: Tree::new(),
+            calls_left: 0,
+            is_off: false,
+            free_bytes: None,
+            held_syncs: None,
+        };
         let medium = Arc::new(Medium(watch::Sender::new(state)));
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName(format!("{NAME}{}", process::id()))];
@@ -111,6 +121,24 @@ impl VolatileDisk {
         let failed = timeout(PATIENCE, state.wait_for(|state| state.is_off)).await;
         let failed = failed.is_ok();
         assert!(failed, "{} of {call} calls are missing", self.medium.0.borrow().calls_left);
+    }
+
+    /// Reports this much free space from now on.
+    pub fn set_free_bytes(&self, bytes: u64) {
+        self.medium.0.send_modify(|state| state.free_bytes = Some(bytes));
+    }
+
+    /// Lets no sync of a file return until [`release_syncs`](Self::release_syncs).
+    pub fn hold_syncs(&self) {
+        self.medium.0.send_modify(|state| state.held_syncs = Some(Vec::new()));
+    }
+
+    /// Lets syncs return again.
+    pub fn release_syncs(&self) {
+        let release = |state: &mut State| {
+            state.held_syncs.take().into_iter().flatten().for_each(ReplyEmpty::ok);
+        };
+        self.medium.0.send_modify(release);
     }
 
     /// Lets the power fail now. Until [`lose_power`](Self::lose_power) every call ends with an

@@ -23,7 +23,7 @@ use super::tree::{Names, Node, Tree};
 /// How long the kernel may believe an answer.
 const NO_TIME: Duration = Duration::ZERO;
 
-/// Of a disk that is never full: 64 GiB.
+/// The size of the disk: 64 GiB.
 const BLOCKS: u64 = 1 << 24;
 const BLOCK_BYTES: u32 = 4096;
 
@@ -239,7 +239,11 @@ impl Filesystem for Server {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        answer(reply, self.0.sync(|tree| tree.file(ino.0).map(Content::sync)));
+        let synced = self.0.sync(|tree| tree.file(ino.0).map(Content::sync));
+        self.0.0.send_modify(|state| match &mut state.held_syncs {
+            Some(held) if synced.is_ok() => held.push(reply),
+            Some(_) | None => answer(reply, synced),
+        });
     }
 
     fn fsyncdir(
@@ -279,6 +283,8 @@ impl Filesystem for Server {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        reply.statfs(BLOCKS, BLOCKS, BLOCKS, BLOCKS, BLOCKS, BLOCK_BYTES, 255, BLOCK_BYTES);
+        let free =
+            self.0.0.borrow().free_bytes.map_or(BLOCKS, |free| free / u64::from(BLOCK_BYTES));
+        reply.statfs(BLOCKS, free, free, BLOCKS, BLOCKS, BLOCK_BYTES, 255, BLOCK_BYTES);
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tokio_tungstenite::client_async;
 
 /// A client that writes all the time, and is refused nothing.
 struct Honest {
@@ -319,4 +320,47 @@ async fn without_free_descriptors_clients_wait() {
     let told = f64::from(u32::try_from(told).unwrap());
     assert!(told <= 1.0 + failed / 20.0, "{told} lines for {failed} refusals");
     honest.end().await;
+}
+
+/// Web sockets with unfinished messages are closed when the memory for requests is used up.
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
+    let cluster = Cluster::of(1).await;
+    let address = format!("127.0.0.1:{}", cluster.ports().client(0));
+    // A masked text frame of 3 MB, of which the last byte is missing.
+    let mut frame = [&[0x81, 0xff][..], &3_000_000_u64.to_be_bytes(), &[0; 4]].concat();
+    frame.resize(frame.len() + 2_999_999, b' ');
+    let mut sockets = Vec::new();
+    for _ in 0..30 {
+        let url = format!("ws://{address}/v3/watch");
+        let Ok((mut socket, _)) = client_async(url, connect(&cluster).await).await else {
+            continue;
+        };
+        // The write fails if the member has closed the socket.
+        _ = socket.get_mut().write_all(&frame).await;
+        sockets.push(socket);
+    }
+    let ends = sockets.iter_mut().map(|socket| Box::pin(ended(socket.get_mut())));
+    futures_util::future::select_all(ends).await;
+    let held = metric(&cluster, "raftd_client_inflight_bytes ").await;
+    assert!(held > 50e6, "{held}");
+    drop(sockets);
+    nothing_is_held(&cluster).await;
+}
+
+/// A long answer in JSON is built whole, so it counts until its client has taken it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_answer_in_json_counts_against_the_limit() {
+    let cluster = Cluster::of(1).await;
+    for number in 0..16 {
+        cluster.client(0).write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+    }
+    let (mut stream, body) = (connect(&cluster).await, r#"{"key": "AA==", "range_end": "AA=="}"#);
+    let head = format!("POST /v3/kv/range HTTP/1.1\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.write_all((head + body).as_bytes()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    let held = metric(&cluster, "raftd_client_inflight_bytes ").await;
+    assert!(held > 16e6, "{held}");
+    drop(stream);
+    nothing_is_held(&cluster).await;
 }

@@ -208,3 +208,31 @@ async fn what_cannot_be_restored_is_refused() {
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }
+
+/// The survivor of three members gives what it has, also after a restart, and `raftctl` warns.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_quorum_gives_a_backup() {
+    let mut cluster = Cluster::of(3).await;
+    let revision = cluster.client(0).write("k", "v").await.unwrap();
+    cluster.client(0).write("later", "v").await.unwrap();
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    for name in ["running", "restarted"] {
+        let file = cluster.dir().join(name);
+        eventually("the survivor gives a backup", async || {
+            let mut save = tokio::process::Command::new(raft_tests::raftctl());
+            save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]).arg(&file);
+            let output = save.output().await.unwrap();
+            let said = String::from_utf8(output.stderr).unwrap();
+            if output.status.success() && said.contains("has no quorum") {
+                Ok(())
+            } else {
+                Err(said)
+            }
+        })
+        .await;
+        assert!(read_database(&std::fs::read(file).unwrap()).0.revision >= revision, "{name}");
+        cluster.kill(0).await;
+        cluster.launch(0);
+    }
+}

@@ -7,7 +7,7 @@ use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::maintenance_server::{Maintenance, MaintenanceServer};
 use raft_api::tonic::codegen::{Service as _, tokio_stream};
-use raft_api::tonic::{Request, Response, Status, async_trait};
+use raft_api::tonic::{Code, Request, Response, Status, async_trait};
 use raft_tests::{Cluster, Settings, eventually, http};
 use tokio::net::TcpListener;
 
@@ -76,35 +76,75 @@ async fn lie(cluster_id: u64, member_id: u64) -> String {
     url
 }
 
-/// A member whose data differs from that of the two others detects it, is not ready and refuses
-/// writes until the alarm is disarmed. The others keep serving.
+fn is_refused<T>(answer: Result<T, Status>) -> bool {
+    answer.err().and_then(|status| EtcdError::from_status(&status)) == Some(EtcdError::Corrupt)
+}
+
+/// A member whose data differs from that of the two others detects it. It is not ready, serves no
+/// data and no backup and does not lead, also after a restart, until the alarm is disarmed. The
+/// others keep serving, and their leases end.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_other_data_raises_an_alarm() {
+async fn a_member_with_other_data_serves_nothing_and_remembers_that() {
     let mut cluster = Cluster::prepare(Settings::default());
     for member in [0, 1] {
         let url = lie(cluster.cluster_id(member), cluster.member_id(member)).await;
         cluster.set_flags(member, &[format!("--advertise-client-urls={url}")]);
     }
-    cluster.set_flags(2, &["--corrupt-check-time=1s".to_owned()]);
+    cluster.set_flags(2, &["--corrupt-check-time=2s".to_owned()]);
     for member in 0..3 {
         cluster.launch(member);
     }
-    for member in 0..3 {
-        cluster.ready(member).await;
-    }
-    let client = cluster.client(2);
+    let (client, other, id) = (cluster.client(2), cluster.client(0), cluster.member_id(2));
+    let make_it_lead = async |cluster: &Cluster| {
+        let leader = cluster.client(cluster.leader().await);
+        // The transfer fails once the member has its alarm.
+        _ = leader.move_leader(pb::MoveLeaderRequest { target_id: id }).await;
+    };
+    make_it_lead(&cluster).await;
     let port = cluster.ports().client(2);
-    eventually("the third member is not ready", async || {
-        let answer = http(port, "GET", "/readyz/data_corruption").await.unwrap();
-        if answer.body.contains("CORRUPT") { Ok(()) } else { Err(answer.body) }
+    for _ in 0..2 {
+        eventually("the third member is not ready", async || {
+            let answer = http(port, "GET", "/readyz/data_corruption").await;
+            let body = answer.map(|answer| answer.body).unwrap_or_default();
+            if body.contains("CORRUPT") { Ok(()) } else { Err(body) }
+        })
+        .await;
+        assert!(is_refused(client.write("k", "w").await));
+        assert!(is_refused(client.etcd_backup().await), "backup");
+        assert!(is_refused(client.read("k").await) && is_refused(client.read_local("k").await));
+        assert!(is_refused(client.lease_leases(pb::LeaseLeasesRequest {}).await));
+        assert_eq!(client.watch().await.unwrap_err().code(), Code::Unavailable);
+        let errors = client.status(pb::StatusRequest {}).await.unwrap().errors;
+        assert!(errors.contains(&format!("memberID:{id} alarm:CORRUPT")), "{errors:?}");
+        eventually("another member leads", async || {
+            if cluster.leader().await == 2 { Err("not yet") } else { Ok(()) }
+        })
+        .await;
+        make_it_lead(&cluster).await;
+        assert_ne!(cluster.leader().await, 2);
+        // Without the check, only its data directory tells the member of the alarm.
+        cluster.kill(2).await;
+        cluster.set_flags(2, &[]);
+        cluster.launch(2);
+    }
+    let lease = eventually("the others grant a lease", || {
+        other.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: 1 })
+    });
+    let lease = pb::LeaseTimeToLiveRequest { id: lease.await.id, keys: false };
+    eventually("the lease ends", async || {
+        let left = other.lease_time_to_live(lease).await?.ttl;
+        if left == -1 { Ok(()) } else { Err(Status::not_found("not yet")) }
     })
     .await;
-    let refused = client.write("k", "w").await.unwrap_err();
-    assert_eq!(EtcdError::from_status(&refused), Some(EtcdError::Corrupt));
-    cluster.client(0).write("k", "w").await.unwrap();
+
     let alarm = pb::AlarmType::Corrupt.into();
-    let disarm = pb::AlarmRequest { action: 2, member_id: cluster.member_id(2), alarm };
-    assert_eq!(client.alarm(disarm).await.unwrap().alarms.len(), 1);
+    let disarm = |member_id| pb::AlarmRequest { action: 2, member_id, alarm };
+    let elsewhere = eventually("it answers", || client.alarm(disarm(cluster.member_id(0)))).await;
+    assert!(elsewhere.alarms.is_empty() && is_refused(client.read("k").await));
+    assert_eq!(client.alarm(disarm(id)).await.unwrap().alarms.len(), 1);
+    cluster.kill(2).await;
+    cluster.restart(2).await;
+    cluster.client(2).read("k").await.unwrap();
 }
 
 /// Members with equal data, with users, compare it again and again, and nothing is raised.

@@ -6,13 +6,17 @@
 #![expect(clippy::unwrap_used, reason = "a test says what it needs by panicking without it")]
 
 mod abuse;
+mod access;
 mod backups;
 mod book;
 mod console;
 mod corruption;
 mod crashes;
 mod dev;
+#[cfg(target_os = "linux")]
+mod disks;
 mod dist;
+mod every_way_in;
 mod examples;
 mod files;
 mod flags;

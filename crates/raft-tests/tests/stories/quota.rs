@@ -55,10 +55,20 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
             Err(status) => break status,
         }
     };
-    assert_eq!((EtcdError::from_status(&refusal), written), (Some(EtcdError::NoSpace), 8));
+    assert_eq!((EtcdError::from_status(&refusal), written), (Some(EtcdError::NoSpace), 7));
+    // What fits is still accepted, until nothing does.
+    for len in (0..17).rev() {
+        while client.put(put("k", &"v".repeat(1 << len))).await.is_ok() {
+            written += 1;
+        }
+    }
+    assert!(written > 7);
     for member in 0..3 {
         let status = cluster.client(member).status(pb::StatusRequest {}).await.unwrap();
         assert_eq!(status.db_size_quota, 1 << 20);
+        assert!(status.db_size <= 1 << 20, "{}", status.db_size);
+        cluster.client(member).range(range("k")).await.unwrap();
+        refused(cluster.client(member).put(put("k", "v")).await, EtcdError::NoSpace);
         eventually("every member is full", || async {
             let health = http(cluster.ports().client(member), "GET", "/health").await.unwrap();
             let is_told = health.status == 503 && health.body.contains("\"ALARM NOSPACE\"");
@@ -77,7 +87,7 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
 
     let client = cluster.client(1);
     let inner = pb::TxnRequest {
-        failure: vec![op(Request::RequestPut(put("a", "")))],
+        failure: vec![op(Request::RequestPut(put("a", "v")))],
         ..pb::TxnRequest::default()
     };
     let nested = pb::TxnRequest {
@@ -87,7 +97,7 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
     refused(client.txn(nested).await, EtcdError::NoSpace);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     refused(client.lease_grant(grant).await, EtcdError::NoSpace);
-    assert_eq!(client.range(range("k")).await.unwrap().kvs[0].version, 8);
+    assert_eq!(client.range(range("k")).await.unwrap().kvs[0].version, written);
     let revision = client.delete_range(delete("k")).await.unwrap().header.unwrap().revision;
 
     client.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
@@ -97,6 +107,21 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
         let health = http(cluster.ports().client(member), "GET", "/health").await.unwrap();
         assert_eq!(health.status, 200);
     }
+}
+
+/// Writes that arrive together do not all count on the same room.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_does_not_fit_the_quota_is_refused() {
+    let flags = vec![format!("--quota-backend-bytes={}", 256 << 10)];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let client = cluster.client(0);
+    let large = put("k", &"v".repeat(1_000_000));
+    refused(client.put(large.clone()).await, EtcdError::NoSpace);
+    let failure = vec![op(Request::RequestPut(large))];
+    refused(client.txn(pb::TxnRequest { failure, ..Default::default() }).await, EtcdError::NoSpace);
+    let value = "v".repeat(100 << 10);
+    let written = futures_util::future::join_all((0..20).map(|_| client.write("k", &value))).await;
+    assert_eq!(written.iter().flatten().count(), 2);
 }
 
 /// Members with the same data have the same hash, for every available revision.

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hyper::client::conn::http2::handshake;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use raft_api::EtcdError;
 use raft_api::authpb::permission::Type;
 use raft_api::authpb::{Permission, UserAddOptions};
@@ -11,10 +13,11 @@ use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::request_op::Request;
 use raft_api::membership as own;
 use raft_api::tonic::{Code, Status};
-use raft_runtime::Tls;
+use raft_runtime::{Keyring, Tls};
 use raft_server::auth::{ACCESS, Access};
 use raft_server::tls::{AUTHORITY, found, node};
-use raft_tests::{Client, Cluster, Settings, ended, eventually};
+use raft_tests::{Client, Cluster, PATIENCE, Settings, ended, eventually};
+use tokio::net::TcpStream;
 
 use crate::kv::{delete, op, prefix, put, range, value_is};
 
@@ -24,18 +27,18 @@ pub(crate) async fn cluster(members: usize) -> Cluster {
     Cluster::start(Settings { members, flags, ..Settings::default() }).await
 }
 
-async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Status> {
+pub(crate) async fn add_user(client: &Client, name: &str, password: &str) -> Result<(), Status> {
     let (name, password) = (name.to_owned(), password.to_owned());
     let request = pb::AuthUserAddRequest { name, password, ..pb::AuthUserAddRequest::default() };
     client.user_add(request).await.map(drop)
 }
 
-async fn grant_role(client: &Client, user: &str, role: &str) -> Result<(), Status> {
+pub(crate) async fn grant_role(client: &Client, user: &str, role: &str) -> Result<(), Status> {
     let (user, role) = (user.to_owned(), role.to_owned());
     client.user_grant_role(pb::AuthUserGrantRoleRequest { user, role }).await.map(drop)
 }
 
-async fn revoke_role(client: &Client, name: &str, role: &str) -> Result<(), Status> {
+pub(crate) async fn revoke_role(client: &Client, name: &str, role: &str) -> Result<(), Status> {
     let (name, role) = (name.to_owned(), role.to_owned());
     client.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await.map(drop)
 }
@@ -437,4 +440,18 @@ async fn auth_7_a_certificate_names_a_user() {
     client.write("w/k", "v").await.unwrap();
     refused(client.read("w/k").await, EtcdError::PermissionDenied);
     assert_eq!(root.read("w/k").await.unwrap().as_deref(), Some("v"));
+
+    // In JSON, too, unless a web page calls: a browser shows its certificate for every site.
+    let (keyring, url) = (Keyring::open(tls).unwrap(), cluster.tls_url(0));
+    let address = url.trim_start_matches("https://");
+    for (header, status) in [(("accept", "*/*"), 200), (("origin", "http://other.example"), 400)] {
+        let stream = TcpStream::connect(address).await.unwrap();
+        let stream = keyring.dial(address, stream, PATIENCE).await.unwrap();
+        let (mut sender, connection) =
+            handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        tokio::spawn(connection);
+        let request = hyper::Request::post(format!("{url}/v3/kv/put")).header(header.0, header.1);
+        let request = request.body(r#"{"key": "dy9r"}"#.to_owned()).unwrap();
+        assert_eq!(sender.send_request(request).await.unwrap().status(), status, "{header:?}");
+    }
 }

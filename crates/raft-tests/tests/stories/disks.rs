@@ -1,0 +1,77 @@
+//! Members on disks that are nearly full, or slow.
+
+use raft_api::EtcdError;
+use raft_api::etcdserverpb as pb;
+use raft_tests::{Client, Cluster, Settings, VolatileDisk, eventually};
+
+use crate::kv::{delete, put};
+use crate::users::lock;
+
+/// Three members, each on a disk of its own, if this machine can mount them. The cluster comes
+/// last in a `let`, so it is dropped before its disks.
+async fn start() -> Option<(Vec<VolatileDisk>, Cluster)> {
+    let disks: Vec<_> = (0..3).map(|_| VolatileDisk::mount()).collect::<Option<_>>()?;
+    let paths = disks.iter().map(|disk| disk.path().to_owned()).collect();
+    let flags = vec!["--bcrypt-cost=4".to_owned()];
+    let cluster = Cluster::start(Settings { disks: paths, flags, ..Settings::default() }).await;
+    Some((disks, cluster))
+}
+
+async fn until_refused<T>(what: &str, call: impl AsyncFn() -> Result<T, raft_api::tonic::Status>) {
+    eventually(what, async || {
+        let refusal = call().await.err().and_then(|status| EtcdError::from_status(&status));
+        if refusal == Some(EtcdError::NoSpace) { Ok(()) } else { Err(format!("{refusal:?}")) }
+    })
+    .await;
+}
+
+async fn logs_in_reads_and_saves(client: &Client) -> Client {
+    let root = client.as_user("root", "top").await.unwrap();
+    assert_eq!(root.read("precious").await.unwrap().as_deref(), Some("data"));
+    assert!(!root.etcd_backup().await.unwrap().is_empty());
+    root
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_full_disks_root_logs_in_reads_saves_and_frees_room() {
+    let Some((disks, cluster)) = start().await else { return };
+    let follower = (cluster.leader().await + 1) % 3;
+    let client = cluster.client(follower);
+    let root = lock(&client).await;
+    root.write("precious", "data").await.unwrap();
+    root.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    root.write("garbage", &"v".repeat(1 << 20)).await.unwrap();
+    for disk in &disks {
+        disk.set_free_bytes(100 << 20);
+    }
+    until_refused("the disks are full", async || root.put(put("k", "v")).await).await;
+    for member in 0..3 {
+        cluster.log(member).wait_for(0, "the disk is nearly full").await;
+        cluster.log(member).wait_for(0, "snapshot taken").await;
+    }
+
+    let root = logs_in_reads_and_saves(&client).await;
+    root.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    let revision = root.delete_range(delete("garbage")).await.unwrap().header.unwrap().revision;
+    let said = cluster.log(follower).len();
+    root.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    cluster.log(follower).wait_for(said, "snapshot taken").await;
+
+    for disk in &disks {
+        disk.set_free_bytes(0);
+    }
+    until_refused("the reserve is used up", async || root.delete_range(delete("k")).await).await;
+    logs_in_reads_and_saves(&client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_disk_hangs_answers_renewals() {
+    let Some((disks, cluster)) = start().await else { return };
+    let slow = (cluster.leader().await + 1) % 3;
+    let root = lock(&cluster.client(slow)).await;
+    root.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    disks[slow].hold_syncs();
+    let renewed = (root.keep_alive(7).await, root.keep_alive(8).await);
+    disks[slow].release_syncs();
+    assert_eq!((renewed.0.unwrap(), renewed.1.unwrap()), (600, 0), "only lease 7 exists");
+}
