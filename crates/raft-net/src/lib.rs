@@ -58,7 +58,7 @@ pub use self::stats::{
 pub use self::tcp::fuzz;
 pub use self::tcp::{
     ProbeError, Protection, RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, TcpTransport,
-    probe, wanted_node,
+    connect, probe, resolve, wanted_node, wanted_node_at_any,
 };
 #[cfg(feature = "tls")]
 pub use self::tls::{

@@ -17,6 +17,7 @@
 //! `tcp/rpc.rs` for the same over requests of the application instead of sockets.
 
 mod acceptor;
+mod addresses;
 mod backoff;
 mod dial;
 mod fetch_client;
@@ -24,6 +25,8 @@ mod fetch_client;
 pub mod fuzz;
 mod handshake;
 mod invitation;
+mod listeners;
+mod names;
 mod peer;
 mod probe;
 mod queue;
@@ -37,8 +40,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{
     Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
@@ -47,17 +49,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{ChunkSink, ChunkStore, Envelope, GroupId, Identity, NodeId, SnapshotId};
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-pub use self::invitation::wanted_node;
+pub use self::dial::connect;
+pub use self::invitation::{wanted_node, wanted_node_at_any};
+pub use self::names::resolve;
 pub use self::probe::{ProbeError, probe};
 pub use self::rpc::{RpcClient, RpcError, RpcServer, RpcTransport};
 pub use self::security::Protection;
 
+use self::addresses::OtherAddresses;
+use self::listeners::Listeners;
 use self::peer::Peer;
 use self::queue::{PushError, cost};
 use self::rpc::Client;
@@ -90,7 +95,8 @@ pub struct TcpConfig {
     /// The maximum size of a message with its framing, in bytes. Default 32 MiB; at least 1 KiB
     /// more than the largest command.
     pub frame_bytes_max: u64,
-    /// Time limit for connecting, and for the handshake. Default 2 s.
+    /// Time limit for connecting, and for the handshake. Default 2 s. The lookup of a host name may
+    /// take longer: see [`resolve`].
     pub handshake_time_max: Duration,
     /// Time between two pings. Default 500 ms.
     pub ping_interval: Duration,
@@ -176,8 +182,9 @@ impl TcpConfig {
 #[derive(Debug)]
 pub struct TcpTransport {
     config: TcpConfig,
-    /// Additional addresses for nodes that are unreachable at their address in the roster.
-    fallbacks: Vec<String>,
+    /// The addresses to listen at besides that of the configuration.
+    listen: Vec<String>,
+    others: OtherAddresses,
     /// The settings made before the start; `None` after the start or a stop.
     early: Mutex<Option<BeforeStart>>,
     running: OnceLock<Arc<LocalNode>>,
@@ -201,7 +208,28 @@ impl TcpTransport {
     /// Creates a transport. It does nothing until it is started.
     pub fn new(config: TcpConfig) -> Self {
         let early = Mutex::new(Some(BeforeStart::default()));
-        Self { config, fallbacks: Vec::new(), early, running: OnceLock::new() }
+        let others = OtherAddresses::default();
+        Self { config, listen: Vec::new(), others, early, running: OnceLock::new() }
+    }
+
+    /// Listens at these addresses (`host:port`) as well as at [`TcpConfig::listen`], for a machine
+    /// in several networks. They may overlap, as `0.0.0.0` and `127.0.0.1` do.
+    #[must_use]
+    pub fn with_listen_addresses(mut self, addresses: Vec<String>) -> Self {
+        self.listen = addresses;
+        self
+    }
+
+    /// Gives nodes several addresses. While a node is unreachable, the transport dials in turn its
+    /// address in the roster and those that the function returns for it. The function must not
+    /// block.
+    #[must_use]
+    pub fn with_node_addresses(
+        mut self,
+        addresses: impl Fn(NodeId) -> Vec<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.others.of_node = Some(Arc::new(addresses));
+        self
     }
 
     /// Adds addresses to try for nodes that are unreachable at their address in the roster: for a
@@ -209,7 +237,7 @@ impl TcpTransport {
     /// handshake verifies which node is at an address, so all nodes can use the same list.
     #[must_use]
     pub fn with_fallback_addresses(mut self, addresses: Vec<String>) -> Self {
-        self.fallbacks = addresses;
+        self.others.fallbacks = addresses;
         self
     }
 
@@ -235,20 +263,6 @@ impl TcpTransport {
     }
 }
 
-/// Opens the port for peers.
-fn listen(address: &str) -> io::Result<TcpListener> {
-    let resolved = address.to_socket_addrs().map_err(|error| {
-        let is_invalid = error.kind() == io::ErrorKind::InvalidInput;
-        if is_invalid { io::Error::new(error.kind(), "expected HOST:PORT") } else { error }
-    });
-    let mut addresses: Vec<_> = resolved?.collect();
-    // One address is bound, and peers may know the IPv4 address of a name alone.
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    let listener = std::net::TcpListener::bind(&addresses[..])?;
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
-}
-
 impl Transport for TcpTransport {
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
@@ -257,19 +271,18 @@ impl Transport for TcpTransport {
         }
         let runtime = Handle::try_current().map_err(|_| NetError::NoRuntime)?;
         let security = TransportSecurity::open(&self.config.protection)?;
-        let bind = |source| NetError::Bind { address: self.config.listen.clone(), source };
-        let listener = listen(&self.config.listen).map_err(bind)?;
-        let address = listener.local_addr().map_err(bind)?;
-        if !self.config.protection.suffices(address) {
+        let first = std::slice::from_ref(&self.config.listen);
+        let listeners = Listeners::bind(&[first, &self.listen].concat())?;
+        let protection = &self.config.protection;
+        if let Some(address) = listeners.addresses().find(|at| !protection.suffices(*at)) {
             return Err(NetError::Unprotected { address });
         }
+        let address = listeners.addresses().next().expect("a port is open");
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
-        let fallbacks = self.fallbacks.iter().filter(|fallback| **fallback != local.advertised);
-        let fallbacks = fallbacks.cloned().collect();
-        let local = Arc::new(LocalNode { security, fallbacks, ..local });
+        let local = Arc::new(LocalNode { security, others: self.others.clone(), ..local });
         // Before it accepts connections: the roster decides which incarnations are let in.
         self.run(early.take(), Arc::clone(&local));
-        local.spawn(acceptor::accept(Arc::clone(&local), listener));
+        local.spawn(acceptor::accept(Arc::clone(&local), listeners));
         Ok(())
     }
 
@@ -422,8 +435,7 @@ struct LocalNode {
     security: TransportSecurity,
     /// Carries the requests of an [`RpcTransport`], which has no sockets.
     client: Option<Client>,
-    /// Additional addresses for nodes that are unreachable at their address in the roster.
-    fallbacks: Vec<String>,
+    others: OtherAddresses,
 }
 
 /// Counters of connections before or without a successful handshake.
@@ -470,7 +482,7 @@ impl LocalNode {
             snapshots: Mutex::default(),
             security: TransportSecurity::NONE,
             client: None,
-            fallbacks: Vec::new(),
+            others: OtherAddresses::default(),
         }
     }
 
@@ -481,16 +493,6 @@ impl LocalNode {
         }
         let roster = self.roster.read().unwrap_or_else(PoisonError::into_inner);
         roster.get(&self.me.peer.node).map(|listed| listed.address.clone()).unwrap_or_default()
-    }
-
-    /// The additional addresses that the roster does not assign to a node.
-    fn fallbacks(&self) -> Vec<String> {
-        if self.fallbacks.is_empty() {
-            return Vec::new();
-        }
-        let roster = self.roster.read().unwrap_or_else(PoisonError::into_inner);
-        let is_free = |fallback: &&String| roster.values().all(|it| it.address != **fallback);
-        self.fallbacks.iter().filter(is_free).cloned().collect()
     }
 
     /// Runs a task until it ends or the transport stops.

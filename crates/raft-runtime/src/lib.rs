@@ -142,7 +142,7 @@ pub use raft_net::{
 pub use raft_net::{
     InboxLimits, Loopback, LoopbackTransport, NetError, NetStats, PeerStats, ProbeError,
     Protection, Refusal, RefusalCode, RoundTrips, TcpConfig, TcpTransport, Transport,
-    UnknownPeerPolicy, probe, wanted_node,
+    UnknownPeerPolicy, connect, probe, resolve, wanted_node, wanted_node_at_any,
 };
 pub use raft_storage::disk::{Disk, DiskLock, RealDisk};
 pub use raft_storage::{

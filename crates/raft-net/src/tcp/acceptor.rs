@@ -18,13 +18,14 @@ use bytes::{BufMut, BytesMut};
 use raft_core::codec::CodecError;
 use raft_core::{Envelope, NodeId, Peer as Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
 use super::LocalNode;
 use super::handshake::{HandshakeError, answer, hear, write};
+use super::listeners::Listeners;
 use super::peer::Peer;
 use super::probe::PROBE_NODE;
 use super::request;
@@ -44,12 +45,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_MAX: usize = 64;
 
 /// Accepts connections until the transport stops.
-pub(super) async fn accept(local: Arc<LocalNode>, listener: TcpListener) {
+pub(super) async fn accept(local: Arc<LocalNode>, mut listeners: Listeners) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
         let permit = Arc::clone(&handshakes).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
-        match listener.accept().await {
+        match listeners.accept().await {
             Ok((stream, from)) => {
                 local.acceptor_stats().accepted += 1;
                 local.spawn(handshake(Arc::clone(&local), stream, from, permit));

@@ -46,6 +46,17 @@ impl Backoff {
         (tries % 2 == 0).then(|| addresses[turn].clone())
     }
 
+    /// The address to try in an attempt that is not for a fallback: the current one and the other
+    /// addresses of the node take turns.
+    pub(super) fn own_address(&self, current: &str, mut others: Vec<String>) -> String {
+        others.retain(|other| other != current);
+        others.insert(0, current.to_owned());
+        // Fallbacks may take every second attempt from then on.
+        let later = self.attempt.saturating_sub(FALLBACK_ATTEMPTS);
+        let turn = usize::try_from(self.attempt - later.div_ceil(2)).unwrap_or_default();
+        others.swap_remove(turn % others.len())
+    }
+
     /// The next delay: between 50 % and 100 % of the doubled one.
     fn next(&mut self) -> Duration {
         let doubled = 1u32.checked_shl(self.attempt).unwrap_or(u32::MAX);
@@ -114,5 +125,16 @@ mod tests {
         let [a, b] = others.map(Some);
         assert_eq!(after, [a.clone(), None, b, None, a]);
         assert_eq!(backoff.fallback(&[]), None);
+    }
+
+    #[test]
+    fn fallbacks_take_the_turn_of_no_address_of_the_node() {
+        let (mut backoff, mut tried) = (backoff(), String::new());
+        for _ in 0..14 {
+            let own = backoff.own_address("a", vec!["b".to_owned(), "a".to_owned()]);
+            tried += &backoff.fallback(&["-".to_owned()]).unwrap_or(own);
+            backoff.next();
+        }
+        assert_eq!(tried, "ababab-a-b-a-b");
     }
 }

@@ -6,19 +6,22 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::Identity;
 use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::LocalNode;
 use super::backoff::Backoff;
 use super::handshake::{HandshakeError, introduce};
+use super::names::{LOOKUP_TIME_MAX, resolve};
 use super::peer::{DialAddress, PacketSize, Peer};
 use super::rpc::{Calls, Connection};
 use super::security::{Socket, TransportSecurity};
@@ -33,7 +36,7 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
     let mut backoff = Backoff::new(&local, peer.node);
     loop {
         let seen = dial_address.borrow_and_update().clone();
-        let address = match seen {
+        let current = match seen {
             DialAddress::At(address) => address,
             DialAddress::Unknown => {
                 // Cannot fail: the sender is a field of `peer`.
@@ -43,14 +46,15 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
             DialAddress::Gone => return,
         };
         let fallback = backoff.fallback(&local.fallbacks());
-        let address = fallback.as_ref().unwrap_or(&address);
+        let own = backoff.own_address(&current, local.addresses_of(peer.node));
+        let address = fallback.as_ref().unwrap_or(&own);
         // During the first attempt messages are queued: they will probably be delivered in time.
         if backoff.attempt == 0 {
             peer.open();
         }
         let attempt = tokio::select! {
             _ = dial_address.changed() => None,
-            attempt = connect(&local, &peer, address) => Some(attempt),
+            attempt = connect_pair(&local, &peer, address) => Some(attempt),
         };
         match attempt {
             None => {
@@ -61,11 +65,11 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
             Some(Ok(pair)) => {
                 backoff.reset();
                 if fallback.is_some() {
-                    peer.use_found_address(address);
                     warn_moved(&peer, address);
-                    let is_there =
-                        |now: &DialAddress| matches!(now, DialAddress::At(now) if now == address);
-                    if !is_there(&dial_address.borrow_and_update()) {
+                }
+                if *address != current {
+                    peer.use_found_address(address);
+                    if *dial_address.borrow_and_update() != DialAddress::At(address.clone()) {
                         drop_queued(&local, &peer);
                         continue;
                     }
@@ -126,7 +130,7 @@ impl fmt::Display for DialError {
     }
 }
 
-async fn connect(
+async fn connect_pair(
     local: &LocalNode,
     peer: &Peer,
     address: &str,
@@ -200,30 +204,54 @@ pub(super) async fn open(
     (address, packets): (&str, PacketSize),
     limit: Duration,
 ) -> Result<Socket, DialError> {
-    let stream = match timeout(limit, connect_tcp(address, packets)).await {
+    // A lookup that takes longer goes on, and a later attempt has its answer.
+    let addresses = resolve(address, limit).await.map_err(DialError::Connect)?;
+    let stream = match timeout(limit, connect_any(addresses, packets)).await {
         Ok(connected) => connected.map_err(DialError::Connect)?,
         Err(_) => return Err(DialError::Slow(limit)),
     };
-    // Messages are batched here, so Nagle's algorithm would only add latency.
-    stream.set_nodelay(true).map_err(DialError::Connect)?;
     security.dial(address, stream, limit).await.map_err(DialError::Handshake)
 }
 
-async fn connect_tcp(address: &str, packets: PacketSize) -> io::Result<TcpStream> {
-    if packets == PacketSize::Large {
-        return TcpStream::connect(address).await;
-    }
-    let mut error = io::Error::new(io::ErrorKind::InvalidInput, "the host name has no address");
-    for address in lookup_host(address).await? {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // Set before connecting, it also limits the segments of the other end.
-        SockRef::from(&socket).set_tcp_mss(SMALL_PACKET_BYTES)?;
-        match socket.connect(address).await {
-            Ok(stream) => return Ok(stream),
-            Err(failed) => error = failed,
+/// Connects to `address` (`host:port`) as the transport does: at any address that [`resolve`] gives
+/// within 30 s, and without Nagle's algorithm. The caller sets the time limit.
+///
+/// # Errors
+///
+/// The name cannot be resolved, or none of its addresses accepts the connection.
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    connect_any(resolve(address, LOOKUP_TIME_MAX).await?, PacketSize::Large).await
+}
+
+/// The head start of an address over the next one of the same name (RFC 8305 §5).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+/// The attempts overlap, so that an address that drops packets does not use up the time limit.
+async fn connect_any(addresses: Vec<SocketAddr>, packets: PacketSize) -> io::Result<TcpStream> {
+    let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    loop {
+        if let Some(address) = waiting.next() {
+            attempts.spawn(connect_tcp(address, packets));
+        }
+        let ended = tokio::select! {
+            ended = attempts.join_next() => ended.expect("a resolved name has an address")?,
+            () = sleep(NEXT_ADDRESS_DELAY), if waiting.len() > 0 => continue,
+        };
+        if ended.is_ok() || waiting.len() + attempts.len() == 0 {
+            return ended;
         }
     }
-    Err(error)
+}
+
+async fn connect_tcp(address: SocketAddr, packets: PacketSize) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if packets == PacketSize::Small {
+        // Set before connecting, it also limits the segments of the other end.
+        SockRef::from(&socket).set_tcp_mss(SMALL_PACKET_BYTES)?;
+    }
+    // Messages are batched here, so Nagle's algorithm would only add latency.
+    socket.set_nodelay(true)?;
+    socket.connect(address).await
 }
 
 /// Drops the queued messages of an unreachable node and reports the loss.

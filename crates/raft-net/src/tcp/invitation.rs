@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use raft_core::{ClusterId, NodeId};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::handshake::hear;
+use super::listeners::Listeners;
 use super::probe::PROBE_NODE;
 use super::security::{Protection, TransportSecurity};
 use crate::NetError;
@@ -26,14 +27,25 @@ pub async fn wanted_node(
     protection: &Protection,
     cluster: ClusterId,
 ) -> Result<NodeId, NetError> {
+    wanted_node_at_any(&[address.to_owned()], protection, cluster).await
+}
+
+/// The same as [`wanted_node`] for a node that listens at several addresses.
+///
+/// # Errors
+///
+/// [`NetError::Bind`], or invalid certificates.
+pub async fn wanted_node_at_any(
+    addresses: &[String],
+    protection: &Protection,
+    cluster: ClusterId,
+) -> Result<NodeId, NetError> {
     let security = TransportSecurity::open(protection)?;
-    let bind = |source| NetError::Bind { address: address.to_owned(), source };
-    let listener = super::listen(address).map_err(bind)?;
-    Ok(wanted_at(listener, security, cluster).await)
+    Ok(wanted_at(Listeners::bind(addresses)?, security, cluster).await)
 }
 
 async fn wanted_at(
-    listener: TcpListener,
+    mut listeners: Listeners,
     security: TransportSecurity,
     cluster: ClusterId,
 ) -> NodeId {
@@ -41,7 +53,7 @@ async fn wanted_at(
     loop {
         tokio::select! {
             // A connection that could not be accepted is dialled again.
-            accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => {
+            accepted = listeners.accept(), if handshakes.len() < HANDSHAKES_MAX => {
                 if let Ok((stream, _)) = accepted {
                     handshakes.spawn(wanted_by(stream, security.clone(), cluster));
                 }
@@ -94,8 +106,8 @@ mod tests {
     /// Members of another cluster are ignored; one of the right cluster tells the id.
     #[tokio::test]
     async fn a_node_learns_its_id_from_the_members_that_dial_it() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let listeners = Listeners::bind(&["127.0.0.1:0"; 2].map(str::to_owned)).unwrap();
+        let address = listeners.addresses().last().unwrap().to_string();
         let node = |id| NodeId::new(id).unwrap();
         let dialling = [(1, 8), (2, 9)].map(|(cluster, wanted)| {
             let peer = Peer { node: node(cluster), incarnation: Incarnation::new(1) };
@@ -106,7 +118,7 @@ mod tests {
             transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(Deaf))).unwrap();
             transport
         });
-        let wanted = wanted_at(listener, TransportSecurity::NONE, ClusterId::new(2)).await;
+        let wanted = wanted_at(listeners, TransportSecurity::NONE, ClusterId::new(2)).await;
         assert_eq!(wanted, node(9));
         drop(dialling);
     }

@@ -14,6 +14,7 @@ use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
 
 use super::dial::{DialError, open};
 use super::handshake::{self, HandshakeError, within};
+use super::names::{LOOKUP_TIME_MAX, resolve};
 use super::peer::PacketSize;
 use super::security::{Protection, TransportSecurity};
 use crate::frame::{Frame, FrameError, Kind};
@@ -107,7 +108,8 @@ impl From<DialError> for ProbeError {
 }
 
 /// Returns the identity of the node that listens at `address` (`host:port`): its cluster, node id
-/// and incarnation. `protection` is that of the nodes there.
+/// and incarnation. `protection` is that of the nodes there. The first lookup of a host name may
+/// take up to 30 s, which do not count towards `limit`.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -128,6 +130,7 @@ pub async fn probe(
     limit: Duration,
 ) -> Result<Identity, ProbeError> {
     let security = TransportSecurity::open(protection).map_err(ProbeError::Protection)?;
+    resolve(address, LOOKUP_TIME_MAX).await.map_err(ProbeError::Connect)?;
     let answered = match ask(address, &security, limit).await {
         Err(DialError::Handshake(error)) => match security.instead(&error) {
             Some(plaintext) => ask(address, &plaintext, limit).await,

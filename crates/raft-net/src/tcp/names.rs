@@ -1,0 +1,299 @@
+//! Host names, resolved outside of the time limits of connections.
+//!
+//! * A lookup has a thread of its own and goes on when its caller stops waiting. A later caller
+//!   gets the answer, so a slow name server delays the first connection and prevents none.
+//! * The process keeps the last addresses of each name. They count while the name server is slow or
+//!   fails, so that its outage does not become one of the cluster.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::now;
+use super::warn_limiter::WarnLimiter;
+
+/// The socket addresses of `address` (`host:port`), of which there is at least one.
+///
+/// The lookup begins with this call and goes on if the future is dropped or `limit` passes; a later
+/// call gets its answer. Once a name was resolved, its last addresses are returned whenever the
+/// name server fails or takes longer than 250 ms.
+///
+/// # Errors
+///
+/// The name has never been resolved, and the lookup failed or is not done within `limit`. The text
+/// has the name.
+pub fn resolve(
+    address: &str,
+    limit: Duration,
+) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + use<> {
+    let literal = address.parse::<SocketAddr>().map_err(|_| {
+        let (host, port) = address.rsplit_once(':')?;
+        let port: u16 = port.parse().ok()?;
+        Some((Name::asked(host), port))
+    });
+    async move {
+        let (name, port) = match literal {
+            Ok(address) => return Ok(vec![address]),
+            Err(Some(named)) => named,
+            Err(None) => {
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"));
+            }
+        };
+        let mut addresses = name.addresses(limit).await?;
+        for address in &mut addresses {
+            address.set_port(port);
+        }
+        Ok(addresses)
+    }
+}
+
+/// Limit for a caller that has none of its own. The resolver of the system gives each of three
+/// silent name servers 5 s, twice.
+pub(super) const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// A healthy name server answers within this time, so a node that moved is dialled at its new
+/// address at once.
+const REFRESH_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// An answer counts for this time, so that connections that belong together share one lookup.
+const FRESH_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// A lookup that takes longer is worth a warning: a silent name server costs seconds.
+const SLOW_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// Far more names than a cluster has. Beyond it, those that are not in use are forgotten.
+const NAMES_MAX: usize = 1024;
+
+/// The key has no port, so that the connections to all ports of a host share its addresses.
+static NAMES: Mutex<BTreeMap<String, Arc<Name>>> = Mutex::new(BTreeMap::new());
+
+/// A host name and what the name server said about it.
+struct Name {
+    host: String,
+    state: watch::Sender<NameState>,
+    warnings: WarnLimiter,
+}
+
+#[derive(Default)]
+struct NameState {
+    is_asking: bool,
+    /// The addresses of the last lookup that found some.
+    addresses: Vec<SocketAddr>,
+    found_at: Option<Instant>,
+    /// Why the last lookup that failed found none.
+    failure: String,
+}
+
+impl Name {
+    /// The entry of a host, with a fresh answer or a lookup under way.
+    fn asked(host: &str) -> Arc<Self> {
+        let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.len() >= NAMES_MAX && !names.contains_key(host) {
+            names.retain(|_, name| Arc::strong_count(name) > 1);
+        }
+        let name = Arc::clone(names.entry(host.to_owned()).or_insert_with(|| {
+            let (state, warnings) = Default::default();
+            Arc::new(Self { host: host.to_owned(), state, warnings })
+        }));
+        drop(names);
+        let is_due = name.state.send_if_modified(|state| {
+            let is_fresh = state.found_at.is_some_and(|at| now() - at < FRESH_TIME_MAX);
+            !is_fresh && !std::mem::replace(&mut state.is_asking, true)
+        });
+        if is_due {
+            // A runtime that shuts down would wait for a task of its blocking pool.
+            let (own, thread) = (Arc::clone(&name), thread::Builder::new().name("resolver".into()));
+            let began = now();
+            if let Err(error) = thread.spawn(move || own.record(began, look_up(&own.host))) {
+                name.record(began, Err(error));
+            }
+        }
+        name
+    }
+
+    /// Ends a lookup with its answer.
+    fn record(&self, began: Instant, answer: io::Result<Vec<SocketAddr>>) {
+        let (host, took) = (&self.host, now() - began);
+        match &answer {
+            Ok(_) if took >= SLOW_TIME_MIN => self.warnings.warn(format_args!(
+                "resolving the name {host} took {took:.1?}; check the name servers of this machine"
+            )),
+            Err(error) if self.state.borrow().found_at.is_some() => self.warnings.warn(
+                format_args!("cannot resolve the name {host}, so its last address counts: {error}"),
+            ),
+            // The caller reports a name that has no address.
+            Ok(_) | Err(_) => {}
+        }
+        self.state.send_modify(|state| {
+            state.is_asking = false;
+            match answer {
+                Ok(addresses) => (state.addresses, state.found_at) = (addresses, Some(now())),
+                Err(error) => state.failure = error.to_string(),
+            }
+        });
+    }
+
+    async fn addresses(&self, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+        let mut state = self.state.subscribe();
+        let is_known = !state.borrow().addresses.is_empty();
+        let patience = if is_known { limit.min(REFRESH_TIME_MAX) } else { limit };
+        let is_late = timeout(patience, state.wait_for(|state| !state.is_asking)).await.is_err();
+        let state = state.borrow();
+        if !state.addresses.is_empty() {
+            return Ok(state.addresses.clone());
+        }
+        let (kind, why) = if is_late {
+            (io::ErrorKind::TimedOut, format!("no answer of the name server within {limit:.1?}"))
+        } else {
+            (io::ErrorKind::NotFound, state.failure.clone())
+        };
+        Err(io::Error::new(kind, format!("cannot resolve the name {}: {why}", self.host)))
+    }
+}
+
+/// Asks the resolver of the system, which may block for half a minute.
+fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
+    #[cfg(test)]
+    if let Some(answer) = tests::answer_for(host) {
+        return answer;
+    }
+    // The resolver takes an IPv6 address with the name of an interface, but not its brackets.
+    let found: Vec<_> = (host.trim_matches(['[', ']']), 0).to_socket_addrs()?.collect();
+    if found.is_empty() { Err(io::Error::other("it has no address")) } else { Ok(found) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+    use super::*;
+    use crate::{
+        InboundHandler, Inbox, InboxLimits, PeerAddress, Protection, TcpConfig, TcpTransport,
+        Transport as _, TransportEvent, probe,
+    };
+
+    type Answer = io::Result<Vec<SocketAddr>>;
+
+    /// A question to the name server of a test, which is silent until the test answers.
+    type Question = mpsc::Sender<Answer>;
+
+    static SERVERS: Mutex<BTreeMap<&str, UnboundedSender<Question>>> = Mutex::new(BTreeMap::new());
+
+    pub(super) fn answer_for(host: &str) -> Option<Answer> {
+        let (question, answer) = mpsc::channel();
+        drop(SERVERS.lock().unwrap().get(host)?.send(question));
+        Some(answer.recv().unwrap_or_else(|_| Err(io::Error::other("server failure"))))
+    }
+
+    /// The next question about this name, each time that it is called.
+    fn name_server(host: &'static str) -> impl AsyncFnMut() -> Question {
+        let (server, mut questions) = unbounded_channel();
+        SERVERS.lock().unwrap().insert(host, server);
+        async move || questions.recv().await.unwrap()
+    }
+
+    fn answer(question: &Question, address: &str) {
+        question.send(Ok(vec![address.parse().unwrap()])).unwrap();
+    }
+
+    /// Lets the last answer about this name be old.
+    fn age(host: &str) {
+        NAMES.lock().unwrap()[host].state.send_modify(|state| state.found_at = None);
+    }
+
+    struct Deaf;
+
+    impl InboundHandler for Deaf {
+        fn deliver(&self, _: Vec<TransportEvent>) {}
+    }
+
+    fn started(node: u64, config: TcpConfig) -> TcpTransport {
+        let peer = Peer { node: NodeId::new(node).unwrap(), incarnation: Incarnation::new(1) };
+        let (transport, cluster) = (TcpTransport::new(config), ClusterId::new(1));
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Deaf));
+        transport.start(Identity { cluster, peer }, inbox).unwrap();
+        transport
+    }
+
+    const SHORT: Duration = Duration::from_millis(100);
+
+    #[tokio::test]
+    async fn a_node_is_dialled_although_its_name_takes_longer_than_a_connection_may() {
+        let mut next_question = name_server("slow.test");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("slow.test:{}", listener.local_addr().unwrap().port());
+        let node = started(1, TcpConfig { handshake_time_max: SHORT, ..TcpConfig::default() });
+        node.set_roster([(NodeId::new(2).unwrap(), PeerAddress::new(&address))].into());
+        let question = next_question().await;
+        let late = resolve(&address, 3 * SHORT).await.unwrap_err().to_string();
+        let why = "no answer of the name server within 300.0ms";
+        assert_eq!(late, format!("cannot resolve the name slow.test: {why}"));
+        // The name server answers this one question, and no later one.
+        answer(&question, "127.0.0.1:0");
+        timeout(LOOKUP_TIME_MAX, listener.accept()).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_limit_of_a_probe_begins_when_the_name_is_resolved() {
+        let mut next_question = name_server("probed.test");
+        let node = started(7, TcpConfig::default());
+        let address = format!("probed.test:{}", node.local_addr().unwrap().port());
+        let slowly = async {
+            let question = next_question().await;
+            resolve(&address, 12 * SHORT).await.unwrap_err();
+            answer(&question, "127.0.0.1:0");
+        };
+        let probed = probe(&address, &Protection::ThisMachine, 10 * SHORT);
+        assert_eq!(tokio::join!(probed, slowly).0.unwrap().peer.node.get(), 7);
+    }
+
+    #[tokio::test]
+    async fn the_last_address_counts_until_the_name_server_gives_another() {
+        let mut next_question = name_server("moving.test");
+        let ask = || resolve("moving.test:7", LOOKUP_TIME_MAX);
+        let [old, new] = ["127.0.0.1:7", "127.0.0.2:7"].map(|at| [at.parse().unwrap()]);
+        let unknown = ask();
+        drop(next_question().await);
+        let error = unknown.await.unwrap_err().to_string();
+        assert_eq!(error, "cannot resolve the name moving.test: server failure");
+
+        let first = ask();
+        answer(&next_question().await, "127.0.0.1:0");
+        assert_eq!(first.await.unwrap(), old);
+
+        age("moving.test");
+        assert_eq!(ask().await.unwrap(), old, "the name server is silent");
+        drop(next_question().await);
+        let mut state = NAMES.lock().unwrap()["moving.test"].state.subscribe();
+        drop(state.wait_for(|state| !state.is_asking).await);
+        assert_eq!(ask().await.unwrap(), old, "the name server has failed");
+
+        answer(&next_question().await, "127.0.0.2:0");
+        drop(state.wait_for(|state| !state.is_asking).await);
+        assert_eq!(ask().await.unwrap(), new);
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_made_to_the_address_of_a_name_that_accepts_it() {
+        let mut next_question = name_server("two.test");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let own = listener.local_addr().unwrap();
+        let answered = async {
+            let both = vec!["[::1]:0".parse().unwrap(), own];
+            next_question().await.send(Ok(both)).unwrap();
+        };
+        let address = format!("two.test:{}", own.port());
+        let (connected, ()) = tokio::join!(crate::connect(&address), answered);
+        assert_eq!(connected.unwrap().peer_addr().unwrap(), own);
+    }
+}
