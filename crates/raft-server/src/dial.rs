@@ -1,4 +1,7 @@
 //! Connects to the client port of another member, with or without TLS according to its URL.
+//!
+//! The lookup of a host name outlasts the time limit of a caller, and the process keeps its answer.
+//! A slow name server therefore costs a caller one attempt at most.
 
 use std::error::Error;
 use std::io;
@@ -10,7 +13,6 @@ use raft_api::health::HealthCheckRequest;
 use raft_api::health::health_client::HealthClient;
 use raft_api::tonic::transport::{Channel, Endpoint};
 use raft_runtime::{Keyring, Protection, Tls};
-use tokio::net::TcpStream;
 use tower::service_fn;
 
 use crate::config::Ports;
@@ -57,20 +59,26 @@ pub async fn connect(url: String, tls: &Tls) -> Result<Channel, Box<dyn Error + 
     let is_tls = url.starts_with("https:");
     let endpoint = Endpoint::from_shared(url)?;
     if !is_tls {
-        return Ok(endpoint.connect().await?);
+        let connector = service_fn(async |uri: Uri| {
+            raft_runtime::connect(&address(&uri)).await.map(TokioIo::new)
+        });
+        return Ok(endpoint.connect_with_connector(connector).await?);
     }
     let keyring = Keyring::open(tls.clone())?;
     let connector = service_fn(move |uri: Uri| {
         let keyring = keyring.clone();
         async move {
-            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
-            let stream = TcpStream::connect(&address).await?;
-            stream.set_nodelay(true)?;
+            let address = address(&uri);
+            let stream = raft_runtime::connect(&address).await?;
             let protected = keyring.dial(&address, stream, HANDSHAKE_TIME_MAX).await;
             protected.map(TokioIo::new).map_err(io::Error::other)
         }
     });
     Ok(endpoint.connect_with_connector(connector).await?)
+}
+
+fn address(uri: &Uri) -> String {
+    uri.authority().map(ToString::to_string).unwrap_or_default()
 }
 
 /// Callers wait less than this.

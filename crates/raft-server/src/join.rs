@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_runtime::{ClusterId, Identity, Protection, RefusalCode, probe, wanted_node};
+use raft_runtime::{ClusterId, Identity, Protection, RefusalCode, probe, wanted_node_at_any};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -25,6 +25,7 @@ use crate::clock;
 use crate::config::{ClusterState, Config, Url};
 use crate::identity::MemberId;
 use crate::member::Member;
+use crate::peers;
 use crate::readiness::notify;
 use crate::removal;
 
@@ -68,10 +69,13 @@ impl MemberIdentity {
     /// [`JoinError`]; nothing was written.
     pub async fn learned(config: &Config) -> Result<Self, JoinError> {
         // The running members may still have to be started.
-        let patience = (LEARN_TIME_MAX + INVITATION_TIME_MAX).as_micros();
+        let patience = (2 * LEARN_TIME_MAX).as_micros();
         notify(&format!("EXTEND_TIMEOUT_USEC={patience}\nSTATUS=looking for the cluster to join"));
-        let cluster = learn_cluster(config).await?;
-        Ok(Self { member: learn_member(config, cluster).await, cluster, is_founder: false })
+        let (cluster, round) = learn_cluster(config).await?;
+        // A name server that was slow for this member is slow for those that dial it. They may have
+        // to wait for a lookup that began before the name existed, and then for their next one.
+        let member = learn_member(config, cluster, INVITATION_TIME_MAX + 2 * round).await;
+        Ok(Self { member, cluster, is_founder: false })
     }
 
     /// The cluster id as etcd's clients see it.
@@ -146,18 +150,22 @@ impl std::error::Error for JoinError {}
 
 /// The id under which the members of the cluster look for this one. Members made it with a token of
 /// their own, so that the token of the flags need not be right.
-async fn learn_member(config: &Config, cluster: ClusterId) -> MemberId {
-    let listen = config.listen_peer_urls.first().map(Url::authority).unwrap_or_default();
-    let wanted = wanted_node(&listen, &config.ports.peers, cluster);
-    match timeout(INVITATION_TIME_MAX, wanted).await {
+async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> MemberId {
+    let listen = peers::addresses(&config.listen_peer_urls);
+    let wanted = wanted_node_at_any(&listen, &config.ports.peers, cluster);
+    // The members try the URLs of this one in turn.
+    let turns = u32::try_from(config.initial_advertise_peer_urls.len()).unwrap_or(u32::MAX);
+    let limit = limit.saturating_mul(turns).min(LEARN_TIME_MAX / 2);
+    match timeout(limit, wanted).await {
         Ok(Ok(node)) => node.get().into(),
         // It was not added yet. An address that cannot be used is an error when the node starts.
         Ok(Err(_)) | Err(_) => config.member_id(),
     }
 }
 
-/// Asks the other listed members, again and again for a bounded time.
-async fn learn_cluster(config: &Config) -> Result<ClusterId, JoinError> {
+/// Asks the other listed members, again and again for a bounded time. Also returns how long the
+/// slowest round of questions took.
+async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinError> {
     let addresses: Vec<(String, String)> = config
         .initial_cluster
         .iter()
@@ -169,15 +177,18 @@ async fn learn_cluster(config: &Config) -> Result<ClusterId, JoinError> {
     }
     let began = clock::now();
     let mut told: Option<std::time::Instant> = None;
+    let mut slowest = Duration::ZERO;
     loop {
+        let asked = clock::now();
         let (found, last) = ask_all(&addresses, &config.ports.peers).await;
+        slowest = slowest.max(asked.elapsed());
         if let Some(cluster) = agreed(config.member_id(), &found)? {
             tracing::info!(
                 cluster = %format_args!("{cluster}"),
                 answers = found.len(),
                 "found the cluster to join"
             );
-            return Ok(cluster);
+            return Ok((cluster, slowest));
         }
         if began.elapsed() > LEARN_TIME_MAX {
             return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });

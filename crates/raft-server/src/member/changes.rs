@@ -355,8 +355,14 @@ impl Member {
         membership: &Membership,
     ) -> Result<Incarnation, Status> {
         let known = membership.members().get(&node).ok_or(EtcdError::MemberNotFound)?;
-        let address = String::from_utf8_lossy(&known.address).into_owned();
-        let answer = probe(&address, &self.config.ports.peers, PROBE_TIME_MAX).await;
+        let mut address = String::from_utf8_lossy(&known.address).into_owned();
+        let mut answer = probe(&address, &self.config.ports.peers, PROBE_TIME_MAX).await;
+        for other in crate::peers::announced_addresses(&self.announced, node) {
+            if other != address && !answer.as_ref().is_ok_and(|found| found.peer.node == node) {
+                answer = probe(&other, &self.config.ports.peers, PROBE_TIME_MAX).await;
+                address = other;
+            }
+        }
         let answer = answer.map_err(|error| {
             Status::failed_precondition(format!(
                 "raftd: member {node:x} at {address} did not report its incarnation: {error}; \

@@ -1,7 +1,7 @@
 //! Invalid flags of `raftd`: exit status 1, and a sentence on stderr with the problem and a
 //! correction.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::Output;
 
 use raft_tests::{Cluster, Settings, run};
@@ -133,4 +133,68 @@ async fn a_port_in_use_is_named() {
         assert!(said.contains("Address already in use"), "{said}");
         assert!(!said.contains("panicked"), "{said}");
     }
+}
+
+/// k3s lists loopback before the address that the other members use.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_listens_at_every_peer_url() {
+    let mut cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let ports = [cluster.ports().peer(0), cluster.ports().proxy(0)];
+    let [first, second] = ports.map(|port| format!("http://127.0.0.1:{port}"));
+    let same = format!("http://localhost:{}", ports[0]);
+    cluster.set_flags(0, &[format!("--listen-peer-urls={first},{second},{same}")]);
+    cluster.restart(0).await;
+    for port in ports {
+        TcpStream::connect(("127.0.0.1", port)).unwrap();
+    }
+}
+
+/// Two peer URLs of a member, of which the first one in etcd's order leads nowhere.
+fn dead_and_live_url(cluster: &Cluster, member: usize) -> [String; 2] {
+    let ports = cluster.ports();
+    let dead = format!("http://127.0.0.1:{}", ports.proxy(member));
+    [dead, format!("http://localhost:{}", ports.peer(member))]
+}
+
+/// The flags of a member of a cluster of two, each with such URLs.
+fn flags_with_dead_urls(cluster: &Cluster, member: usize) -> Vec<String> {
+    let listed = (0..2).flat_map(|member| {
+        dead_and_live_url(cluster, member).map(|url| format!("{}={url}", cluster.name(member)))
+    });
+    vec![
+        format!("--initial-advertise-peer-urls={}", dead_and_live_url(cluster, member).join(",")),
+        format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_are_reached_at_their_second_peer_url() {
+    let mut cluster = Cluster::prepare(Settings { members: 2, ..Settings::default() });
+    for member in 0..2 {
+        cluster.set_flags(member, &flags_with_dead_urls(&cluster, member));
+        cluster.launch(member);
+    }
+    cluster.ready(0).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    assert_eq!(cluster.log(0).find("update the membership"), None);
+}
+
+/// Its token is wrong, so it can learn its id only from the member that dials it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_joining_member_learns_its_id_at_any_peer_url() {
+    let mut cluster = Cluster::of(1).await;
+    let new = cluster.add_place();
+    let url = format!("http://localhost:{}", cluster.ports().peer(new));
+    cluster.client(0).add_member(&url, false).await.unwrap();
+    let unused = format!("http://127.0.0.1:{}", cluster.ports().proxy(new));
+    let members =
+        format!("{}={},{}={url}", cluster.name(0), cluster.peer_url(0), cluster.name(new));
+    let flags = [
+        format!("--listen-peer-urls={unused},{url}"),
+        format!("--initial-advertise-peer-urls={url}"),
+        format!("--initial-cluster={members}"),
+        "--initial-cluster-token=another".to_owned(),
+    ];
+    cluster.set_flags(new, &flags);
+    cluster.restart(new).await;
 }
