@@ -20,6 +20,7 @@ mod table;
 mod tls;
 mod url;
 mod users;
+mod yaml;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -201,8 +202,18 @@ impl Config {
         }
         read_environment(&variables, &rows, &mut parsed, &mut warnings);
         parsed.problems.append(&mut file.problems);
+        let has_file_listeners = file.text("listen-client-urls").is_some();
         for (name, value) in file.values {
             parsed.values.entry(name).or_insert(value);
+        }
+        if has_file_listeners && parsed.text("advertise-client-urls").is_none() {
+            // etcd refuses this among flags, and starts with it in a file.
+            let url = addresses::CLIENT_URL;
+            parsed.values.insert("advertise-client-urls", url.to_owned());
+            warnings.push(format!(
+                "the configuration file has listen-client-urls without advertise-client-urls, so \
+                 this member announces {url}; add the URLs that clients use to reach it"
+            ));
         }
         answer_unsupported(&rows, &mut parsed, &mut warnings);
         (parsed, warnings)

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
 
 /// A flag that a command knows.
 #[derive(Clone, Copy, Debug)]
@@ -60,13 +59,13 @@ impl Parsed {
     /// becomes a problem.
     pub fn number<N>(&mut self, flag: &Flag, default: N, range: (N, N)) -> N
     where
-        N: Copy + fmt::Display + FromStr + PartialOrd,
+        N: Copy + fmt::Display + TryFrom<i128> + PartialOrd,
     {
         let Some(text) = self.values.get(flag.name) else { return default };
         let (min, max) = range;
-        match text.parse::<N>() {
-            Ok(number) if (min..=max).contains(&number) => number,
-            Ok(_) | Err(_) => {
+        match integer(text).and_then(|number| N::try_from(number).ok()) {
+            Some(number) if (min..=max).contains(&number) => number,
+            Some(_) | None => {
                 self.problems.push(format!(
                     "--{} {text:?} is not a whole number from {min} to {max}; write for example \
                      --{}={}",
@@ -136,6 +135,33 @@ pub fn switch(text: &str) -> Option<bool> {
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
         _ => None,
     }
+}
+
+/// Reads a whole number as Go does: `0x1f`, `0b11`, octal as `0o17` or `017`, with underscores
+/// between digits. It may also have an exponent, because Helm writes large numbers so.
+pub(crate) fn integer(text: &str) -> Option<i128> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let plain = unsigned.replace('_', "").to_ascii_lowercase();
+    let (radix, digits) = match plain.split_at_checked(2) {
+        Some(("0x", digits)) => (16, digits),
+        Some(("0o", digits)) => (8, digits),
+        Some(("0b", digits)) => (2, digits),
+        // `089` is not octal, and YAML reads it as decimal.
+        _ if plain.starts_with('0') && !plain.contains(['8', '9']) => (8, &*plain),
+        _ => (10, &*plain),
+    };
+    if unsigned.starts_with('_') || !digits.chars().all(|digit| digit.is_digit(radix)) {
+        // Without an exponent, the point of `10.000` may separate thousands.
+        return whole(text).filter(|_| plain.contains('e'));
+    }
+    let number = i128::from_str_radix(digits, radix).ok()?;
+    Some(if text.starts_with('-') { -number } else { number })
+}
+
+/// Reads a floating-point number without a fraction, such as `5000.0` or `8.589934592e+09`.
+pub(crate) fn whole(text: &str) -> Option<i128> {
+    let number: f64 = text.replace('_', "").parse().ok()?;
+    format!("{number:.0}").parse().ok().filter(|_| number.fract() == 0.0)
 }
 
 /// The error for a switch whose value is neither true nor false.
@@ -274,6 +300,19 @@ mod tests {
             );
         }
         assert_eq!(read(&["--nodes=9"]).number(&TABLE[1], 3_u32, (1, 9)), 9);
+    }
+
+    #[test]
+    fn numbers_are_written_as_in_go_or_by_helm() {
+        for text in ["4096", "+4_096", "0x1000", "0X10_00", "0o10000", "010000", "4.096e+03"] {
+            assert_eq!(integer(text), Some(4096), "{text}");
+        }
+        for (text, number) in [("0", 0), ("-1", -1), ("-0b11", -3), ("089", 89), ("1E3", 1000)] {
+            assert_eq!(integer(text), Some(number), "{text}");
+        }
+        for text in ["", "-", "0x", "0x-1", "--1", "_1", "10.000", "1.5e0", "1e99", "inf", "1k"] {
+            assert_eq!(integer(text), None, "{text}");
+        }
     }
 
     /// All problems are reported, not the first; what is right is kept.

@@ -110,5 +110,5 @@ pub(super) fn ports(
     tls::read(parsed, data_dir, &clients.collect::<Vec<_>>(), &addresses.listen_peer)
 }
 
-const CLIENT_URL: &str = "http://localhost:2379";
+pub(super) const CLIENT_URL: &str = "http://localhost:2379";
 const PEER_URL: &str = "http://localhost:2380";

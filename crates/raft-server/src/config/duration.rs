@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-/// Reads decimal numbers with units, such as `90s`, `1h30m` or `1.5h`. Zero needs no unit.
+/// Reads decimal numbers with units, such as `90s`, `1h30m` or `1.5h`. Zero needs no unit. A
+/// negative time is zero: both switch a timer of etcd off.
 pub(super) fn duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
-    let (mut rest, mut nanos) = (text.strip_prefix('+').unwrap_or(text), 0_u128);
+    let (mut rest, mut nanos) = (text.strip_prefix(['+', '-']).unwrap_or(text), 0_u128);
     loop {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at(end);
@@ -21,7 +22,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
         }
     }
     let time = Duration::from_nanos(u64::try_from(nanos).ok()?);
-    (time <= TIME_MAX).then_some(time)
+    Some(if text.starts_with('-') { Duration::ZERO } else { time.min(TIME_MAX) })
 }
 
 /// A decimal number of a unit, in nanoseconds; what is less than one is left out.
@@ -51,7 +52,7 @@ const UNITS: [(&str, u64); 8] = [
 /// An hour has fewer digits of nanoseconds.
 const DIGITS_MAX: usize = 13;
 
-/// Ten years: longer is a slip.
+/// A longer time means never, and could overflow a clock.
 const TIME_MAX: Duration = Duration::from_hours(10 * 366 * 24);
 
 #[cfg(test)]
@@ -63,6 +64,8 @@ mod tests {
         for (text, time) in [
             ("0", Duration::ZERO),
             ("0s", Duration::ZERO),
+            ("-1s", Duration::ZERO),
+            ("876000h", TIME_MAX),
             ("5m", Duration::from_mins(5)),
             ("1h30m", Duration::from_mins(90)),
             ("1.5h", Duration::from_mins(90)),
@@ -76,9 +79,7 @@ mod tests {
         ] {
             assert_eq!(duration(text), Some(time), "{text}");
         }
-        for wrong in
-            ["", "5", "m", ".s", "-1s", "1.2.3s", "5 s", "1d", "99999999999999999999s", "999999h"]
-        {
+        for wrong in ["", "5", "m", ".s", "--1s", "1.2.3s", "5 s", "1d", "99999999999999999999s"] {
             assert_eq!(duration(wrong), None, "{wrong}");
         }
     }

@@ -1,17 +1,17 @@
 //! The configuration file: that of etcd, in YAML, whose keys are flags without their dashes.
 //!
-//! etcd ignores keys that it does not know. Here they are ignored with a warning, and refused where
-//! that could be a slip of the pen or a door left open. Read next: `table.rs`, the flags.
+//! etcd ignores keys that it does not know. Here they are ignored with a warning, and refused if
+//! they are a misspelling of a setting that works. Read next: `yaml.rs`, the syntax; `table.rs`,
+//! the flags.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
-
-use saphyr::{MarkedYaml, ScalarStyle, ScanError, YamlData, YamlLoader};
-use saphyr_parser::Parser;
+use std::rc::Rc;
 
 use super::old_name;
-use super::table::{Group, Row};
+use super::table::{Group, Row, Support};
+use super::yaml::{self, Entry, Node};
 use crate::flags::{self, Kind, Parsed};
 
 /// The flag that names the file.
@@ -31,36 +31,47 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
             return;
         }
     };
-    let settings = match settings(&text) {
+    let mut remarks = Vec::new();
+    let settings = match settings(&text, &mut remarks) {
         Ok(settings) => settings,
         Err(problem) => {
-            parsed.problems.push(format!("{path}:{problem}"));
+            // A text that was copied from a web page has them, and no editor shows them.
+            let hint = if text.contains('\u{a0}') { "; replace the no-break spaces" } else { "" };
+            parsed.problems.push(format!("{path}:{problem}{hint}"));
             return;
         }
     };
     let (mut given, mut unknown) = (BTreeMap::new(), Vec::new());
     for setting in settings {
+        let line = setting.line;
         match setting.resolve(rows) {
-            Ok(Some((row, _))) if given.contains_key(row.flag.name) => {
-                let (line, name) = (setting.line, row.flag.name);
-                parsed.problems.push(format!("{path}:{line}: {name} is given twice; remove one"));
-            }
             Ok(Some((row, value))) => {
-                if setting.name.starts_with("experimental-") {
-                    let old = old_name("", row);
-                    warnings.extend(old.map(|old| format!("{path}:{}: {old}", setting.line)));
+                if setting.is_experimental() {
+                    remarks.extend(old_name("", row).map(|old| format!("{line}: {old}")));
                 }
-                given.insert(row.flag.name, value);
+                let name = row.flag.name;
+                if let Some((earlier, _)) = given.insert(name, (line, value)) {
+                    remarks.push(yaml::replaced(name, (earlier, line)));
+                }
             }
-            Ok(None) => unknown.push(setting.key),
-            Err(problem) => parsed.problems.push(format!("{path}:{}: {problem}", setting.line)),
+            Ok(None) if setting.key.contains("security.") => {
+                let why = "is not known and protects nothing; as with etcd, it is ignored";
+                remarks.push(format!("{line}: {} {why}", setting.key));
+            }
+            Ok(None) => unknown.push((line, setting.key)),
+            Err(problem) => parsed.problems.push(format!("{path}:{line}: {problem}")),
         }
     }
+    warnings.extend(remarks.iter().map(|remark| format!("{path}:{remark}")));
     if !unknown.is_empty() {
-        warnings.push(format!("{path}: unknown keys are ignored: {}", unknown.join(", ")));
+        unknown.sort();
+        let keys: Vec<_> = unknown.into_iter().map(|(_, key)| key).collect();
+        warnings.push(format!("{path}: unknown keys are ignored: {}", keys.join(", ")));
     }
-    for (name, value) in given {
-        parsed.values.entry(name).or_insert(value);
+    for (name, (_, value)) in given {
+        if let Some(value) = value {
+            parsed.values.entry(name).or_insert(value);
+        }
     }
 }
 
@@ -92,129 +103,113 @@ struct Setting {
     key: String,
     /// The flag that it would be.
     name: String,
-    value: Value,
-}
-
-enum Value {
-    /// The key is there to be filled in.
-    Nothing,
-    /// A value; a list has commas between its words.
-    Text { text: String, is_plain: bool },
-    /// Keys of its own.
-    Section,
+    node: Rc<Node>,
 }
 
 impl Setting {
-    /// The flag and its value; `None` for a key that may be ignored.
-    fn resolve<'a>(&self, rows: &'a [Row]) -> Result<Option<(&'a Row, String)>, String> {
-        let Self { key, name, value, .. } = self;
+    fn is_experimental(&self) -> bool {
+        self.name.starts_with("experimental-")
+    }
+
+    /// The flag and its value, unless that is the default; `None` for a key that may be ignored.
+    fn resolve<'a>(&self, rows: &'a [Row]) -> Result<Option<(&'a Row, Option<String>)>, String> {
+        let Self { key, name, node, .. } = self;
         let usable = |row: &&Row| row.group != Group::Information && row.flag.name != FLAG;
         let rows = rows.iter().filter(usable);
         let plain = name.strip_prefix("experimental-").unwrap_or(name);
-        let Some(row) = rows.clone().find(|row| row.flag.name == plain) else {
-            return match flags::slip(name, rows.map(|row| row.flag.name)) {
-                Some(near) => Err(format!("{key} is not known; did you mean {near}?")),
-                // What protects a port is never ignored.
-                None if key.contains("security.") => Err(format!("{key} is not known; remove it")),
-                None => Ok(None),
-            };
-        };
-        let Value::Text { text, is_plain } = value else {
-            let example = row.flag.example;
-            return Err(format!("{key} has keys of its own; write for example {key}: {example}"));
-        };
-        let value = match (row.flag.kind, &*text.to_ascii_lowercase()) {
-            // Words for true and false in YAML 1.1, which etcd reads.
-            (Kind::Switch, "yes" | "on") if *is_plain => "true".to_owned(),
-            (Kind::Switch, "no" | "off") if *is_plain => "false".to_owned(),
-            (Kind::Switch, _) if flags::switch(text).is_none() => {
-                return Err(format!("{key} {text:?}: neither true nor false"));
+        let row = rows.clone().find(|row| row.flag.name == plain);
+        match (row, words_of(node)) {
+            (Some(row), Some(text)) => Ok(Some((row, self.value(row, text)?))),
+            (Some(row), None) if row.flag.kind != Kind::Ignored => {
+                let example = row.flag.example;
+                Err(format!("{key} has keys of its own; write for example {key}: {example}"))
+            }
+            (None, Some(text)) if !text.is_empty() && !OLD_KEYS.contains(&plain) => {
+                let rows = rows.filter(|row| !matches!(row.support, Support::Ineffective { .. }));
+                let near = flags::slip(name, rows.map(|row| row.flag.name));
+                near.map_or(Ok(None), |near| {
+                    Err(format!("{key} is not known; did you mean {near}?"))
+                })
+            }
+            // An empty key asks for nothing, and a map holds values for other keys to merge.
+            (Some(_) | None, _) => Ok(None),
+        }
+    }
+
+    /// The value as a flag would have it; `None` for the default.
+    fn value(&self, row: &Row, text: String) -> Result<Option<String>, String> {
+        // Templates leave empty what they have no value for. These two mean something when empty.
+        let has_default = !row.default.is_empty()
+            && !matches!(row.flag.name, "data-dir" | "initial-cluster-token");
+        if text.is_empty() && has_default {
+            return Ok(None);
+        }
+        let is_plain = matches!(*self.node, Node::Text { is_plain: true, .. });
+        let is_number = is_plain && row.default.parse::<u64>().is_ok();
+        let number = flags::integer(&text).or_else(|| flags::whole(&text));
+        Ok(Some(match (row.flag.kind, &*text.to_ascii_lowercase(), number) {
+            // etcd reads the words of YAML 1.1 for true and false.
+            (Kind::Switch, "y" | "yes" | "on", _) if is_plain => "true".to_owned(),
+            (Kind::Switch, "n" | "no" | "off", _) if is_plain => "false".to_owned(),
+            (Kind::Switch, ..) if flags::switch(&text).is_none() => {
+                return Err(format!("{} {text:?}: neither true nor false", self.key));
             }
             // Times in etcd's file are nanoseconds.
-            (Kind::Time, number) if number.parse::<u64>().is_ok() => format!("{number}ns"),
-            (Kind::Value | Kind::List | Kind::Switch | Kind::Time | Kind::Ignored, _) => {
-                text.clone()
-            }
-        };
-        Ok(Some((row, value)))
+            (Kind::Time, _, Some(number)) => format!("{number}ns"),
+            (Kind::Value, _, Some(number)) if is_number => number.to_string(),
+            (Kind::Value | Kind::List | Kind::Switch | Kind::Time | Kind::Ignored, ..) => text,
+        }))
     }
 }
 
-/// The settings in a text, without the keys that are there to be filled in.
-fn settings(text: &str) -> Result<Vec<Setting>, String> {
-    let place = |error: &ScanError| format!("{}: {}", error.marker().line(), error.info());
-    let mut loader = YamlLoader::<MarkedYaml<'_>>::default();
-    // Values stay as they are written: the token 007 is not 7.
-    loader.early_parse(false);
-    Parser::new_from_str(text).load(&mut loader, true).map_err(|error| place(&error))?;
-    if let Some(error) = loader.error() {
-        return Err(place(error));
-    }
+/// The settings in a text, without the keys that are there to be filled in. Of those for one flag,
+/// the last is the one that etcd obeys.
+fn settings(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
     let mut found = Vec::new();
-    match &loader.into_documents()[..] {
-        [] => {}
-        [document] => collect(document, "", &mut found)?,
-        [_, second, ..] => {
-            let line = second.span.start.line();
-            return Err(format!("{line}: a second document begins; leave one"));
-        }
-    }
+    collect(&yaml::parse(text, warnings)?, "", &mut found)?;
+    // etcd knows no key with `experimental-`, and those of a section only there. Among keys that
+    // differ in case it goes by their bytes, which is the order of the map.
+    found.sort_by_key(|setting| (!setting.is_experimental(), setting.key.contains('.')));
     Ok(found)
 }
 
 /// Adds the settings of the file, or of one of its sections.
-fn collect(node: &MarkedYaml<'_>, section: &str, found: &mut Vec<Setting>) -> Result<(), String> {
-    let YamlData::Mapping(settings) = &node.data else {
-        return match value_of(node) {
-            Value::Nothing => Ok(()),
-            Value::Text { .. } | Value::Section => {
-                Err(format!("{}: expected settings, as key: value", node.span.start.line()))
-            }
-        };
+fn collect(
+    Entry { line, node }: &Entry,
+    section: &str,
+    found: &mut Vec<Setting>,
+) -> Result<(), String> {
+    let Node::Map(entries) = &**node else {
+        let is_empty = words_of(node).is_some_and(|text| text.is_empty());
+        return is_empty
+            .then_some(())
+            .ok_or_else(|| format!("{line}: expected settings, as key: value"));
     };
-    for (key, node) in settings {
-        let line = key.span.start.line();
-        let Value::Text { text: key, .. } = value_of(key) else {
-            return Err(format!("{line}: a key has to be a word"));
-        };
-        if section.is_empty() && SECTIONS.contains(&&*key) {
-            collect(node, &key, found)?;
-            continue;
-        }
-        let (value, name) = (value_of(node), flag_of(section, &key.to_ascii_lowercase()));
-        let key = if section.is_empty() { key } else { format!("{section}.{key}") };
-        if !matches!(value, Value::Nothing) {
-            found.push(Setting { line, key, name, value });
+    for (key, entry) in entries {
+        let lower = key.to_ascii_lowercase();
+        match (section, &*lower) {
+            ("", section) if SECTIONS.contains(&section) => collect(entry, section, found)?,
+            ("discovery-config", "client") => collect(entry, section, found)?,
+            _ if matches!(*entry.node, Node::Null) => {}
+            _ => {
+                let key = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
+                let Entry { line, node } = entry.clone();
+                found.push(Setting { line, key, name: flag_of(section, &lower), node });
+            }
         }
     }
     Ok(())
 }
 
-fn value_of(node: &MarkedYaml<'_>) -> Value {
-    match &node.data {
-        YamlData::Representation(text, style, _) => {
-            let is_plain = *style == ScalarStyle::Plain;
-            if is_plain && matches!(&**text, "" | "~" | "null" | "Null" | "NULL") {
-                return Value::Nothing;
-            }
-            Value::Text { text: text.to_string(), is_plain }
-        }
-        YamlData::Sequence(items) => {
-            let words = items.iter().map(|item| match value_of(item) {
-                Value::Text { text, .. } => Some(text),
-                Value::Nothing => Some(String::new()),
-                Value::Section => None,
-            });
-            match words.collect::<Option<Vec<_>>>() {
-                Some(words) => Value::Text { text: words.join(","), is_plain: false },
-                None => Value::Section,
-            }
-        }
-        YamlData::Tagged(_, node) => value_of(node),
-        YamlData::Mapping(_) => Value::Section,
-        // The first two are only made on demand; the last is an empty document.
-        YamlData::Value(_) | YamlData::Alias(_) | YamlData::BadValue => Value::Nothing,
-    }
+/// A scalar, or a list of them with commas between; `None` for what has keys of its own.
+fn words_of(node: &Node) -> Option<String> {
+    let word = |node: &Node| match node {
+        Node::Null => Some(String::new()),
+        Node::Text { text, .. } => Some(text.clone()),
+        Node::List(_) | Node::Map(_) => None,
+    };
+    let Node::List(items) = node else { return word(node) };
+    Some(items.iter().map(|item| word(item)).collect::<Option<Vec<_>>>()?.join(","))
 }
 
 /// The flag that a key of a section is.
@@ -237,6 +232,10 @@ fn flag_of(section: &str, key: &str) -> String {
 
 const SECTIONS: [&str; 4] =
     ["client-transport-security", "peer-transport-security", "socket-options", "discovery-config"];
+
+/// Keys from the samples of earlier versions of etcd that look like misspellings of present ones.
+const OLD_KEYS: [&str; 4] =
+    ["log-output", "client-ca-file", "peer-ca-file", "snapshot-catch-up-entries"];
 
 /// Far more than any configuration has.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -282,6 +281,7 @@ mod tests {
         for text in [
             "name: n1\ninitial-cluster: n1=http://a:1, n2=http://b:1 # two\n",
             "name: n1\ninitial-cluster: n1=http://a:1,\n  n2=http://b:1",
+            "name: 'n1'# one\ninitial-cluster: \"n1=http://a:1,\nn2=http://b:1\"",
             "name: n1\ninitial-cluster: >-\n  n1=http://a:1,\n  n2=http://b:1\n",
             "---\r\nName: n1\r\ninitial-cluster: 'n1=http://a:1,\r\n  n2=http://b:1'\r\n...\r\n",
             "\u{feff}\"name\": n1\n'initial-cluster': \"n1=http://a:1, n2=http://b:1\"\nwal-dir:\n",
@@ -296,8 +296,13 @@ mod tests {
                 sets(&text, &[("initial-cluster", members), ("name", "n1")]);
             }
         }
-        for list in ["[stderr, 'a b']", "\n- stderr\n- a b", "[\n  stderr,\n  a b\n]", "stderr,a b"]
-        {
+        for list in [
+            "[stderr, 'a b']",
+            "\n- stderr\n- a b",
+            "[\nstderr,\n'a b'\n]",
+            "[\n  stderr,\n  a b\n]",
+            "stderr,a b",
+        ] {
             sets(format!("log-outputs: {list}").as_bytes(), &[("log-outputs", "stderr,a b")]);
         }
         for (text, token) in [("'sh''op'", "sh'op"), (r#""sh\"op""#, "sh\"op"), ("007", "007")] {
@@ -343,21 +348,98 @@ watch-progress-notify-interval: 5s
         );
     }
 
+    /// Each text gives etcd 3.7 the same count.
+    #[test]
+    fn numbers_merges_and_repeated_keys_mean_what_they_mean_to_etcd() {
+        for (text, count, warning) in [
+            ("snapshot-count: 8.589934592e+09", "8589934592", ""),
+            ("snapshot-count: 8_589_934_592", "8589934592", ""),
+            ("snapshot-count: 5000.0", "5000", ""),
+            ("snapshot-count: 0x1F", "31", ""),
+            ("snapshot-count: 010", "8", ""),
+            ("SNAPSHOT-COUNT: !!int 5\n---\n", "5", ""),
+            ("snapshot-count: 5\n---\n[ : {", "5", ""),
+            ("<<: {snapshot-count: 6}\nsnapshot-count: 5", "5", ""),
+            ("<<: [{<<: {snapshot-count: 6}}, {snapshot-count: 7}]", "6", ""),
+            ("config: &c {snapshot-count: 6}\n<<: *c", "6", "F: unknown keys are ignored: config"),
+            ("snapshot-count: 5\n---\nsnapshot-count: 6", "5", "F:3: a second document begins"),
+            ("snapshot-count: 5\nsnapshot-count: 6", "6", "F:1: snapshot-count is given twice"),
+            ("snapshot-count: 5\n<<: {snapshot-count: 6}", "6", "F:1: snapshot-count is given"),
+            ("snapshot-count: 5\nSnapshot-Count: 6", "5", "F:2: snapshot-count is given twice"),
+        ] {
+            let (values, problems, warnings) = read(text.as_bytes());
+            let expected = vec![("snapshot-count", count.to_owned())];
+            assert_eq!((values, problems), (expected, Vec::new()), "{text}");
+            assert_eq!(warnings.len(), usize::from(!warning.is_empty()), "{text}: {warnings:?}");
+            assert!(warnings.concat().starts_with(warning), "{text}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn sections_have_any_case_and_merge_like_the_file() {
+        let text = b"
+Client-Transport-Security: &tls {Cert-File: c, auto-tls: N}
+peer-transport-security: {<<: *tls, auto-tls: y}
+socket-options: []
+discovery-config: {client: {endpoints: [a]}}
+corrupt-check-time: 3.6e+12
+";
+        sets(
+            text,
+            &[
+                ("auto-tls", "false"),
+                ("cert-file", "c"),
+                ("corrupt-check-time", "3600000000000ns"),
+                ("discovery-endpoints", "a"),
+                ("peer-auto-tls", "true"),
+                ("peer-cert-file", "c"),
+            ],
+        );
+    }
+
+    /// An empty token is a part of the ids, and so differs from the default.
+    #[test]
+    fn an_empty_value_is_the_default() {
+        let text = b"listen-peer-urls: ''\nlog-outputs: []\nauto-compaction-retention: \"\"";
+        sets(text, &[]);
+        sets(b"initial-cluster-token: ''", &[("initial-cluster-token", "")]);
+    }
+
+    /// etcd ignores them too, so obeying them would lock out clients that it lets in.
+    #[test]
+    fn keys_of_old_samples_are_ignored_with_a_warning() {
+        let text = b"log-output: default
+client-transport-security: {ca-file: ca}
+peer-transport-security: {ca-file: ca, peer-client-cert-auth: true}";
+        let (values, problems, warnings) = read(text);
+        assert_eq!((values, problems), (Vec::new(), Vec::new()));
+        let why = "is not known and protects nothing; as with etcd, it is ignored";
+        let expected = [
+            format!("F:2: client-transport-security.ca-file {why}"),
+            format!("F:3: peer-transport-security.ca-file {why}"),
+            format!("F:3: peer-transport-security.peer-client-cert-auth {why}"),
+            "F: unknown keys are ignored: log-output".to_owned(),
+        ];
+        assert_eq!(warnings, expected);
+    }
+
     #[test]
     fn wrong_files_are_refused_with_the_line() {
         for (text, expected) in [
             ("name: n1\nnmae: n1", "F:2: nmae is not known; did you mean name?"),
-            ("name: n1\nname: n2", "F:2: duplicated key in mapping"),
-            ("name: n1\n\"name\": n2", "F:2: name is given twice; remove one"),
             ("auto-tls: maybe", "F:1: auto-tls \"maybe\": neither true nor false"),
             ("auto-tls: 'yes'", "F:1: auto-tls \"yes\": neither true nor false"),
             ("cors:\n  a: b", "F:1: cors has keys of its own; write for example cors: "),
             ("nonsense", "F:1: expected settings, as key: value"),
-            ("name: n1\n---\nname: n2", "F:3: a second document begins; leave one"),
+            ("name:\u{a0}n1", "F:1: expected settings, as key: value; replace the no-break spaces"),
+            ("<<: word", "F:1: << takes a map, or a list of maps"),
+            ("a: &a [*a]", "F:1: a value contains itself"),
+            (&"- ".repeat(1000), "F:1: values are nested more than 64 deep"),
             ("name: [n1", "F:"),
+            ("name: 'n1\ncors: a\nmetrics: basic", "F:1: "),
             (
-                "client-transport-security:\n  allowed-cn: me",
-                "F:2: client-transport-security.allowed-cn is not known; remove it",
+                "client-transport-security:\n  client-cert-auht: true",
+                "F:2: client-transport-security.client-cert-auht is not known; did you mean",
             ),
         ] {
             let problem = problem(text);

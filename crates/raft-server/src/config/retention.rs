@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::duration::duration;
 use super::table::flag;
-use crate::flags::Parsed;
+use crate::flags::{Parsed, integer};
 
 /// The history to keep; the rest is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,20 +18,29 @@ pub enum Retention {
 }
 
 /// Reads the two flags, as etcd does: hours are a number without a unit.
-pub(super) fn retention(parsed: &mut Parsed) -> Retention {
+pub(super) fn retention(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Retention {
     let mode = parsed.text("auto-compaction-mode").unwrap_or("periodic").to_owned();
-    let text = parsed.text("auto-compaction-retention").unwrap_or("0").to_owned();
-    let count = text.parse::<u32>().ok();
-    let retention = match (&*mode, count) {
-        ("periodic" | "revision", Some(0)) => Some(Retention::All),
-        ("periodic", Some(hours)) => {
-            Some(Retention::Time(Duration::from_secs(u64::from(hours) * 3600)))
+    let text = parsed.text("auto-compaction-retention").filter(|text| !text.is_empty());
+    let text = text.unwrap_or("0").to_owned();
+    // etcd reads this number as decimal even if it begins with a zero.
+    let count = text.parse().ok().or_else(|| i64::try_from(integer(&text)?).ok());
+    let count = count.filter(|count| *count >= 0);
+    let time = duration(&count.map_or_else(|| text.clone(), |hours| format!("{hours}h")));
+    let retention = match (&*mode, count, time) {
+        // Hours that overflow a time are as many as for ever.
+        ("periodic" | "revision", _, Some(Duration::ZERO)) | ("periodic", Some(_), None) => {
+            Some(Retention::All)
         }
-        ("periodic", None) => duration(&text).map(|time| match time {
-            Duration::ZERO => Retention::All,
-            time => Retention::Time(time),
-        }),
-        ("revision", Some(count)) => Some(Retention::Revisions(count.into())),
+        ("periodic", _, Some(time)) => Some(Retention::Time(time)),
+        ("revision", Some(count), _) => Some(Retention::Revisions(count)),
+        // etcd keeps as many revisions as the time has nanoseconds.
+        ("revision", None, Some(_)) => {
+            warnings.push(format!(
+                "--auto-compaction-retention={text} is a time, so --auto-compaction-mode=revision \
+                 compacts nothing; write a number of revisions, or --auto-compaction-mode=periodic"
+            ));
+            Some(Retention::All)
+        }
         _ => None,
     };
     retention.unwrap_or_else(|| {
@@ -83,7 +92,10 @@ mod tests {
             (None, Some("8"), Some(Retention::Time(8 * hour))),
             (Some("periodic"), Some("1h30m"), Some(Retention::Time(hour * 3 / 2))),
             (Some("revision"), Some("1000"), Some(Retention::Revisions(1000))),
-            (Some("revision"), Some("1h"), None),
+            (Some("revision"), Some("1e+06"), Some(Retention::Revisions(1_000_000))),
+            (Some("revision"), Some("1h"), Some(Retention::All)),
+            (None, Some(""), Some(Retention::All)),
+            (None, Some("010"), Some(Retention::Time(10 * hour))),
             (Some("revisions"), Some("1"), None),
             (None, Some("soon"), None),
         ] {
@@ -93,7 +105,7 @@ mod tests {
             {
                 parsed.values.insert(name, value.to_owned());
             }
-            let read = retention(&mut parsed);
+            let read = retention(&mut parsed, &mut Vec::new());
             assert_eq!(parsed.problems.is_empty().then_some(read), expected, "{mode:?} {text:?}");
         }
     }

@@ -14,15 +14,16 @@ use super::retention::{quota, retention};
 use super::table::flag;
 use super::tls;
 use super::url::Url;
-use super::users::users;
+use super::users::{TOKEN_SECONDS_MAX, users};
 use super::{ClusterState, Config, ConfigError};
 use raft_runtime::{SnapshotCompression, SyncMode};
 
-use crate::flags::{Parsed, switch};
+use crate::flags::{Parsed, integer, switch};
 use crate::identity::MemberId;
 
 /// Fills in defaults, checks every rule, and gives the settings or all violations.
 pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
+    lower_to_limits(&mut parsed, warnings);
     let name = parsed.text("name").unwrap_or("default").to_owned();
     check_name(&name, &mut parsed.problems);
     let data_dir = directory(&parsed, "data-dir");
@@ -63,11 +64,11 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
             5_000,
             (0, SNAPSHOT_ENTRIES.1),
         ),
-        retention: retention(&mut parsed),
+        retention: retention(&mut parsed, warnings),
         quota: quota(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
-        max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, 1 << 20)),
+        max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
         clients: clients(&mut parsed),
         cors: allowed(&parsed, "cors"),
         host_whitelist: allowed(&parsed, "host-whitelist"),
@@ -87,6 +88,24 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         Ok(config)
     } else {
         Err(ConfigError { violations: parsed.problems })
+    }
+}
+
+/// etcd takes any number for these flags, and operators write a huge one to mean no limit.
+fn lower_to_limits(parsed: &mut Parsed, warnings: &mut Vec<String>) {
+    for (name, max) in [
+        ("snapshot-count", SNAPSHOT_ENTRIES.1),
+        ("snapshot-catchup-entries", SNAPSHOT_ENTRIES.1),
+        ("max-request-bytes", REQUEST_BYTES.1),
+        ("max-txn-ops", TXN_OPS_MAX as u64),
+        ("auth-token-ttl", TOKEN_SECONDS_MAX),
+        ("self-signed-cert-validity", tls::VALIDITY_YEARS_MAX.into()),
+    ] {
+        let number = parsed.text(name).and_then(integer);
+        if let Some(number) = number.filter(|number| *number > max.into()) {
+            warnings.push(format!("--{name}={number} is above the limit; {max} is used"));
+            parsed.values.insert(name, max.to_string());
+        }
     }
 }
 
@@ -328,6 +347,9 @@ fn sync_mode(parsed: &mut Parsed, warnings: &mut Vec<String>) -> SyncMode {
 
 /// As etcd: a longer timeout would keep a cluster without leader for too long.
 const ELECTION_MS_MAX: u64 = 50_000;
+
+/// More operations do not fit into a request of a usual size.
+const TXN_OPS_MAX: usize = 1 << 20;
 
 /// From a request that can hold anything to the largest message a member should have in memory.
 const REQUEST_BYTES: (u64, u64) = (1024, 1 << 30);

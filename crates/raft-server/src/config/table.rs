@@ -176,14 +176,14 @@ pub static WORKING: &[Row] = &[
         "listen-peer-urls",
         "http://localhost:2380",
         "http://10.0.0.1:2380",
-        "URL to listen on for peers. Of several, only the first in alphabetical order is used.",
+        "URLs to listen on for peers, comma-separated.",
     ),
     works(
         Group::Clustering,
         "initial-advertise-peer-urls",
         "http://localhost:2380",
         "http://10.0.0.1:2380",
-        "Peer URL that this member announces to the cluster. Of several, peers use the first.",
+        "Peer URLs that this member announces, comma-separated; peers use one that they reach.",
     ),
     works(
         Group::Clustering,
@@ -238,6 +238,13 @@ pub static WORKING: &[Row] = &[
         Group::Security,
         "client-cert-auth",
         "Require client certificates, whose common name is the user; needs --trusted-ca-file.",
+    ),
+    works(
+        Group::Security,
+        "client-cert-allowed-cn",
+        "",
+        "kube-apiserver",
+        "Allowed common names of client certificates, comma-separated.",
     ),
     works(
         Group::Security,

@@ -445,6 +445,32 @@ fn values_mean_what_they_mean_in_etcd() {
     assert_eq!(texts(&config.listen_peer_urls), ["http://localhost:2380"]);
 }
 
+/// A template writes the same numbers into a variable as into a file.
+#[test]
+fn numbers_of_flags_and_variables_are_those_of_a_file() {
+    for text in ["8.589934592e+09", "8_589_934_592", "0x200000000"] {
+        let config = read(&[], &[("ETCD_QUOTA_BACKEND_BYTES", text)]).unwrap();
+        assert_eq!(config.quota, Some(8 << 30), "{text}");
+        assert_eq!(good(&["--quota-backend-bytes", text]), config, "{text}");
+    }
+    let config = good(&["--snapshot-count=18446744073709551615"]);
+    assert_eq!(config.snapshot_count, 1 << 40);
+    assert!(config.warnings[0].ends_with("is above the limit; 1099511627776 is used"));
+}
+
+/// etcd has no flag for the common names of clients, and demands advertised URLs of flags alone.
+#[test]
+fn what_etcd_allows_only_in_a_file_is_obeyed() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "listen-client-urls: https://127.0.0.1:1
+client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: ca, allowed-cn: [me]}";
+    std::fs::write(&file, text).unwrap();
+    let config = good(&[&format!("--config-file={}", file.path().display())]);
+    assert_eq!(texts(&config.advertise_client_urls), ["http://localhost:2379"]);
+    let allowed = config.ports.clients.unwrap().allowed_names;
+    assert_eq!(allowed, [CertificateName::Common("me".to_owned())]);
+}
+
 /// Clients may come by a path, and metrics have ports of their own, with the clients' certificate.
 #[test]
 fn ports_for_clients_and_metrics_may_be_sockets() {

@@ -57,6 +57,7 @@ struct Names {
     auth: &'static str,
     auto: &'static str,
     allowed_hosts: &'static str,
+    allowed_common: &'static str,
     revocations: &'static str,
     /// Clients may come without a certificate; members must have one.
     is_mutual: bool,
@@ -74,6 +75,7 @@ const CLIENTS: Names = Names {
     auth: "client-cert-auth",
     auto: "auto-tls",
     allowed_hosts: "client-cert-allowed-hostname",
+    allowed_common: "client-cert-allowed-cn",
     revocations: "client-crl-file",
     is_mutual: false,
     protocols: &["h2", "http/1.1"],
@@ -88,13 +90,15 @@ const PEERS: Names = Names {
     auth: "peer-client-cert-auth",
     auto: "peer-auto-tls",
     allowed_hosts: "peer-cert-allowed-hostname",
+    allowed_common: "peer-cert-allowed-cn",
     revocations: "peer-crl-file",
     is_mutual: true,
     protocols: &["raft"],
     directory: "fixtures/peer",
 };
 
-const ALLOWED_CN: &str = "peer-cert-allowed-cn";
+/// The longest validity of a certificate that a member generates.
+pub(super) const VALIDITY_YEARS_MAX: u32 = 100;
 
 /// For as long as the members of a running cluster change to TLS, or back.
 const TRANSITION: &str = "peer-tls-transition";
@@ -108,7 +112,8 @@ pub(super) fn read(parsed: &mut Parsed, data_dir: &Path, clients: &[Url], peers:
         parsed.problems.push(problem.to_owned());
     }
     let cipher_suites = cipher_suites(parsed, version_max);
-    let years = parsed.number(flag("self-signed-cert-validity"), 1_u32, (1, 100));
+    // As in the file of etcd, zero is the default.
+    let years = parsed.number(flag("self-signed-cert-validity"), 1, (0, VALIDITY_YEARS_MAX)).max(1);
     let versions = (version_min, version_max);
     let mut reader = Reader { parsed, data_dir, versions, years, self_signed: Vec::new() };
     let clients = reader.port(&CLIENTS, clients);
@@ -197,9 +202,8 @@ impl Reader<'_> {
 
     /// Certificate files without TLS: the operator expects a protected port.
     fn refuse_unused(&mut self, names: &Names, urls: &[Url]) {
-        let common = if names.is_mutual { ALLOWED_CN } else { names.allowed_hosts };
         let files = [names.certificate, names.key, names.authorities, names.revocations];
-        let texts = files.into_iter().chain([names.allowed_hosts, common]);
+        let texts = files.into_iter().chain([names.allowed_hosts, names.allowed_common]);
         let transition = names.is_mutual.then_some(TRANSITION);
         let switches = [names.auth, names.auto].into_iter().chain(transition);
         let given = texts.filter(|name| self.text(name).is_some());
@@ -247,14 +251,10 @@ impl Reader<'_> {
     /// The names of which a certificate must have one.
     fn allowed(&mut self, names: &Names, trust: &Trust) -> Vec<CertificateName> {
         let hosts = self.list(names.allowed_hosts, CertificateName::Alternative);
-        let common = if names.is_mutual {
-            self.list(ALLOWED_CN, CertificateName::Common)
-        } else {
-            Vec::new()
-        };
+        let common = self.list(names.allowed_common, CertificateName::Common);
         if !hosts.is_empty() && !common.is_empty() {
-            let hosts = names.allowed_hosts;
-            self.problem(format!("--{ALLOWED_CN} and --{hosts} are both given; leave out one"));
+            let (common, hosts) = (names.allowed_common, names.allowed_hosts);
+            self.problem(format!("--{common} and --{hosts} are both given; leave out one"));
         }
         let allowed = [hosts, common].concat();
         if !allowed.is_empty() && *trust == Trust::Anybody {

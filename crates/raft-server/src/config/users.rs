@@ -82,7 +82,7 @@ fn jwt(options: &str) -> Result<JwtKeys, String> {
 const TOKEN_SECONDS: u64 = 300;
 const BCRYPT_COST: u32 = 10;
 /// One year: a token that was unused for longer is assumed lost.
-const TOKEN_SECONDS_MAX: u64 = 366 * 24 * 3600;
+pub(super) const TOKEN_SECONDS_MAX: u64 = 366 * 24 * 3600;
 /// As etcd.
 const TTL: Duration = Duration::from_mins(5);
 

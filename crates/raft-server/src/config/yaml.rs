@@ -1,0 +1,182 @@
+//! YAML as etcd reads it: the first document counts, a key may be repeated, and `<<` merges.
+//!
+//! Scalars stay as they are written, because only the flag tells whether `007` is a number or a
+//! token. Read next: `file.rs`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+
+/// A value. An alias shares the node of its anchor.
+#[derive(Debug)]
+pub(super) enum Node {
+    /// The key is there to be filled in.
+    Null,
+    /// A scalar; a plain one has no quotes.
+    Text {
+        text: String,
+        is_plain: bool,
+    },
+    List(Vec<Rc<Self>>),
+    Map(BTreeMap<String, Entry>),
+}
+
+/// The value of a key, and the line of the key.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) line: usize,
+    pub(super) node: Rc<Node>,
+}
+
+/// Reads the first document. Each warning, and the error, begins with its line.
+pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Entry, String> {
+    let spaced = spaced(text);
+    let text = spaced.as_deref().unwrap_or(text);
+    let mut reader =
+        Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), warnings };
+    let document = reader.next(0)?;
+    // What is wrong in a later document does not stop etcd either.
+    while let Ok(Some(Entry { line, node })) = reader.next(0) {
+        if !matches!(*node, Node::Null) {
+            let warning = "a second document begins; as with etcd, only the first one counts";
+            reader.warnings.push(format!("{line}: {warning}"));
+            break;
+        }
+    }
+    Ok(document.unwrap_or_else(|| Entry { line: 1, node: Rc::new(Node::Null) }))
+}
+
+/// The text with the blanks that YAML demands and etcd does not: before a comment, and before the
+/// lines that continue brackets or quotes. They change no value. `None` if the text has another
+/// fault, which the operator is then shown as it is.
+fn spaced(text: &str) -> Option<String> {
+    let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
+    let mut indented = 0;
+    for _ in 0..SPACED_LINES_MAX {
+        let text = lines.join("\n");
+        let events = Parser::new_from_str(&text);
+        let mut first = events.take_while(|event| !matches!(event, Ok((Event::DocumentEnd, _))));
+        let Some(error) = first.find_map(Result::err) else { return Some(text) };
+        let (at, info) = (error.marker(), error.info());
+        if info.starts_with("comments must be separated") {
+            let line = lines.get_mut(at.line() - 1)?;
+            line.insert(line.char_indices().nth(at.col())?.0, ' ');
+        } else if info.starts_with("invalid indentation") {
+            // For quotes the parser names the line in which they open, so the lines below it have
+            // their turn one by one.
+            let is_quoted = info.ends_with("quoted scalar");
+            indented = if is_quoted { at.line().max(indented + 1) } else { at.line() - 1 };
+            lines.get_mut(indented)?.insert_str(0, &" ".repeat(DEPTH_MAX));
+        } else {
+            return None;
+        }
+    }
+    None
+}
+
+struct Reader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: BTreeMap<usize, Rc<Node>>,
+    warnings: &'a mut Vec<String>,
+}
+
+impl Reader<'_> {
+    /// The next value; `None` at the end of a list, of a map or of the text.
+    fn next(&mut self, depth: usize) -> Result<Option<Entry>, String> {
+        while let Some(event) = self.parser.next() {
+            let (event, span) =
+                event.map_err(|error| format!("{}: {}", error.marker().line(), error.info()))?;
+            let line = span.start.line();
+            if depth > DEPTH_MAX {
+                return Err(format!("{line}: values are nested more than {DEPTH_MAX} deep"));
+            }
+            let (node, anchor) = match event {
+                Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
+                Event::SequenceStart(anchor, _) => (self.list(depth + 1)?, anchor),
+                Event::MappingStart(anchor, _) => (self.map(depth + 1)?, anchor),
+                Event::Alias(anchor) => {
+                    let node = self.anchors.get(&anchor).cloned();
+                    let node = node.ok_or_else(|| format!("{line}: a value contains itself"))?;
+                    return Ok(Some(Entry { line, node }));
+                }
+                Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => break,
+                Event::Nothing
+                | Event::StreamStart
+                | Event::DocumentStart(_)
+                | Event::DocumentEnd => continue,
+            };
+            let node = Rc::new(node);
+            self.anchors.insert(anchor, Rc::clone(&node));
+            return Ok(Some(Entry { line, node }));
+        }
+        Ok(None)
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Node, String> {
+        let mut items = Vec::new();
+        while let Some(item) = self.next(depth)? {
+            items.push(item.node);
+        }
+        Ok(Node::List(items))
+    }
+
+    /// The later of two values counts. Unlike the specification of YAML, etcd applies that to a
+    /// merge too, which so replaces the keys above it.
+    fn map(&mut self, depth: usize) -> Result<Node, String> {
+        let (mut entries, mut written) = (BTreeMap::new(), BTreeMap::new());
+        while let Some(Entry { line, node: key }) = self.next(depth)? {
+            let (Node::Text { text: key, is_plain }, Some(value)) = (&*key, self.next(depth)?)
+            else {
+                return Err(format!("{line}: a key has to be a word"));
+            };
+            let is_merge = key == "<<" && *is_plain;
+            let added = if is_merge {
+                merged(&value.node)
+                    .ok_or_else(|| format!("{line}: << takes a map, or a list of maps"))?
+            } else {
+                BTreeMap::from([(key.clone(), Entry { line, node: value.node })])
+            };
+            for (key, entry) in added {
+                if let Some(earlier) = written.remove(&key) {
+                    self.warnings.push(replaced(&key, (earlier, line)));
+                }
+                entries.insert(key, entry);
+            }
+            if !is_merge {
+                written.insert(key.clone(), line);
+            }
+        }
+        Ok(Node::Map(entries))
+    }
+}
+
+/// The warning about a setting that is given in two lines, of which the second counts.
+pub(super) fn replaced(key: &str, (ignored, counts): (usize, usize)) -> String {
+    format!("{ignored}: {key} is given twice; as with etcd, line {counts} counts")
+}
+
+fn scalar(text: &str, style: ScalarStyle) -> Node {
+    let is_plain = style == ScalarStyle::Plain;
+    if is_plain && matches!(text, "" | "~" | "null" | "Null" | "NULL") {
+        return Node::Null;
+    }
+    Node::Text { text: text.to_owned(), is_plain }
+}
+
+/// The keys that `<<` adds. Of several maps, the first one with a key counts.
+fn merged(node: &Rc<Node>) -> Option<BTreeMap<String, Entry>> {
+    let maps = if let Node::List(maps) = &**node { maps } else { std::slice::from_ref(node) };
+    let mut entries = BTreeMap::new();
+    for map in maps.iter().rev() {
+        let Node::Map(map) = &**map else { return None };
+        entries.extend(map.clone());
+    }
+    Some(entries)
+}
+
+/// Each line that gets blanks costs one more pass over the text.
+const SPACED_LINES_MAX: usize = 64;
+
+/// The settings of etcd are four deep; the limit protects the stack.
+const DEPTH_MAX: usize = 64;
