@@ -217,13 +217,12 @@ impl JwtKeys {
         let claims = read(claims)?;
         let now = clock::unix_seconds();
         let begins = &claims["nbf"];
-        let is_early = !begins.is_null()
-            && Duration::try_from_secs_f64(begins.as_f64()?).ok()? > Duration::from_secs(now);
-        if is_early || claims["exp"].as_u64()? <= now {
+        let is_early = !begins.is_null() && whole(begins)? > now;
+        if is_early || whole(&claims["exp"])? <= now {
             return None;
         }
         let username = claims["username"].as_str()?.to_owned();
-        Some(Claims { username, revision: claims["revision"].as_u64()? })
+        Some(Claims { username, revision: whole(&claims["revision"])? })
     }
 
     fn is_signed(&self, text: &[u8], signature: &[u8]) -> bool {
@@ -241,6 +240,13 @@ impl JwtKeys {
             }
         }
     }
+}
+
+/// A number of a claim, which may have a fraction or an exponent (RFC 7519 §2). etcd drops the
+/// fraction too, so a token counts in the second in which it was made.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
+fn whole(claim: &Value) -> Option<u64> {
+    claim.as_u64().or_else(|| Some(claim.as_f64()? as u64))
 }
 
 impl Private {
@@ -480,6 +486,27 @@ mod tests {
         let now = clock::unix_seconds();
         assert!(signed(json!(now)) && signed(json!(1.5)) && signed(Value::Null));
         assert!(!signed(json!(now + 60)) && !signed(json!("soon")));
+    }
+
+    /// Python's `time.time()` has a fraction, and some encoders write large numbers with exponents.
+    #[test]
+    fn the_numbers_of_a_token_may_have_fractions_and_exponents() {
+        let keys = JwtKeys::new("HS256", None, Some(b"secret"), TTL).unwrap();
+        let revision = |times: &str| {
+            let claims = format!(r#"{{"username": "ann", "revision": 7.0, {times}}}"#);
+            let parts = [r#"{"alg": "HS256"}"#, &claims];
+            let text = parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+            let signature = URL_SAFE_NO_PAD.encode(keys.signature(text.as_bytes()).unwrap());
+            keys.verify(&format!("{text}.{signature}")).map(|claims| claims.revision)
+        };
+        let now = clock::unix_seconds();
+        assert_eq!(revision(&format!(r#""exp": {}.5, "nbf": {now}.999"#, now + 600)), Some(7));
+        assert_eq!(revision(r#""exp": 4.1e9, "nbf": 1.7E+9"#), Some(7));
+        assert_eq!(revision(r#""exp": 1e30, "nbf": -1"#), Some(7));
+        for over in ["1.7e9", "-4.1e9", "\"4100000000\"", "null"] {
+            assert_eq!(revision(&format!(r#""exp": {over}"#)), None, "{over}");
+        }
+        assert_eq!(revision(r#""exp": 4.2e9, "nbf": 4.1e9"#), None);
     }
 
     /// Each algorithm signs what it verifies, with keys as `openssl genrsa` and `openssl ecparam`
