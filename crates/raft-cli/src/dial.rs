@@ -5,16 +5,14 @@
 
 use core::time::Duration;
 
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
-use tonic::codegen::StdError;
 use tonic::transport::{self, Channel, Endpoint as Target};
-use tower::{Service as _, ServiceExt as _, service_fn};
+use tower::service_fn;
 
 use crate::endpoint::{Endpoint, Scheme};
 use crate::error::{Failure, innermost};
@@ -46,6 +44,11 @@ impl Dialer {
     /// Takes the options of the command line.
     pub(crate) fn new(global: &Global) -> Self {
         let limit = |bytes: usize| if bytes == 0 { usize::MAX } else { bytes };
+        // The names of all endpoints are looked up at once, so that a slow name server costs its
+        // delay once and not for each endpoint.
+        for address in global.endpoints.iter().filter_map(address) {
+            drop(raft_net::resolve(&address, Duration::ZERO));
+        }
         Self {
             tls: global.tls.clone(),
             dial_timeout: match global.dial_timeout {
@@ -69,11 +72,7 @@ impl Dialer {
 
     /// Connects, and waits until the server speaks.
     pub(crate) async fn dial(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
-        let most = most.min(self.dial_timeout);
-        let connected = match timeout(most, self.connect(to, most)).await {
-            Ok(connected) => connected.map_err(Failure::Dial),
-            Err(_elapsed) => Err(Failure::DialTimeout(most)),
-        };
+        let connected = self.resolve_and_connect(to, most).await;
         if self.is_debug {
             match &connected {
                 Ok(_) => remark(format_args!("debug: {to}: connected")),
@@ -81,6 +80,20 @@ impl Dialer {
             }
         }
         connected
+    }
+
+    /// The lookup of a name counts towards the time of the command, not towards `--dial-timeout`.
+    async fn resolve_and_connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
+        let start = Instant::now();
+        if let Some(address) = address(to) {
+            let resolved = raft_net::resolve(&address, most).await;
+            resolved.map_err(|error| Failure::Dial(error.to_string()))?;
+        }
+        let left = most.saturating_sub(start.elapsed()).min(self.dial_timeout);
+        match timeout(left, self.connect(to, left)).await {
+            Ok(connected) => connected.map_err(Failure::Dial),
+            Err(_elapsed) => Err(Failure::DialTimeout(most.min(self.dial_timeout))),
+        }
     }
 
     async fn connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, String> {
@@ -96,22 +109,23 @@ impl Dialer {
             Scheme::Https => {
                 tls::connect(&self.tls, target, most).await.map_err(|error| error.to_string())
             }
-            Scheme::Http => over_tcp(target).await,
+            Scheme::Http => over_tcp(target, address(to).unwrap_or_default()).await,
             Scheme::Unix => over_socket(target, to.socket().unwrap_or_default()).await,
         }
     }
 }
 
-async fn over_tcp(target: Target) -> Result<Channel, String> {
+/// The host and port of an endpoint; `None` for a unix socket.
+fn address(of: &Endpoint) -> Option<String> {
+    let uri = of.socket().is_none().then(|| of.uri(Scheme::Http))?;
+    uri.strip_prefix("http://").map(str::to_owned)
+}
+
+async fn over_tcp(target: Target, address: String) -> Result<Channel, String> {
     let (spoken, speech) = watch::channel(None);
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    let connector = service_fn(move |uri| {
-        let (mut tcp, spoken) = (tcp.clone(), spoken.clone());
-        async move {
-            let stream = tcp.ready().await?.call(uri).await?;
-            Ok::<_, StdError>(heard(stream.into_inner(), spoken))
-        }
+    let connector = service_fn(move |_: http::Uri| {
+        let (address, spoken) = (address.clone(), spoken.clone());
+        async move { raft_net::connect(&address).await.map(|stream| heard(stream, spoken)) }
     });
     speaking(target.connect_with_connector(connector).await, speech).await
 }
