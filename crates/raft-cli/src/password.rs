@@ -8,6 +8,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use crate::client::User;
 use crate::input::{InputError, without_mark};
+use crate::output::remark;
 
 /// Asks for a password: one line of the input, without its end.
 pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, InputError> {
@@ -55,8 +56,11 @@ pub(crate) fn ask_new(
     is_interactive: bool,
     input: &mut dyn BufRead,
 ) -> Result<String, InputError> {
-    let password =
-        if is_interactive { ask(&format!("Password of {user}: "), input)? } else { read(input)? };
+    let password = if is_interactive {
+        ask(&format!("Password of {user}: "), input)?
+    } else {
+        first_word(&read(input)?)
+    };
     if password.is_empty() {
         return Err(InputError::Empty { expected: "a password" });
     }
@@ -70,6 +74,19 @@ pub(crate) fn ask_new(
         }
     }
     Ok(password)
+}
+
+/// etcdctl takes one word, and a script has to set the same password with both programs.
+fn first_word(line: &str) -> String {
+    let mut words = line.split_whitespace();
+    let first = words.next().unwrap_or_default();
+    if words.next().is_some() {
+        remark(format_args!(
+            "warning: as with etcdctl, the password ends at its first blank; leave out \
+             --interactive=false to keep the whole line"
+        ));
+    }
+    first.to_owned()
 }
 
 fn tell(text: &str) {
@@ -126,10 +143,17 @@ mod tests {
     }
 
     #[test]
+    fn a_new_password_that_is_not_asked_for_is_one_word_as_with_etcdctl() {
+        for mut input in [&b"s3cret \n"[..], b" \ts3cret\t\r\n", b"s3cret pass\n", b"s3cret"] {
+            assert_eq!(ask_new("ann", false, &mut input).unwrap(), "s3cret");
+        }
+    }
+
+    #[test]
     fn a_new_password_is_not_empty_and_has_no_byte_order_mark() {
         let new = |mut input: &[u8]| ask_new("ann", false, &mut input);
-        assert_eq!(new(b"\xef\xbb\xbfs3cret pass\r\n").unwrap(), "s3cret pass");
-        for nothing in [&b""[..], b"\n", b"\r\n", b"\xef\xbb\xbf\n"] {
+        assert_eq!(new(b"\xef\xbb\xbfs3cret\r\n").unwrap(), "s3cret");
+        for nothing in [&b""[..], b"\n", b" \r\n", b"\xef\xbb\xbf\n"] {
             assert_eq!(new(nothing).unwrap_err().to_string(), "empty, expected a password");
         }
     }

@@ -89,7 +89,7 @@ pub(crate) struct AddArgs {
     /// Without a password: the user logs in with a certificate
     #[arg(long)]
     no_password: bool,
-    /// Prompt for the password; with =false, read it from the first line of standard input
+    /// Prompt for the password; with =false, it is the first word of standard input
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = true, default_missing_value = "true", action = ArgAction::Set)]
     interactive: bool,
@@ -117,7 +117,7 @@ pub(crate) struct UserGetArgs {
 pub(crate) struct PasswdArgs {
     /// The user
     name: String,
-    /// Prompt for the password; with =false, read it from the first line of standard input
+    /// Prompt for the password; with =false, it is the first word of standard input
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = true, default_missing_value = "true", action = ArgAction::Set)]
     interactive: bool,
