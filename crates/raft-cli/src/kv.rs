@@ -10,8 +10,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::{Args, ValueEnum};
 use raft_api::bytes::Bytes;
 use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use raft_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use tonic::Response;
+use raft_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
+};
+use tonic::{Response, Status};
 
 use crate::answers::{Compacted, Got, Shape};
 use crate::client::{Client, Connection};
@@ -117,6 +119,9 @@ pub(crate) struct GetArgs {
     /// Print only values; needs the output format simple
     #[arg(long, conflicts_with_all = ["keys_only", "count_only"])]
     print_value_only: bool,
+    /// Receive the keys in parts, for a range that is too large for one message
+    #[arg(long)]
+    stream: bool,
 }
 
 /// Delete a key or a range of keys.
@@ -208,10 +213,26 @@ pub(crate) async fn get(
     args: &GetArgs,
 ) -> Result<Report, CliError> {
     let request = args.request();
-    let call =
-        async |to: Connection| to.kv().range(request.clone()).await.map(Response::into_inner);
+    let call = async |to: Connection| {
+        if args.stream {
+            return range_in_parts(to, request.clone()).await;
+        }
+        to.kv().range(request.clone()).await.map(Response::into_inner)
+    };
     let response = client.read(call).await?;
     Ok(Report::of(&Got { response, shape: args.shape() }, format))
+}
+
+/// Joins the parts of `RangeStream`, of which the last has the header and the count.
+async fn range_in_parts(to: Connection, request: RangeRequest) -> Result<RangeResponse, Status> {
+    let mut parts = to.kv().range_stream(request).await?.into_inner();
+    let mut whole = RangeResponse::default();
+    while let Some(part) = parts.message().await? {
+        let mut part = part.range_response.unwrap_or_default();
+        whole.kvs.append(&mut part.kvs);
+        whole = RangeResponse { kvs: whole.kvs, ..part };
+    }
+    Ok(whole)
 }
 
 /// Runs `del`.

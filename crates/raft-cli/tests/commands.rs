@@ -167,6 +167,14 @@ async fn get_passes_on_its_options() {
 }
 
 #[tokio::test]
+async fn get_joins_the_parts_of_a_stream() {
+    let (asked, printed) = run(&["get", "a", "--stream"]).await;
+    assert_eq!(asked, [Asked::Range(range_of("a", ""))]);
+    assert_eq!(printed, "a\nstored\na\nstored\n");
+    assert_eq!(run(&["get", "a", "--stream", "--count-only"]).await.1, "2\n");
+}
+
+#[tokio::test]
 async fn get_sorts_by_its_options() {
     let check = async |options: &[&str], order: SortOrder, target: SortTarget| {
         let (asked, _) = run(&[&["get", "a"], options].concat()).await;

@@ -256,9 +256,13 @@ impl Kv for Server {
 
     async fn range_stream(
         &self,
-        _: Request<RangeRequest>,
+        request: Request<RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        Err(unused())
+        let last = self.range(request).await?.into_inner();
+        let first = RangeResponse { kvs: last.kvs.clone(), ..RangeResponse::default() };
+        let parts = [first, RangeResponse { count: 2, ..last }];
+        let parts = parts.map(|part| Ok(RangeStreamResponse { range_response: Some(part) }));
+        Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
