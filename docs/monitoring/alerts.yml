@@ -13,6 +13,16 @@ groups:
           summary: "most members of {{ $labels.job }} are down"
           description: "Only {{ $value }} members answer Prometheus. Without a majority no write is possible."
 
+      # A target that leaves the service discovery loses `up` as well, so no other alert sees it.
+      - alert: RaftMembersVanished
+        expr: count by (job) (last_over_time(raft_has_leader[7d])) unless on (job) up
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "all members of {{ $labels.job }} have vanished"
+          description: "The service discovery of Prometheus lists no member any more. The cluster is down, or it is not monitored."
+
       - alert: RaftMemberDown
         expr: up == 0 and on (job) last_over_time(raft_has_leader[7d])
         for: 5m
