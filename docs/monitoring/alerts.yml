@@ -145,6 +145,14 @@ groups:
           summary: "the store of {{ $labels.instance }} is nearly full"
           description: "{{ $value | humanizePercentage }} of its quota is used. When it is full, clients can only read and delete."
 
+      - alert: RaftdDataCorrupt
+        expr: raftd_alarm_active{alarm="CORRUPT"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has raised the alarm CORRUPT"
+          description: "The members of {{ $labels.job }} have different data. Replace the data of the member that the alarm names."
+
       - alert: RaftLogDamaged
         expr: raft_storage_damaged_segments > 0
         labels:
