@@ -134,6 +134,9 @@ families! {
         "etcd_server_client_requests_total",
         "The total number of client requests per client version.";
 
+    alarm_active: Family<Gauge> = Family::new(&["alarm"]), "raftd_alarm_active",
+        "1 while this member lists an alarm of this kind, else 0.";
+
     // The membership.
     members: Gauge = Gauge::new(), "raftd_members",
         "Members of the cluster, voters and learners.";
@@ -339,6 +342,8 @@ impl Metrics {
         }
         metrics.alarms.at(&["1", "NOSPACE"]);
         metrics.alarms.at(&["1", "CORRUPT"]);
+        metrics.alarm_active.at(&["NOSPACE"]);
+        metrics.alarm_active.at(&["CORRUPT"]);
         metrics.active_peers.at(&["1", "2"]);
         metrics.certificate_ends.at(&["n1.crt", "n1"]);
         metrics.known_peers.at(&["1", "2"]);

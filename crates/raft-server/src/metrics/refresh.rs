@@ -1,8 +1,8 @@
 //! What the node and the store know about themselves, copied into the metrics for each scrape.
 
-use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
+use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{
     Event, EventRecord, Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats,
 };
@@ -51,7 +51,7 @@ impl Member {
         // As with etcd. Zero would be a quota that is always exceeded.
         metrics.quota_bytes.set(-1.0);
         self.config.quota.iter().for_each(|quota| metrics.quota_bytes.set_count(*quota));
-        metrics.alarms.set_present(&self.present_alarms());
+        self.refresh_alarms();
         metrics.db_bytes.set_count(store.bytes);
         metrics.db_in_use_bytes.set_count(store.bytes);
         metrics.keys.set_count(store.keys);
@@ -61,10 +61,18 @@ impl Member {
         set_signed(&metrics.compact_revision, store.compacted_revision);
     }
 
-    /// The alarms of this member and those that clients raised, each behind its member.
-    fn present_alarms(&self) -> BTreeSet<Vec<String>> {
-        let all = self.alarms().into_iter();
-        all.map(|(id, alarm)| vec![format!("{id:x}"), alarm.as_str_name().to_owned()]).collect()
+    /// The series of etcd exist only while an alarm is raised, so an alert cannot tell them from a
+    /// wrong name. Those of raftd always exist.
+    fn refresh_alarms(&self) {
+        let alarms = self.alarms();
+        let labels = |(id, alarm): &(u64, AlarmType)| {
+            vec![format!("{id:x}"), alarm.as_str_name().to_owned()]
+        };
+        self.metrics.alarms.set_present(&alarms.iter().map(labels).collect());
+        for kind in [AlarmType::Nospace, AlarmType::Corrupt] {
+            let is_active = alarms.iter().any(|(_, alarm)| *alarm == kind);
+            self.metrics.alarm_active.at(&[kind.as_str_name()]).set_flag(is_active);
+        }
     }
 
     fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
