@@ -15,7 +15,6 @@ use clap::Args;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use raft_net::{Keyring, KeyringError, Tls, TlsIdentity, Trust};
-use tokio::net::TcpStream;
 use tonic::transport::{self, Channel};
 use tower::service_fn;
 
@@ -81,8 +80,7 @@ pub(crate) async fn connect(
         let keyring = Arc::clone(&keyring);
         async move {
             let address = uri.authority().map(ToString::to_string).unwrap_or_default();
-            let stream = TcpStream::connect(&address).await?;
-            stream.set_nodelay(true)?;
+            let stream = raft_net::connect(&address).await?;
             let protected = keyring.dial(&address, stream, limit).await;
             protected.map(TokioIo::new).map_err(io::Error::other)
         }

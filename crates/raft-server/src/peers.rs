@@ -9,7 +9,7 @@ use crate::identity::MemberId;
 use crate::state_machine::Announced;
 
 /// The transport of a member.
-pub(crate) fn transport(config: &Config) -> TcpTransport {
+pub(crate) fn transport(config: &Config, announced: Announced) -> TcpTransport {
     let mut listen = addresses(&config.listen_peer_urls).into_iter();
     let first = listen.next().unwrap_or_else(|| "127.0.0.1:2380".to_owned());
     let transport = TcpTransport::new(TcpConfig {
@@ -30,7 +30,10 @@ pub(crate) fn transport(config: &Config) -> TcpTransport {
         .with_fallback_addresses(
             config.initial_cluster.values().flatten().map(Url::authority).collect(),
         )
-        .with_node_addresses(move |node| initial.get(&node.get()).cloned().unwrap_or_default())
+        .with_node_addresses(move |node| match announced_addresses(&announced, node) {
+            known if known.is_empty() => initial.get(&node.get()).cloned().unwrap_or_default(),
+            known => known,
+        })
 }
 
 /// The addresses of all peer URLs that the cluster has recorded for a member.

@@ -408,7 +408,6 @@ fn start_node(
         marker::remove_all(&config.data_dir)
             .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
     }
-    let transport = peers::transport(&config);
     let is_extensive = config.has_extensive_metrics;
     let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
     let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
@@ -418,7 +417,7 @@ fn start_node(
     let host = Raft::builder(raft_config(&config, identity))
         .storage(storage)
         .state_machine(machine)
-        .transport(transport)
+        .transport(peers::transport(&config, announced.clone()))
         .snapshot_compression(config.snapshot_compression)
         .trace_one_in(config.trace_one_in)
         .operation_timeout(config.operation_timeout())

@@ -4,6 +4,7 @@
 use std::net::{TcpListener, TcpStream};
 use std::process::Output;
 
+use raft_api::etcdserverpb::MemberAddRequest;
 use raft_tests::{Cluster, Settings, run};
 
 async fn raftd(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
@@ -177,6 +178,16 @@ async fn members_are_reached_at_their_second_peer_url() {
     cluster.ready(0).await;
     cluster.client(0).write("k", "v").await.unwrap();
     assert_eq!(cluster.log(0).find("update the membership"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_member_is_reached_at_its_second_peer_url() {
+    let mut cluster = Cluster::of(1).await;
+    let new = cluster.add_place();
+    let peer_urls = dead_and_live_url(&cluster, new).to_vec();
+    cluster.client(0).member_add(MemberAddRequest { peer_urls, is_learner: false }).await.unwrap();
+    cluster.set_flags(new, &flags_with_dead_urls(&cluster, new));
+    cluster.restart(new).await;
 }
 
 /// Its token is wrong, so it can learn its id only from the member that dials it.
