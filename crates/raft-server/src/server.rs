@@ -65,6 +65,11 @@ pub enum ServeError {
         /// The directory.
         path: String,
     },
+    /// The directory has data of both raftd and etcd.
+    MixedDirectory {
+        /// The directory.
+        path: String,
+    },
     /// The log cannot be in the directory of its own.
     LogDirectory {
         /// The directory.
@@ -109,6 +114,7 @@ impl ServeError {
             Self::Log(_)
             | Self::Storage { .. }
             | Self::EtcdDirectory { .. }
+            | Self::MixedDirectory { .. }
             | Self::LogDirectory { .. }
             | Self::Recovered { .. }
             | Self::Certificate(_)
@@ -144,6 +150,13 @@ impl fmt::Display for ServeError {
                  create another directory from it with 'raftd restore --from-etcd-data-dir \
                  {path}', or from a snapshot of etcd, as docs/FROM_ETCD.md describes, and start \
                  raftd there"
+            ),
+            Self::MixedDirectory { path } => write!(
+                f,
+                "data directory {path} has data of both raftd and etcd: etcd was started in it, as \
+                 by kubeadm upgrade, and each may have writes that the other lacks; nothing was \
+                 changed: to go on with the data of raftd, stop etcd and move {path}/member out of \
+                 the directory; docs/FROM_ETCD.md shows how to read the data of etcd"
             ),
             Self::LogDirectory { path, .. } => {
                 write!(f, "--wal-dir {} cannot be used", path.display())
@@ -190,7 +203,10 @@ impl std::error::Error for ServeError {
             Self::Join(source) => Some(source),
             Self::Halted(source) => Some(source),
             Self::Task(source) => Some(source),
-            Self::EtcdDirectory { .. } | Self::Recovered { .. } | Self::Removed => None,
+            Self::EtcdDirectory { .. }
+            | Self::MixedDirectory { .. }
+            | Self::Recovered { .. }
+            | Self::Removed => None,
         }
     }
 }
@@ -276,6 +292,9 @@ fn open_storage(config: &mut Config) -> Result<FileStorage, ServeError> {
     if data_dir::is_etcds(&config.data_dir) {
         return Err(ServeError::EtcdDirectory { path });
     }
+    if data_dir::is_mixed(&config.data_dir) {
+        return Err(ServeError::MixedDirectory { path });
+    }
     if let Some(log) = &config.wal_dir {
         let linked = data_dir::link_log(&config.data_dir, log);
         linked.map_err(|source| ServeError::LogDirectory { path: log.clone(), source })?;
@@ -283,6 +302,7 @@ fn open_storage(config: &mut Config) -> Result<FileStorage, ServeError> {
     let failed = |error| ServeError::Storage { path: path.clone(), source: Box::new(error) };
     let mut storage =
         FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)?;
+    data_dir::keep_etcd_out_or_warn(&config.data_dir);
     data_dir::keep_private(&config.data_dir);
     let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
     log_recovery(storage.recovery(), &restored);
