@@ -68,8 +68,8 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
         Ids of members to abandon although they answer at their addresses.
   --to 'DIR.recovered'
         New data directory. It must be empty or not exist, on a disk with
-        space for a copy of log and snapshot. The old one only gets a file
-        RECOVERED, which prevents raftd from starting with it.
+        space for a copy of log and snapshot. The old one keeps its data and gets
+        a file RECOVERED, which prevents raftd from starting with it.
   --peer-cert-file, --peer-key-file, --peer-trusted-ca-file
         The same as for raftd, if peers use TLS: all three.
   --json
@@ -273,6 +273,11 @@ impl fmt::Display for RecoverError {
                 "{} is not a data directory of raftd: it has no readable file SUPER",
                 directory.display()
             ),
+            Self::Running(StorageError::Locked { path, holder }) => {
+                // The lock file has the id in decimal, which no command of raftd shows or takes.
+                let process = holder.split(", node ").next().unwrap_or(holder);
+                StorageError::Locked { path: path.clone(), holder: process.to_owned() }.fmt(f)
+            }
             Self::Running(error) => error.fmt(f),
             Self::Damaged { directory, damage } => write!(
                 f,

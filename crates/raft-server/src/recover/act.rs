@@ -4,7 +4,7 @@
 //! 1. All of it is built in `DIR.part`, which is never started from; an older piece is removed
 //!    before.
 //! 2. The old directory is fenced: a file [`FENCE`] in it names the new directory, and `raftd`
-//!    refuses to start with the old one. Nothing else in it changes.
+//!    refuses to start with the old one. Its data does not change.
 //! 3. `DIR.part` becomes `DIR`.
 //!
 //! Between 2 and 3 there is a fence and no `DIR`: the command is run again and begins with 1.
@@ -19,6 +19,7 @@ use raft_runtime::{ClusterId, FileStorage, Identity, Storage as _, Term, force_n
 use serde_json::{Value, json};
 
 use super::RecoverError;
+use crate::data_dir::{GUARD, keep_etcd_out};
 use crate::identity;
 
 /// The file that fences a replaced directory and names the new one.
@@ -121,6 +122,7 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     let unfinished = |error| RecoverError::Refound { part: part.clone(), error: Box::new(error) };
     let mut target = FileStorage::open(&part)
         .map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
+    keep_etcd_out(&part).map_err(failed(&part))?;
     let refounded =
         force_new_cluster(source, &mut target, cluster, plan.term).map_err(unfinished)?;
     let done = Recovered {
@@ -147,6 +149,8 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
         "recovery": number,
         "at": plan.now,
     });
+    // etcd does not know the fence, and the settings of the member still name the old directory.
+    keep_etcd_out(plan.from).map_err(failed(plan.from))?;
     write_durably(plan.from, FENCE, &fence).map_err(failed(plan.from))?;
     fs::rename(&part, plan.to).map_err(failed(plan.to))?;
     sync_directory(parent(plan.to)).map_err(failed(plan.to))?;
@@ -202,7 +206,8 @@ fn clear(part: &Path) -> Result<(), RecoverError> {
 }
 
 /// What an attempt may leave.
-const OURS: [&str; 7] = ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", AUDIT, "RECOVERY.new"];
+const OURS: [&str; 8] =
+    ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", GUARD, AUDIT, "RECOVERY.new"];
 
 /// Writes a file that is there whole or not at all.
 fn write_durably(directory: &Path, name: &str, body: &Value) -> io::Result<()> {

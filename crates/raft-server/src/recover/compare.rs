@@ -355,6 +355,11 @@ fn quorum_refused(
     })
 }
 
+/// A member and its cluster, with the id in hexadecimal as `--lost` and `member list` have it.
+pub(super) fn owner_label(owner: Identity) -> String {
+    format!("member {} of cluster {}", MemberId::from(owner.peer.node.get()), owner.cluster)
+}
+
 /// `a`, `a and b`, `a, b and c`.
 fn listed(who: &[String]) -> String {
     match who {
@@ -401,9 +406,10 @@ fn living_refused(
             refusals.push(refusal(
                 "other-cluster-answers",
                 format!(
-                    "{found} answers at {address}, the address of member {who}: if that cluster \
+                    "{} answers at {address}, the address of member {who}: if that cluster \
                      was recovered or restored before, let this member join it with an empty \
                      directory; if it is unrelated to this cluster, add --lost {:x}",
+                    owner_label(*found),
                     node.get()
                 ),
             ));

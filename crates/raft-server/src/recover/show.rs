@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use raft_runtime::{EntryId, Index, NodeId};
 use serde_json::{Value, json};
 
-use super::compare::{Comparison, Evidence, Fate, Loss, label};
+use super::compare::{Comparison, Evidence, Fate, Loss, label, owner_label};
 use super::report::{LogFacts, Report};
 use crate::identity::MemberId;
 
@@ -148,7 +148,7 @@ fn describe_fate(fate: &Fate) -> String {
         Fate::Damaged => "its disk was reported and is unreadable".to_owned(),
         Fate::OtherDisk => "reported with a disk that is not the recorded one".to_owned(),
         Fate::Answers => "answers".to_owned(),
-        Fate::Replaced(found) => format!("gone; {found} answers at its address"),
+        Fate::Replaced(found) => format!("gone; {} answers at its address", owner_label(*found)),
         Fate::Gone(why) => format!("gone ({why})"),
     }
 }

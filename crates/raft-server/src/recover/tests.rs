@@ -412,3 +412,31 @@ fn unusable_directories_have_different_errors() {
     let report = Report::decode(&survey(&options.data_dir).unwrap().out).unwrap();
     assert!(report.log.unwrap_err().contains("00-0000000000000001.wal"));
 }
+
+/// The settings of the member still name the old directory.
+#[test]
+fn etcd_can_start_in_neither_directory_of_a_recovery() {
+    let directory = tempfile::tempdir().unwrap();
+    said(&survivor(directory.path()));
+    for name in ["n1/member", "n1.recovered/member"] {
+        assert!(directory.path().join(name).is_file(), "{name}");
+    }
+}
+
+#[test]
+fn member_ids_are_shown_in_hexadecimal() {
+    let own = log(&[(1, 1)], 9, 7, FIVE);
+    let (report, lost) = (report(1, Ok(own.clone())), BTreeSet::new());
+    let answers = [answers(1, identity(0xabcd, 9)), answers(2, identity(0xabcd, 9))];
+    let evidence =
+        Evidence { own: &report, log: &own, brought: &[], answers: &answers, lost: &lost };
+    let shown = show::describe(&evidence, &compare(&evidence));
+    assert!(shown.contains("abcd of cluster") && !shown.contains("43981"), "{shown}");
+
+    let directory = tempfile::tempdir().unwrap();
+    let options = survivor(directory.path());
+    let _running = FileStorage::open(&options.data_dir).unwrap();
+    for error in [recover(&options).unwrap_err(), survey(&options.data_dir).unwrap_err()] {
+        assert!(!error.to_string().contains("node n1"), "{error}");
+    }
+}
