@@ -1,4 +1,4 @@
-//! The files of etcd 3.4, 3.5 and 3.6: its database, snapshot files, and the directory of a stopped
+//! The files of etcd 3.4 to 3.7: its database, snapshot files, and the directory of a stopped
 //! member.
 //!
 //! # The contract
@@ -39,6 +39,7 @@
 //! | `page.rs` | the parts of a page that reading and writing share |
 //! | `read.rs`, `write.rs` | a database: buckets of keys and values |
 //! | `schema.rs` | what etcd keeps in which bucket |
+//! | `history.rs` | the gaps that prove a loss of records |
 //! | `snapshot.rs` | snapshot files: hash and statistics |
 //! | `log.rs`, `request.rs` | etcd's log, and the requests in it |
 //! | `member.rs` | the directory of a stopped member |
@@ -50,6 +51,7 @@
 //! Files that a big-endian machine wrote are refused. The database is not checked for pages that no
 //! bucket uses.
 
+mod history;
 mod log;
 mod member;
 mod page;
@@ -59,10 +61,11 @@ mod schema;
 mod snapshot;
 mod write;
 
+pub use self::history::History;
 pub use self::log::{Log, LogEntry, LogError};
 pub use self::member::{MemberError, StoppedMember};
 pub use self::read::{Bucket, Database, DatabaseError, Entries};
 pub use self::request::{Checkpoint, LeaseCheckpoints, Request, RequestHeader};
 pub use self::schema::{Contents, Lease, RAFTD_CLUSTER, RAFTD_VERSION, RecordKey, bucket};
-pub use self::snapshot::{HASH_BYTES, Status, status, verify_hash};
+pub use self::snapshot::{HASH_BYTES, Status, check_path, status, verify_hash};
 pub use self::write::{DatabaseWriter, Layout};

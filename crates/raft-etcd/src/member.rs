@@ -21,7 +21,7 @@ use raft_core::Checksum;
 
 use crate::log::{Log, LogEntry, LogError};
 use crate::read::{Database, DatabaseError};
-use crate::schema::Contents;
+use crate::schema::{Contents, release};
 
 /// The data of a stopped member.
 #[derive(Debug)]
@@ -90,10 +90,19 @@ impl StoppedMember {
     ///
     /// [`MemberError`].
     pub fn open(data_dir: &Path) -> Result<Self, MemberError> {
-        let (snap, wal) = (data_dir.join("member/snap"), data_dir.join("member/wal"));
+        Self::open_with_log(data_dir, &data_dir.join("member/wal"))
+    }
+
+    /// Reads the data directory of a member whose log is in `wal_dir`, as with etcd's `--wal-dir`.
+    ///
+    /// # Errors
+    ///
+    /// [`MemberError`].
+    pub fn open_with_log(data_dir: &Path, wal_dir: &Path) -> Result<Self, MemberError> {
+        let snap = data_dir.join("member/snap");
         let (mut database, mut contents) = open_database(&snap.join("db"))?;
         // No entry has such an index: only the raft snapshots and the commit index are read here.
-        let marks = Log::read(&wal, u64::MAX - 1)?;
+        let marks = Log::read(wal_dir, u64::MAX - 1)?;
         let is_committed =
             |mark: &(u64, u64)| marks.snapshots.contains(mark) && mark.1 <= marks.commit;
         let raft_snapshot = newest_snapshot(&snap, is_committed)?;
@@ -102,7 +111,7 @@ impl StoppedMember {
             (database, contents) = open_database(&snap.join(format!("{index:016x}.snap.db")))?;
         }
         let applied = contents.consistent_index;
-        let Log { mut entries, commit, .. } = Log::read(&wal, index.min(applied))?;
+        let Log { mut entries, commit, .. } = Log::read(wal_dir, index.min(applied))?;
         let certain = commit.max(applied);
         for entry in entries.iter().filter(|entry| entry.index > index) {
             follow(&mut voters, entry);
@@ -112,6 +121,15 @@ impl StoppedMember {
         let known = entries.iter().filter(|entry| is_single || entry.index <= certain).count();
         let uncertain = entries.split_off(known).len();
         Ok(Self { database, contents, entries, uncertain })
+    }
+
+    /// The newest release of etcd that database or log name, such as `[3, 7]`; zeros if they name
+    /// none. The database of a member that was killed soon after its first start has no version.
+    pub fn release(&self) -> [u32; 2] {
+        let Contents { storage_version, cluster_version, .. } = &self.contents;
+        let stored = release(storage_version).max(release(cluster_version));
+        let logged = self.entries.iter().filter_map(LogEntry::cluster_version);
+        logged.map(|version| release(&version)).fold(stored, Ord::max)
     }
 }
 

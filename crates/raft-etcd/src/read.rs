@@ -2,6 +2,7 @@
 //!
 //! * Page numbers, lengths and offsets are checked before they are used, and keys must ascend.
 //! * Each reading visits at most as many pages as the file has, so a cycle ends as an error.
+//! * A page that has lost entries is noted and read, so that an operator can take what is left.
 //! * The list of free pages is not read: trees alone say what is in use.
 //!
 //! Read next: `schema.rs` for the content.
@@ -24,6 +25,8 @@ pub struct Database<R> {
     /// Pages in use or free; all numbers are below.
     pages: u64,
     root: u64,
+    /// The first of the pages read so far that has lost entries.
+    pub(crate) first_loss: Option<String>,
 }
 
 /// Why a database cannot be read.
@@ -55,6 +58,10 @@ pub enum DatabaseError {
         /// The entry, and what is wrong with it.
         what: String,
     },
+    /// A snapshot file has a length, in bytes, that no database has, with or without a hash.
+    Length(u64),
+    /// The database can be read, but has lost records; the text has the proof.
+    Lost(String),
 }
 
 impl fmt::Display for DatabaseError {
@@ -71,6 +78,16 @@ impl fmt::Display for DatabaseError {
                 f.write_str("damaged: the hash at the end is that of another content")
             }
             Self::Content { bucket, what } => write!(f, "damaged in bucket {bucket}: {what}"),
+            Self::Length(bytes) => write!(
+                f,
+                "damaged: {bytes} bytes are not whole pages and a hash, so the file was cut or \
+                 extended"
+            ),
+            Self::Lost(proof) => write!(
+                f,
+                "damaged: {proof}, so keys may be missing or out of date; use the data of another \
+                 member, or restore what is left with --accept-data-loss"
+            ),
         }
     }
 }
@@ -82,7 +99,11 @@ impl DatabaseError {
     pub fn is_damage(&self) -> bool {
         matches!(
             self,
-            Self::Damaged { .. } | Self::Content { .. } | Self::Hash { is_missing: false }
+            Self::Damaged { .. }
+                | Self::Content { .. }
+                | Self::Hash { is_missing: false }
+                | Self::Length(_)
+                | Self::Lost(_)
         )
     }
 }
@@ -123,9 +144,12 @@ impl<R: Read + Seek> Database<R> {
         if let Some(first) = &first {
             second = Meta::read(&mut file, first.page_bytes)?;
         } else {
+            // An archive that does not compress has valid meta data further on.
+            refuse_packed(&mut file)?;
             // Without the first page the size of pages is unknown.
             for bits in PAGE_BITS {
-                second = second.or(Meta::read(&mut file, 1 << bits)?);
+                let found = Meta::read(&mut file, 1 << bits)?;
+                second = second.or_else(|| found.filter(|meta| meta.page_bytes == 1 << bits));
             }
         }
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.transaction);
@@ -144,7 +168,7 @@ impl<R: Read + Seek> Database<R> {
             let what = format!("the file ends after {len} bytes, expected {expected}");
             return Err(damaged(len / page_bytes, what));
         }
-        Ok(Self { file, page_bytes, pages, root })
+        Ok(Self { file, page_bytes, pages, root, first_loss: None })
     }
 
     /// What a file without valid meta data is.
@@ -175,7 +199,7 @@ impl<R: Read + Seek> Database<R> {
     ///
     /// [`DatabaseError`] for a damaged page.
     pub fn buckets(&mut self) -> Result<Vec<Bucket>, DatabaseError> {
-        let mut entries = Entries::new(self, Tree::Pages(self.root));
+        let mut entries = Entries::new(self, None, Tree::Pages(self.root));
         let mut buckets = Vec::new();
         while let Some(Entry { is_bucket, key: name, value }) = entries.step()? {
             let root = u64_at(&value, 0).filter(|_| is_bucket && value.len() >= BUCKET_BYTES);
@@ -200,7 +224,7 @@ impl<R: Read + Seek> Database<R> {
 
     /// The keys and values of a bucket, in the order of the keys.
     pub fn entries(&mut self, bucket: &Bucket) -> Entries<'_, R> {
-        Entries::new(self, bucket.tree.clone())
+        Entries::new(self, Some(bucket.name.clone()), bucket.tree.clone())
     }
 
     /// Reads a page and those that belong to it; returns their number as well.
@@ -235,6 +259,8 @@ impl<R: Read + Seek> Database<R> {
 #[derive(Debug)]
 pub struct Entries<'a, R> {
     database: &'a mut Database<R>,
+    /// The name of the bucket; `None` for the list of buckets.
+    bucket: Option<Bytes>,
     /// The tree, before the first entry is read.
     start: Option<Tree>,
     /// The pages from the root to the next entry.
@@ -252,15 +278,15 @@ struct Entry {
 }
 
 impl<'a, R: Read + Seek> Entries<'a, R> {
-    fn new(database: &'a mut Database<R>, tree: Tree) -> Self {
+    fn new(database: &'a mut Database<R>, bucket: Option<Bytes>, tree: Tree) -> Self {
         let unread = database.pages;
-        Self { database, start: Some(tree), path: Vec::new(), unread, last: None }
+        Self { database, bucket, start: Some(tree), path: Vec::new(), unread, last: None }
     }
 
     fn step(&mut self) -> Result<Option<Entry>, DatabaseError> {
         match self.start.take() {
             Some(Tree::Pages(root)) => self.descend(root)?,
-            Some(Tree::Inline(leaf)) => self.path.push(Page::new(0, leaf)?),
+            Some(Tree::Inline(leaf)) => self.enter(Page::new(0, leaf)?),
             None => {}
         }
         while let Some(page) = self.path.last_mut() {
@@ -291,8 +317,22 @@ impl<'a, R: Read + Seek> Entries<'a, R> {
         let (page, pages) = self.database.page(number)?;
         let unread = self.unread.checked_sub(pages);
         self.unread = unread.ok_or_else(|| damaged(number, "it is in the tree twice"))?;
-        self.path.push(page);
+        self.enter(page);
         Ok(())
+    }
+
+    fn enter(&mut self, page: Page) {
+        // bbolt removes a page that becomes empty, unless it is the only one of its bucket.
+        let may_be_empty = self.path.is_empty() && !page.is_branch;
+        if page.has_uncounted_elements() || page.elements == 0 && !may_be_empty {
+            let place = match (&self.bucket, page.number) {
+                (None, number) => format!("page {number}"),
+                (Some(name), 0) => format!("bucket {}", name.escape_ascii()),
+                (Some(name), number) => format!("page {number} of bucket {}", name.escape_ascii()),
+            };
+            self.database.first_loss.get_or_insert_with(|| format!("{place} has lost entries"));
+        }
+        self.path.push(page);
     }
 
     /// Damage of the page that was read last.
@@ -342,6 +382,12 @@ impl Page {
         Ok(Self { number, bytes, is_branch, elements: elements.into(), next: 0 })
     }
 
+    /// The first key follows the last element, so its offset tells their number a second time.
+    fn has_uncounted_elements(&self) -> bool {
+        let offset = u32_at(&self.bytes, HEADER_BYTES + if self.is_branch { 0 } else { 4 });
+        offset.is_some_and(|offset| offset as usize > self.elements * ELEMENT_BYTES)
+    }
+
     /// The entry whose element begins here, unless a part of it is outside of the page.
     fn entry(&self, at: usize) -> Option<Entry> {
         let field = |number: usize| u32_at(&self.bytes, at + 4 * number)?.try_into().ok();
@@ -387,6 +433,33 @@ impl Meta {
         })
     }
 }
+
+/// Refuses an archive or a compressed file, with the command that unpacks it.
+fn refuse_packed(file: &mut (impl Read + Seek)) -> Result<(), DatabaseError> {
+    let mut head = Vec::new();
+    file.rewind()?;
+    file.take(PACKED_HEAD_BYTES).read_to_end(&mut head)?;
+    let is_at = |at: usize, magic| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
+    match PACKED.into_iter().find(|(_, at, magic, _)| is_at(*at, magic)) {
+        Some((format, .., command)) => Err(DatabaseError::Unsupported(format!(
+            "packed with {format}; unpack it first: {command}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Formats in which backup tools keep snapshots: name, offset of the magic, magic and command.
+const PACKED: [(&str, usize, &[u8], &str); 6] = [
+    ("zip", 0, b"PK\x03\x04", "unzip FILE"),
+    ("gzip", 0, b"\x1f\x8b", "gzip -d < FILE > snapshot.db"),
+    ("xz", 0, b"\xfd7zXZ\0", "xz -d < FILE > snapshot.db"),
+    ("zstd", 0, b"\x28\xb5\x2f\xfd", "zstd -d < FILE > snapshot.db"),
+    ("bzip2", 0, b"BZh", "bzip2 -d < FILE > snapshot.db"),
+    ("tar", 257, b"ustar", "tar -xf FILE"),
+];
+
+/// The first block of tar, in which each of these formats has its magic.
+const PACKED_HEAD_BYTES: u64 = 512;
 
 fn damaged(page: u64, what: impl Into<String>) -> DatabaseError {
     DatabaseError::Damaged { page, what: what.into() }

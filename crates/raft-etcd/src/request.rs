@@ -7,6 +7,8 @@ use bytes::Bytes;
 use prost::Message;
 use raft_api::etcdserverpb as pb;
 
+use crate::log::LogEntry;
+
 /// A request in etcd's log: at most one of its fields is set, beside the header.
 #[derive(Clone, PartialEq, Message)]
 #[expect(missing_docs, reason = "each field is a message of etcd's API")]
@@ -83,11 +85,39 @@ pub struct Checkpoint {
     pub remaining_ttl: i64,
 }
 
-/// The header alone. Requests of etcd's second API, which other fields have, never have one.
+/// What a request has beside its change of the store.
 #[derive(Clone, PartialEq, Message)]
-struct OnlyHeader {
+struct Envelope {
+    /// Requests of etcd's second API, which have other fields, never have a header.
     #[prost(message, optional, tag = "100")]
-    header: Option<RequestHeader>,
+    header: Option<RequestId>,
+    #[prost(message, optional, tag = "1300")]
+    cluster_version_set: Option<ClusterVersion>,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct RequestId {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ClusterVersion {
+    #[prost(string, tag = "1")]
+    version: String,
+}
+
+impl LogEntry {
+    /// The id that etcd made for the request from a member's id and the time; 0 without one.
+    pub fn request_id(&self) -> u64 {
+        let header = Envelope::decode(self.data.clone()).ok().and_then(|found| found.header);
+        header.map_or(0, |header| header.id)
+    }
+
+    /// The version that this entry gives to the cluster, if it does.
+    pub(crate) fn cluster_version(&self) -> Option<String> {
+        Some(Envelope::decode(self.data.clone()).ok()?.cluster_version_set?.version)
+    }
 }
 
 impl Request {
@@ -97,7 +127,7 @@ impl Request {
     ///
     /// If the data is not a request at all.
     pub fn decode_entry(data: &Bytes) -> Result<Option<Self>, prost::DecodeError> {
-        if OnlyHeader::decode(data.clone())?.header.is_none() {
+        if Envelope::decode(data.clone())?.header.is_none() {
             return Ok(None);
         }
         Self::decode(data.clone()).map(Some)

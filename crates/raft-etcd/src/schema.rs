@@ -164,11 +164,8 @@ impl Contents {
             }
         }
         let version = &contents.storage_version;
-        let mut numbers =
-            version.split('.').map(|number| number.parse::<u32>().unwrap_or_default());
-        let version_found = [(); 2].map(|()| numbers.next().unwrap_or_default());
-        if version_found > STORAGE_VERSION_MAX {
-            let text = format!("a database of etcd {version}, supported are versions up to 3.6");
+        if release(version) > STORAGE_VERSION_MAX {
+            let text = format!("a database of etcd {version}, supported are versions up to 3.7");
             return Err(DatabaseError::Unsupported(text));
         }
         Ok(contents)
@@ -219,7 +216,13 @@ const READ: [&str; 7] = [
 ];
 
 /// Later versions may keep something else in the same buckets.
-const STORAGE_VERSION_MAX: [u32; 2] = [3, 6];
+const STORAGE_VERSION_MAX: [u32; 2] = [3, 7];
+
+/// The first two numbers of a version such as `3.6.0`; zeros for an empty one.
+pub(crate) fn release(version: &str) -> [u32; 2] {
+    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or_default());
+    [(); 2].map(|()| numbers.next().unwrap_or_default())
+}
 
 fn number(value: &[u8]) -> Option<u64> {
     value.try_into().ok().map(u64::from_be_bytes)

@@ -3,27 +3,52 @@
 //!
 //! A copy of a member's `member/snap/db` has no hash. The length tells the two apart.
 
-use std::collections::BTreeSet;
+use std::fs;
 use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
 
 use raft_core::Checksum;
 use sha2::{Digest as _, Sha256};
 
+use crate::history::History;
 use crate::read::{Database, DatabaseError};
 use crate::schema::{Contents, RecordKey, bucket};
 
 /// Bytes of the hash at the end of a snapshot file.
 pub const HASH_BYTES: usize = 32;
 
+/// Refuses a directory or a pipe in the place of a snapshot file. It opens nothing, because a pipe
+/// gives its bytes only once. A path that does not exist is left to the caller, which opens it.
+///
+/// # Errors
+///
+/// [`DatabaseError::Unsupported`] with a remedy.
+pub fn check_path(path: &Path) -> Result<(), DatabaseError> {
+    let Ok(found) = fs::metadata(path) else { return Ok(()) };
+    let text = if found.is_dir() {
+        "a directory, not a backup; for the data directory of a stopped member of etcd, which has \
+         member/snap in it, write raftd restore --from-etcd-data-dir DIR"
+    } else if !found.is_file() {
+        "a pipe or a device, but a backup is read in several passes; save it to a file first"
+    } else {
+        return Ok(());
+    };
+    Err(DatabaseError::Unsupported(text.to_owned()))
+}
+
 /// Reads a whole file and compares it with the hash at its end, which is returned.
 ///
 /// # Errors
 ///
-/// [`DatabaseError::Hash`] without a valid hash, and the errors of the file.
+/// [`DatabaseError::Hash`] or [`DatabaseError::Length`] without a valid hash, and the errors
+/// of the file.
 pub fn verify_hash(mut file: impl Read + Seek) -> Result<[u8; HASH_BYTES], DatabaseError> {
     let len = file.seek(SeekFrom::End(0))?;
+    if len % SECTOR_BYTES == 0 {
+        return Err(DatabaseError::Hash { is_missing: true });
+    }
     let before = len.checked_sub(HASH_BYTES as u64).filter(|len| len % SECTOR_BYTES == 0);
-    let mut left = before.ok_or(DatabaseError::Hash { is_missing: true })?;
+    let mut left = before.ok_or(DatabaseError::Length(len))?;
     file.seek(SeekFrom::Start(0))?;
     let (mut hasher, mut buffer) = (Sha256::new(), vec![0; BUFFER_BYTES]);
     while left > 0 {
@@ -65,11 +90,11 @@ pub struct Status {
 ///
 /// # Errors
 ///
-/// [`DatabaseError`], also if the database is not etcd's.
+/// [`DatabaseError`], also if the database is not etcd's or has lost records.
 pub fn status<R: Read + Seek>(database: &mut Database<R>) -> Result<Status, DatabaseError> {
-    let Contents { storage_version: version, .. } = Contents::read(database)?;
+    let contents = Contents::read(database)?;
     let (mut hash, mut revision) = (Checksum::default(), 0);
-    let mut keys = BTreeSet::<Vec<u8>>::new();
+    let mut history = History::new(&contents);
     for bucket in database.buckets()? {
         hash = hash.extend(&bucket.name);
         for entry in database.entries(&bucket) {
@@ -78,15 +103,11 @@ pub fn status<R: Read + Seek>(database: &mut Database<R>) -> Result<Status, Data
             if bucket.name == bucket::KEY.as_bytes() {
                 let (record, kv) = RecordKey::parse_entry(&key, value)?;
                 revision = record.main;
-                if record.is_deletion {
-                    keys.remove(&*kv.key);
-                } else if !kv.key.is_empty() {
-                    // A copy, because the key shares its memory with the whole page.
-                    keys.insert(kv.key.to_vec());
-                }
+                history.take(record, &kv);
             }
         }
     }
-    let (keys, bytes) = (keys.len() as u64, database.bytes());
+    history.check(database)?;
+    let (keys, bytes, version) = (history.keys(), database.bytes(), contents.storage_version);
     Ok(Status { hash: hash.get(), revision, keys, bytes, version })
 }

@@ -7,7 +7,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use flate2::read::GzDecoder;
-use raft_etcd::{Database, DatabaseError, DatabaseWriter, Layout, status, verify_hash};
+use prost::Message as _;
+use raft_api::mvccpb::KeyValue;
+use raft_etcd::{Database, DatabaseError, DatabaseWriter, Layout, RecordKey, status, verify_hash};
 use serde_json::Value;
 
 /// A file of `samples`, unpacked.
@@ -23,7 +25,7 @@ fn sample(name: &str) -> Vec<u8> {
 /// all buckets as keys.
 #[test]
 fn the_status_of_a_snapshot_is_that_of_etcdutl() {
-    for version in ["3.4", "3.5", "3.6", "3.6-more"] {
+    for version in ["3.4", "3.5", "3.6", "3.6-more", "3.7"] {
         let file = sample(&format!("{version}/snapshot.db"));
         verify_hash(Cursor::new(&file)).expect("etcd wrote it");
         let found = status(&mut Database::open(Cursor::new(&file)).unwrap()).unwrap();
@@ -33,7 +35,7 @@ fn the_status_of_a_snapshot_is_that_of_etcdutl() {
         assert_eq!(told["hash"], found.hash, "{version}");
         assert_eq!(told["revision"], found.revision, "{version}");
         assert_eq!(told["totalSize"], found.bytes, "{version}");
-        if version.starts_with("3.6") {
+        if version >= "3.6" {
             assert_eq!(told["totalKey"], found.keys);
             assert_eq!(told["version"], *found.version);
         }
@@ -50,7 +52,8 @@ impl Random {
     }
 }
 
-type Entries = Vec<(Bytes, Bytes)>;
+type Entry = (Bytes, Bytes);
+type Entries = Vec<Entry>;
 
 fn write(buckets: &[(&str, Entries)]) -> io::Result<Vec<u8>> {
     let write = |output: &mut dyn io::Write, layout| {
@@ -194,4 +197,124 @@ fn a_key_out_of_order_is_refused() {
     }
     writer.bucket("two").unwrap();
     writer.put("a", "").unwrap();
+}
+
+/// The put of a key at a revision and a place in it, with its version and its first revision.
+fn put((main, sub): (i64, i64), key: &'static str, (version, created): (i64, i64)) -> Entry {
+    let (key, create_revision) = (key.into(), created);
+    let kv = KeyValue { key, create_revision, mod_revision: main, version, ..KeyValue::default() };
+    (RecordKey { main, sub, is_deletion: false }.encode(), kv.encode_to_vec().into())
+}
+
+/// The first put of a key.
+fn create(at: (i64, i64), key: &'static str) -> Entry {
+    put(at, key, (1, at.0))
+}
+
+fn delete((main, sub): (i64, i64), key: &'static str) -> Entry {
+    let kv = KeyValue { key: key.into(), ..KeyValue::default() };
+    (RecordKey { main, sub, is_deletion: true }.encode(), kv.encode_to_vec().into())
+}
+
+/// A record without a value, as `--bump-revision` writes it.
+fn empty(main: i64) -> Entry {
+    (RecordKey { main, sub: 0, is_deletion: false }.encode(), Bytes::new())
+}
+
+/// A database with these records, whose compaction at a revision began and did not end.
+fn database(compacted: i64, records: Entries) -> Vec<u8> {
+    let scheduled = (compacted > 0).then(|| ("scheduledCompactRev".into(), empty(compacted).0));
+    write(&[("key", records), ("meta", scheduled.into_iter().collect())]).expect("it is in order")
+}
+
+/// The damage that the status of a database reports.
+fn damage_of(file: &[u8]) -> Option<String> {
+    let error = Database::open(Cursor::new(file)).and_then(|mut file| status(&mut file)).err()?;
+    assert!(error.is_damage(), "{error}");
+    Some(error.to_string())
+}
+
+#[test]
+fn records_that_are_lost_are_damage() {
+    let a = || create((2, 0), "a");
+    for (compacted, records, expected) in [
+        (0, vec![a(), create((5, 0), "b")], "revisions 3 to 4 are missing"),
+        (0, vec![create((3, 0), "b")], "revision 2 is missing"),
+        (7, vec![a(), create((9, 0), "b")], "revision 8 is missing"),
+        (0, vec![a(), create((2, 2), "b")], "change 1 of revision 2 is missing"),
+        (0, vec![a(), create((3, 1), "b")], "change 0 of revision 3 is missing"),
+        (0, vec![a(), empty(3), create((4, 0), "b")], "a record of revision 3 is empty"),
+        // Only a later change of its key shows the loss of a record below the compacted revision.
+        (7, vec![put((8, 0), "a", (2, 2))], "a change of key \"a\" before revision 8 is missing"),
+        (7, vec![a(), put((8, 0), "a", (3, 2))], "key \"a\" before revision 8"),
+        (7, vec![a(), put((8, 0), "a", (2, 5))], "key \"a\" before revision 8"),
+        (7, vec![a(), create((8, 0), "a")], "key \"a\" before revision 8"),
+        (7, vec![delete((8, 0), "a")], "key \"a\" before revision 8"),
+    ] {
+        let said = damage_of(&database(compacted, records)).unwrap_or_default();
+        assert!(said.contains(expected), "{said:?}, expected {expected}");
+    }
+}
+
+#[test]
+fn gaps_of_compactions_and_of_bumped_revisions_are_no_damage() {
+    let a = || create((2, 0), "a");
+    for (compacted, records) in [
+        (0, vec![]),
+        (0, vec![a(), delete((3, 0), "a"), create((3, 1), "a"), put((4, 0), "a", (2, 3))]),
+        // The deletion at the compacted revision is gone, and with it the last record.
+        (7, vec![a()]),
+        (7, vec![put((4, 3), "a", (9, 2)), delete((7, 2), "b"), put((8, 0), "a", (10, 2))]),
+        // The compaction has removed the records up to revision 4 only.
+        (7, vec![put((5, 0), "a", (3, 2)), delete((6, 0), "a"), create((8, 0), "a")]),
+        (1002, vec![a(), empty(1002), put((1003, 0), "a", (2, 2))]),
+        (0, vec![a(), empty(1002), put((1003, 0), "a", (2, 2))]),
+    ] {
+        assert_eq!(damage_of(&database(compacted, records.clone())), None, "{records:?}");
+    }
+}
+
+/// No revision shows the loss of records that are compacted or the newest, or of leases and users.
+#[test]
+fn a_page_that_lost_entries_is_damage_in_every_place() {
+    let records: Entries = (2..300).map(|main| put((main, 0), "a", (main - 1, 2))).collect();
+    let file = database(299, records);
+    assert_eq!(damage_of(&file), None);
+    // The last page has the names of the buckets.
+    for page in 2..file.len() / 4096 - 1 {
+        let count = page * 4096 + 10;
+        for left in [0, file[count] - 1] {
+            let mut damaged = file.clone();
+            damaged[count] = left;
+            let said = damage_of(&damaged).unwrap_or_default();
+            assert!(said.contains(&format!("page {page} of bucket ")), "{page}, {left}: {said}");
+        }
+    }
+    let mut blank = file;
+    blank[3 * 4096 + 10..4 * 4096].fill(0);
+    let said = damage_of(&blank).unwrap_or_default();
+    assert!(said.contains("page 3 of bucket key has lost entries"), "{said}");
+}
+
+/// An archive that does not compress has the meta data of the database at the start of a block.
+#[test]
+fn a_packed_database_is_named_with_the_command_that_unpacks_it() {
+    let file = database(0, vec![create((2, 0), "a")]);
+    let tar = [&[b'x'; 257][..], b"ustar"].concat();
+    for (magic, command) in [
+        (&b"PK\x03\x04"[..], "unzip"),
+        (b"\x1f\x8b", "gzip -d"),
+        (b"\xfd7zXZ\0", "xz -d"),
+        (b"\x28\xb5\x2f\xfd", "zstd -d"),
+        (b"BZh", "bzip2 -d"),
+        (&tar, "tar -x"),
+    ] {
+        for head_bytes in [512, 4096] {
+            let mut packed = magic.to_vec();
+            packed.resize(head_bytes, 0);
+            packed.extend(&file);
+            let error = Database::open(Cursor::new(packed)).unwrap_err();
+            assert!(!error.is_damage() && error.to_string().contains(command), "{error}");
+        }
+    }
 }

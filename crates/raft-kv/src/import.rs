@@ -1,8 +1,8 @@
 //! `Import`: makes a store from the changes of another one, such as the database of etcd.
 //!
 //! It accepts what etcd's files can hold: history that was compacted in part, and changes that do
-//! not continue the one before, which defects of earlier versions of etcd left behind. Such a
-//! revision counts as compacted, so that no answer depends on what is missing.
+//! not continue the one before. Such a revision counts as compacted, so that no read of the history
+//! depends on what is missing. Whether the present keys are complete is for the caller to check.
 //!
 //! Read next: `export.rs`, the way back.
 

@@ -1,0 +1,105 @@
+//! `History`: finds the records that a database has lost.
+//!
+//! A hash shows only that a snapshot is a true copy, also of a damaged database. But behind the
+//! compacted revision etcd keeps every change, so three rules hold there:
+//!
+//! * No revision is left out, except before the empty record of `--bump-revision`.
+//! * The changes of a revision have the numbers 0, 1, 2 and so on.
+//! * Each change of a key continues the one before it, which may be an older one.
+
+use std::collections::BTreeMap;
+
+use raft_api::mvccpb::KeyValue;
+
+use crate::read::{Database, DatabaseError};
+use crate::schema::{Contents, RecordKey};
+
+/// The records of the bucket `key` that were read so far.
+#[derive(Debug)]
+pub struct History {
+    /// Records up to this revision may have been removed.
+    compacted: i64,
+    /// Revision and number of the last record behind the compacted revision.
+    last: (i64, i64),
+    /// The version and the revision of the creation of each key that exists.
+    keys: BTreeMap<Box<[u8]>, (i64, i64)>,
+    whole_from: i64,
+    first_loss: Option<String>,
+}
+
+impl History {
+    /// Begins before the first record of a database.
+    pub fn new(contents: &Contents) -> Self {
+        // A new store has revision 1 without a record.
+        let (compacted, whole_from) =
+            (contents.compacted_revision.max(1), contents.compacted_revision);
+        let (last, keys) = ((compacted, 0), BTreeMap::new());
+        Self { compacted, last, keys, whole_from, first_loss: None }
+    }
+
+    /// Takes the next record, as [`RecordKey::parse_entry`] returns it.
+    pub fn take(&mut self, record: RecordKey, kv: &KeyValue) {
+        let is_next_of_key = self.change_key(record, kv);
+        let RecordKey { main, sub, .. } = record;
+        if main <= self.compacted {
+            return;
+        }
+        let (last_main, last_sub) = std::mem::replace(&mut self.last, (main, sub));
+        let next_main = last_main.saturating_add(1);
+        let next_sub = if main == last_main { last_sub.saturating_add(1) } else { 0 };
+        let loss = if kv.key.is_empty() {
+            let is_bump = main > next_main && sub == 0 && !record.is_deletion;
+            (!is_bump).then(|| format!("a record of revision {main} is empty"))
+        } else if main - 1 > next_main {
+            Some(format!("revisions {next_main} to {} are missing", main - 1))
+        } else if main > next_main {
+            Some(format!("revision {next_main} is missing"))
+        } else if sub != next_sub {
+            Some(format!("change {next_sub} of revision {main} is missing"))
+        } else if !is_next_of_key {
+            let key = kv.key.escape_ascii();
+            Some(format!("a change of key \"{key}\" before revision {main} is missing"))
+        } else {
+            return;
+        };
+        self.whole_from = main;
+        self.first_loss = self.first_loss.take().or(loss);
+    }
+
+    /// The revision behind which the history has no gap; 0 if it has none at all.
+    pub fn whole_from(&self) -> i64 {
+        self.whole_from
+    }
+
+    /// The number of keys that exist.
+    pub fn keys(&self) -> u64 {
+        self.keys.len() as u64
+    }
+
+    /// Checks that nothing is lost, after the buckets of the database were read.
+    ///
+    /// # Errors
+    ///
+    /// [`DatabaseError::Lost`] with the first gap in the records and the first page that has lost
+    /// entries.
+    pub fn check<R>(&self, database: &Database<R>) -> Result<(), DatabaseError> {
+        let losses = [self.first_loss.as_deref(), database.first_loss.as_deref()];
+        let losses: Vec<&str> = losses.into_iter().flatten().collect();
+        if losses.is_empty() { Ok(()) } else { Err(DatabaseError::Lost(losses.join(" and "))) }
+    }
+
+    /// Returns whether the change continues the last one of its key.
+    fn change_key(&mut self, record: RecordKey, kv: &KeyValue) -> bool {
+        if kv.key.is_empty() {
+            return true;
+        }
+        if record.is_deletion {
+            return self.keys.remove(&*kv.key).is_some();
+        }
+        let found = (kv.version, kv.create_revision);
+        // A copy, because the key shares its memory with the whole page.
+        let before = self.keys.insert(kv.key[..].into(), found);
+        let (version, created) = before.unwrap_or((0, record.main));
+        found == (version.saturating_add(1), created)
+    }
+}
