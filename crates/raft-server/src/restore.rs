@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
-use raft_etcd::{DatabaseError, MemberError};
+use raft_etcd::{DatabaseError, MemberError, check_path};
 use raft_runtime::StorageError;
 use raft_runtime::{
     ClusterId, FileStorage, SnapshotError, StartError, StateMachine as _, bootstrap,
@@ -28,7 +28,7 @@ use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
 use crate::config::{ClusterState, Config, ConfigError};
-use crate::data_dir::link_log;
+use crate::data_dir::{keep_etcd_out, link_log};
 use crate::flags::{Flag, Kind, Parsed};
 use crate::identity::{self, MemberId};
 use crate::join::MemberIdentity;
@@ -44,10 +44,10 @@ Usage:
 
   raftd restore FILE --name NAME --initial-cluster NAME=URL,... --initial-cluster-token WORD
                      --initial-advertise-peer-urls URL --data-dir DIR [--bump-revision N]
-  raftd restore --from-etcd-data-dir DIR --name NAME ...
+  raftd restore --from-etcd-data-dir DIR [--from-etcd-wal-dir DIR] --name NAME ...
 
 Creates the data directory of a member of a new cluster with the keys of a backup, as saved by
-'raftctl snapshot save' or 'etcdctl snapshot save', from raftd or from etcd 3.4 to 3.6. Run it for
+'raftctl snapshot save' or 'etcdctl snapshot save', from raftd or from etcd 3.4 to 3.7. Run it for
 every member, with the same file, --initial-cluster and --initial-cluster-token; then start each
 member with the flags it was restored with. Other flags of 'raftd' and ETCD_ variables are
 accepted too.
@@ -65,6 +65,10 @@ accepted too.
         Accept a database of etcd without a valid hash, such as a copy of member/snap/db.
   --from-etcd-data-dir
         Read the data directory of a stopped member of etcd in place of a backup. It is not changed.
+  --from-etcd-wal-dir
+        The directory that this member of etcd had as --wal-dir. Default: its member/wal.
+  --accept-data-loss 'false'
+        Accept a database of etcd that has lost records. Keys may be missing or out of date.
 
 Exit status: 0 restored, 1 refused or failed.
 ";
@@ -76,6 +80,8 @@ pub struct RestoreOptions {
     pub file: PathBuf,
     /// Whether `file` is the data directory of a stopped member of etcd.
     pub is_etcd_data_dir: bool,
+    /// The `--wal-dir` of that member, if it had one.
+    pub etcd_wal_dir: Option<PathBuf>,
     /// Whether a snapshot of etcd is accepted without a valid hash.
     pub skip_hash_check: bool,
     /// Number that is added to the revision. Default 0.
@@ -109,6 +115,11 @@ impl RestoreOptions {
             )),
             _ => {}
         }
+        let etcd_wal_dir = parsed.text(FROM_WAL_DIR.name).map(PathBuf::from);
+        if etcd_wal_dir.is_some() && data_dir.is_none() {
+            let text = "--from-etcd-wal-dir needs --from-etcd-data-dir; a backup has no log";
+            parsed.problems.push(text.to_owned());
+        }
         let skip_hash_check = parsed.is_on(SKIP_HASH_CHECK.name);
         serve_nowhere(&mut parsed);
         for (name, example) in NEEDED {
@@ -128,7 +139,7 @@ impl RestoreOptions {
         let is_etcd_data_dir = data_dir.is_some();
         let file = data_dir.or_else(|| file.map(PathBuf::from)).unwrap_or_default();
         let config = Box::new(config);
-        Ok(Self { file, is_etcd_data_dir, skip_hash_check, bump_revision, config })
+        Ok(Self { file, is_etcd_data_dir, etcd_wal_dir, skip_hash_check, bump_revision, config })
     }
 }
 
@@ -153,12 +164,15 @@ const BUMP_REVISION: Flag =
     Flag { name: "bump-revision", kind: Kind::Value, example: "1000000000" };
 const FROM_DATA_DIR: Flag =
     Flag { name: "from-etcd-data-dir", kind: Kind::Value, example: "/var/lib/etcd" };
+const FROM_WAL_DIR: Flag =
+    Flag { name: "from-etcd-wal-dir", kind: Kind::Value, example: "/var/lib/etcd-wal" };
 const SKIP_HASH_CHECK: Flag = Flag { name: "skip-hash-check", kind: Kind::Switch, example: "true" };
 /// etcdutl needs it beside `--bump-revision`, which always does this here.
 const MARK_COMPACTED: Flag = Flag { name: "mark-compacted", kind: Kind::Switch, example: "true" };
 
 /// The flags that only this command has.
-const OWN: [Flag; 4] = [BUMP_REVISION, FROM_DATA_DIR, SKIP_HASH_CHECK, MARK_COMPACTED];
+const OWN: [Flag; 5] =
+    [BUMP_REVISION, FROM_DATA_DIR, FROM_WAL_DIR, SKIP_HASH_CHECK, MARK_COMPACTED];
 
 /// The required flags: defaults could restore into the wrong cluster by accident.
 const NEEDED: [(&str, &str); 5] = [
@@ -227,6 +241,10 @@ pub enum RestoreError {
     },
     /// The data directory of a member of etcd cannot be used.
     Member(MemberError),
+    /// This directory does not have the log of the member of etcd.
+    NoEtcdLog(PathBuf),
+    /// The directory for the log of the new member is not empty, and may have that of etcd.
+    LogNotEmpty(Box<Self>),
     /// No revision is that large.
     Revision,
     /// The data directory is not empty.
@@ -275,8 +293,22 @@ impl fmt::Display for RestoreError {
                  --skip-hash-check",
                 file.display()
             ),
+            Self::Etcd { file, error: DatabaseError::Foreign } => {
+                write!(f, "{}: {}", file.display(), Fault::Foreign { is_of_etcd: false })
+            }
             Self::Etcd { file, error } => write!(f, "{}: {error}", file.display()),
             Self::Member(error) => error.fmt(f),
+            Self::NoEtcdLog(directory) => write!(
+                f,
+                "{} has no log of etcd; if etcd ran with --wal-dir, name that directory with \
+                 --from-etcd-wal-dir",
+                directory.display()
+            ),
+            Self::LogNotEmpty(error) => write!(
+                f,
+                "{error}; --wal-dir is for the new member, and --from-etcd-wal-dir names the log \
+                 of etcd"
+            ),
             Self::Revision => f.write_str("--bump-revision exceeds the largest revision"),
             Self::NotEmpty { directory, found } => write!(
                 f,
@@ -351,12 +383,18 @@ impl Restored {
 ///
 /// # Errors
 ///
-/// [`RestoreError`]. All but the last variant leave the data directory as it was.
+/// [`RestoreError`]. Only an error of writing leaves files in the data directory.
 pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let config = &options.config;
     check_empty(&config.data_dir)?;
     if let Some(log) = &config.wal_dir {
-        check_empty(log)?;
+        check_empty(log).map_err(|error| {
+            if options.is_etcd_data_dir {
+                RestoreError::LogNotEmpty(Box::new(error))
+            } else {
+                error
+            }
+        })?;
     }
     let Source { machine, origin, hash, mut notes } = read(options)?;
     let bytes = machine.store.bytes();
@@ -380,6 +418,8 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         linked.map_err(|error| RestoreError::Directory { directory: log.clone(), error })?;
     }
     let mut storage = FileStorage::open(&config.data_dir).map_err(RestoreError::Storage)?;
+    keep_etcd_out(&config.data_dir)
+        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
     let unfinished = |error| {
         let directory = config.data_dir.clone();
         RestoreError::Found { directory, error: Box::new(error) }
@@ -403,11 +443,14 @@ struct Source {
 /// Verifies and reads all of the backup.
 fn read(options: &RestoreOptions) -> Result<Source, RestoreError> {
     let taken_over = if options.is_etcd_data_dir {
-        etcd::read_member(&options.file)?
+        etcd::read_member(options)?
     } else {
-        match read_backup(&options.file) {
-            Err(RestoreError::Fault { fault: Fault::Foreign { is_of_etcd: true }, .. }) => {
-                etcd::read_snapshot(&options.file, options.skip_hash_check)?
+        let file = &options.file;
+        check_path(file).map_err(|error| RestoreError::Etcd { file: file.clone(), error })?;
+        match read_backup(file) {
+            // A database whose first page is damaged does not begin like one.
+            Err(RestoreError::Fault { fault: Fault::Foreign { .. }, .. }) => {
+                etcd::read_snapshot(options)?
             }
             read => return read,
         }

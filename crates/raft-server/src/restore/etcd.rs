@@ -7,17 +7,19 @@
 //! files.
 
 use std::fs::File;
-use std::io::{Read, Seek};
-use std::path::Path;
+use std::io::{ErrorKind, Read, Seek};
 use std::thread;
 
 use raft_api::authpb;
 use raft_api::etcdserverpb::AlarmType;
-use raft_etcd::{Contents, Database, DatabaseError, RecordKey, StoppedMember, bucket, verify_hash};
+use raft_etcd::{
+    Contents, Database, DatabaseError, History, LogError, MemberError, RecordKey, StoppedMember,
+    bucket, verify_hash,
+};
 use raft_kv::{AuthChange, AuthStore, Import, Imported, KeyValue, KvStore, PasswordHash};
 
-use super::RestoreError;
 use super::replay::Replay;
+use super::{RestoreError, RestoreOptions};
 use crate::convert::access;
 
 /// A store that was taken over from etcd.
@@ -30,15 +32,21 @@ pub(super) struct TakenOver {
 }
 
 /// Reads a snapshot file.
-pub(super) fn read_snapshot(path: &Path, skip_hash_check: bool) -> Result<TakenOver, RestoreError> {
+pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+    let path = &options.file;
     let failed = |error| RestoreError::Etcd { file: path.into(), error };
     let open = || File::open(path).map_err(|error| RestoreError::Open { file: path.into(), error });
-    let (hashed, read) = (open()?, open()?);
-    let read = || -> Result<_, DatabaseError> {
-        let mut database = Database::open(read)?;
+    // The hash says nothing of a file that is no database, or is cut off.
+    let (mut database, hashed) = (Database::open(open()?).map_err(failed)?, open()?);
+    let mut read = || -> Result<_, DatabaseError> {
         let contents = Contents::read(&mut database)?;
         let mut notes = Vec::new();
-        Ok((take_over(&mut database, &contents, &mut notes)?, notes))
+        let store = take_over(options, &mut database, &contents, &mut notes)?;
+        // The users of a backup of raftd log in as they did before.
+        if contents.raftd_version.is_empty() {
+            note_empty_passwords(store.auth(), &mut notes);
+        }
+        Ok((store, notes))
     };
     // Each takes some time for a large file, and nothing is written before both are done.
     let (taken_over, verified) = thread::scope(|scope| {
@@ -47,7 +55,9 @@ pub(super) fn read_snapshot(path: &Path, skip_hash_check: bool) -> Result<TakenO
     });
     let hash = match verified {
         Ok(hash) => Some(hash),
-        Err(DatabaseError::Hash { .. }) if skip_hash_check => None,
+        Err(DatabaseError::Hash { .. } | DatabaseError::Length(_)) if options.skip_hash_check => {
+            None
+        }
         Err(error) => return Err(failed(error)),
     };
     let (store, notes) = taken_over.map_err(failed)?;
@@ -55,17 +65,27 @@ pub(super) fn read_snapshot(path: &Path, skip_hash_check: bool) -> Result<TakenO
 }
 
 /// Reads the data directory of a stopped member.
-pub(super) fn read_member(directory: &Path) -> Result<TakenOver, RestoreError> {
-    let member = StoppedMember::open(directory).map_err(RestoreError::Member)?;
+pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+    let directory = &options.file;
+    let wal_dir = options.etcd_wal_dir.clone().unwrap_or_else(|| directory.join("member/wal"));
+    let member = match StoppedMember::open_with_log(directory, &wal_dir) {
+        Err(MemberError::Log(LogError::Io { error, .. }))
+            if error.kind() == ErrorKind::NotFound =>
+        {
+            return Err(RestoreError::NoEtcdLog(wal_dir));
+        }
+        opened => opened.map_err(RestoreError::Member)?,
+    };
+    let release = member.release();
     let StoppedMember { mut database, contents, entries, uncertain } = member;
     let failed = |error| RestoreError::Etcd { file: directory.join("member/snap/db"), error };
     let mut notes = Vec::new();
-    let store = take_over(&mut database, &contents, &mut notes).map_err(failed)?;
-    let mut replay = Replay::new(store, &contents.alarms);
+    let store = take_over(options, &mut database, &contents, &mut notes).map_err(failed)?;
+    let mut replay = Replay::new(store, &contents.alarms, release);
     for entry in &entries {
         replay.apply(entry).map_err(|what| {
             let error = DatabaseError::Unsupported(format!("log entry {}: {what}", entry.index));
-            RestoreError::Etcd { file: directory.join("member/wal"), error }
+            RestoreError::Etcd { file: wal_dir.clone(), error }
         })?;
     }
     if uncertain > 0 {
@@ -82,11 +102,14 @@ pub(super) fn read_member(directory: &Path) -> Result<TakenOver, RestoreError> {
                 .to_owned(),
         );
     }
-    Ok(TakenOver { store: replay.finish(), hash: None, notes })
+    let store = replay.finish();
+    note_empty_passwords(store.auth(), &mut notes);
+    Ok(TakenOver { store, hash: None, notes })
 }
 
 /// Makes a store of a database.
 fn take_over<R: Read + Seek>(
+    options: &RestoreOptions,
     database: &mut Database<R>,
     contents: &Contents,
     notes: &mut Vec<String>,
@@ -97,12 +120,13 @@ fn take_over<R: Read + Seek>(
         let added = import.lease(lease.id, lease.ttl, lease.remaining_ttl);
         added.map_err(|what| invalid(bucket::LEASE, format!("lease {:x}: {what}", lease.id)))?;
     }
-    let mut revision = 0;
+    let (mut revision, mut history) = (0, History::new(contents));
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
     for entry in database.entries(&keys) {
         let (key, value) = entry?;
         let (record, kv) = RecordKey::parse_entry(&key, value)?;
         revision = record.main;
+        history.take(record, &kv);
         let added = if kv.key.is_empty() {
             Ok(())
         } else if record.is_deletion {
@@ -121,11 +145,16 @@ fn take_over<R: Read + Seek>(
             invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
         })?;
     }
+    // Zero says that there was no compaction. No read or watch may depend on what is missing.
+    let compacted = if history.whole_from() > 0 { history.whole_from() } else { -1 };
+    match history.check(database) {
+        Err(DatabaseError::Lost(proof)) if options.config.accept_data_loss => {
+            notes.push(format!("{proof}, so keys may be missing or out of date"));
+        }
+        checked => checked?,
+    }
     let auth = auth_of(contents, notes).map_err(|what| invalid(bucket::AUTH, what))?;
-    // Zero says that there was no compaction.
-    let compacted = if contents.compacted_revision > 0 { contents.compacted_revision } else { -1 };
-    let imported = import.finish(auth, revision, compacted);
-    let Imported { store, missing_leases, incomplete_until } = imported;
+    let Imported { store, missing_leases, .. } = import.finish(auth, revision, compacted);
     if !missing_leases.is_empty() {
         notes.push(format!(
             "{} leases that have keys were missing; they were added with the longest time to live, \
@@ -133,10 +162,9 @@ fn take_over<R: Read + Seek>(
             missing_leases.len()
         ));
     }
-    if let Some(revision) = incomplete_until {
+    if compacted > contents.compacted_revision {
         notes.push(format!(
-            "the history up to revision {revision} has gaps and counts as compacted; the present \
-             keys are complete"
+            "the history up to revision {compacted} has gaps and counts as compacted"
         ));
     }
     for alarm in &contents.alarms {
@@ -194,3 +222,33 @@ fn auth_of(contents: &Contents, notes: &mut Vec<String>) -> Result<AuthStore, St
     auth.advance_to(contents.auth_revision);
     Ok(auth)
 }
+
+/// Names the users that etcd lets in with an empty password, which raftd refuses.
+fn note_empty_passwords(auth: &AuthStore, notes: &mut Vec<String>) {
+    let (mut rounds_left, mut unchecked) = (BCRYPT_ROUNDS_MAX, 0);
+    for user in auth.users() {
+        let Ok(Some(hash)) = auth.password_of(user) else { continue };
+        let Ok(parts) = hash.parse::<bcrypt::HashParts>() else { continue };
+        let Some(left) = rounds_left.checked_sub(2_u64.saturating_pow(parts.get_cost())) else {
+            unchecked += 1;
+            continue;
+        };
+        rounds_left = left;
+        if bcrypt::verify("", hash).unwrap_or(false) {
+            notes.push(format!(
+                "user {user:?} has an empty password, with which raftd allows no login; set one \
+                 with 'etcdctl user passwd', for root before the move"
+            ));
+        }
+    }
+    if unchecked > 0 {
+        notes.push(format!(
+            "the passwords of {unchecked} users were not checked; a user with an empty password \
+             cannot log in to raftd"
+        ));
+    }
+}
+
+/// Only bcrypt can tell an empty password. These rounds take some seconds of the outage, and are
+/// enough for 128 users with the default cost.
+const BCRYPT_ROUNDS_MAX: u64 = 128 << 10;

@@ -2,7 +2,9 @@
 //!
 //! An entry in the log is not yet a success: etcd checks each request again when it applies it, and
 //! a refused one changes nothing. The store refuses the same requests, by the same permissions.
-//! Reads inside of transactions are ignored, because only the member that was asked refused them.
+//!
+//! Since etcd 3.7 every member refuses a transaction for a read in it. Before, only the member that
+//! was asked did, and none after a restart, so the reads of those versions are ignored.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,12 +23,14 @@ pub(super) struct Replay {
     store: KvStore,
     /// Raised alarms, with the members for which they are.
     alarms: Vec<(u64, i32)>,
+    /// Whether a read can refuse its transaction.
+    are_reads_checked: bool,
 }
 
 impl Replay {
-    pub(super) fn new(store: KvStore, alarms: &[pb::AlarmMember]) -> Self {
+    pub(super) fn new(store: KvStore, alarms: &[pb::AlarmMember], release: [u32; 2]) -> Self {
         let alarms = alarms.iter().map(|alarm| (alarm.member_id, alarm.alarm)).collect();
-        Self { store, alarms }
+        Self { store, alarms, are_reads_checked: release >= [3, 7] }
     }
 
     pub(super) fn finish(self) -> KvStore {
@@ -43,11 +47,12 @@ impl Replay {
         let header = request.header.clone().unwrap_or_default();
         let caller = Caller { user: &header.username, auth_revision: header.auth_revision };
         let caller = Some(caller).filter(|caller| !caller.user.is_empty());
-        self.apply_request(caller, request)
+        self.apply_request(entry, caller, request)
     }
 
     fn apply_request(
         &mut self,
+        entry: &LogEntry,
         caller: Option<Caller<'_>>,
         request: Request,
     ) -> Result<(), String> {
@@ -63,7 +68,9 @@ impl Replay {
                 self.propose(caller, Action::Command(delete));
             }
         } else if let Some(mut txn) = request.txn {
-            forget_reads(&mut txn);
+            if !self.are_reads_checked {
+                forget_reads(&mut txn);
+            }
             let txn = convert::txn(&txn).map_err(|status| status.message().to_owned())?;
             let txn = Command::Txn(txn);
             if self.allows_writes(txn.has_put()) {
@@ -88,12 +95,17 @@ impl Replay {
                 self.store.set_lease_left(checkpoint.id, checkpoint.remaining_ttl);
             }
         } else {
-            return self.change_auth(caller, request);
+            return self.change_auth(entry, caller, request);
         }
         Ok(())
     }
 
-    fn change_auth(&mut self, caller: Option<Caller<'_>>, request: Request) -> Result<(), String> {
+    fn change_auth(
+        &mut self,
+        entry: &LogEntry,
+        caller: Option<Caller<'_>>,
+        request: Request,
+    ) -> Result<(), String> {
         let mut change = |change| {
             // Only the user counts for these, not when it was authenticated.
             let auth_revision = self.store.auth().revision();
@@ -106,12 +118,14 @@ impl Replay {
             change(AuthChange::Disable);
         } else if let Some(add) = request.user_add {
             let has_password = !add.options.is_some_and(|options| options.no_password);
-            let hash = hash_of(&add.hashed_password, &add.password, has_password)?;
+            let hash = has_password
+                .then(|| hash_of(entry, &add.hashed_password, &add.password))
+                .transpose()?;
             let password = hash.as_deref().map(PasswordHash);
             change(AuthChange::UserAdd { name: &add.name, password });
         } else if let Some(changed) = request.user_change_password {
-            let hash = hash_of(&changed.hashed_password, &changed.password, true)?;
-            let password = PasswordHash(hash.as_deref().unwrap_or_default());
+            let hash = hash_of(entry, &changed.hashed_password, &changed.password)?;
+            let password = PasswordHash(&*hash);
             change(AuthChange::UserChangePassword { name: &changed.name, password });
         } else if let Some(delete) = request.user_delete {
             change(AuthChange::UserDelete { name: &delete.name });
@@ -176,17 +190,45 @@ fn forget_reads(txn: &mut pb::TxnRequest) {
 }
 
 /// The hash of a password. etcd 3.4 has the password itself in its log.
-fn hash_of(hashed: &str, password: &str, has_password: bool) -> Result<Option<String>, String> {
-    if !has_password {
-        return Ok(None);
-    }
+fn hash_of(entry: &LogEntry, hashed: &str, password: &str) -> Result<String, String> {
     if hashed.is_empty() {
-        let hash = bcrypt::hash(password, bcrypt::DEFAULT_COST);
-        return hash.map(Some).map_err(|error| error.to_string());
+        // Every member that is restored from this log has to get the same state, so the salt is
+        // made of the entry. A salt has to be unique, not secret.
+        let salt = u128::from(entry.request_id()) << 64 | u128::from(entry.index);
+        let hash = bcrypt::hash_with_salt(password, PASSWORD_COST, salt.to_be_bytes());
+        return hash.map(|hash| hash.to_string()).map_err(|error| error.to_string());
     }
     let hash = STANDARD.decode(hashed).ok().and_then(|hash| String::from_utf8(hash).ok());
-    hash.map(Some).ok_or_else(|| "invalid hash of a password".to_owned())
+    hash.ok_or_else(|| "invalid hash of a password".to_owned())
 }
+
+/// The default of `--bcrypt-cost`, in etcd and in raftd.
+const PASSWORD_COST: u32 = 10;
 
 /// etcd's shortest time to live with its default settings, in seconds.
 const LEASE_TTL_MIN: i64 = 2;
+
+#[cfg(test)]
+mod tests {
+    use raft_api::prost::Message as _;
+    use raft_etcd::RequestHeader;
+
+    use super::*;
+
+    #[test]
+    fn a_password_in_the_clear_gets_the_same_hash_on_each_member_and_a_salt_of_its_own() {
+        let hash_at = |index| {
+            let (name, password) = ("ann".to_owned(), "secret".to_owned());
+            let user_add = Some(pb::AuthUserAddRequest { name, password, ..Default::default() });
+            let header = Some(RequestHeader::default());
+            let data = Request { header, user_add, ..Request::default() }.encode_to_vec().into();
+            let mut replay = Replay::new(KvStore::new(), &[], [3, 4]);
+            replay.apply(&LogEntry { index, data, ..LogEntry::default() }).unwrap();
+            replay.finish().auth().password_of("ann").unwrap().unwrap().to_owned()
+        };
+        let hash = hash_at(5);
+        assert!(bcrypt::verify("secret", &hash).unwrap());
+        assert_eq!(hash, hash_at(5));
+        assert_ne!(hash, hash_at(6));
+    }
+}

@@ -1,4 +1,4 @@
-//! Data that etcd 3.4, 3.5 and 3.6 left on disks, compared with the answers that etcd itself gave
+//! Data that etcd 3.4 to 3.7 left on disks, compared with the answers that etcd itself gave
 //! after a restore and after a restart. `raft-etcd/tests/samples/README.md` says how they were
 //! made.
 
@@ -19,7 +19,7 @@ use super::etcd::{TakenOver, read_member, read_snapshot};
 use super::*;
 use crate::convert;
 
-const VERSIONS: [&str; 4] = ["3.4", "3.5", "3.6", "3.6-more"];
+const VERSIONS: [&str; 5] = ["3.4", "3.5", "3.6", "3.6-more", "3.7"];
 
 /// Unpacks a sample: `snapshot.db`, `expect.json` and the directory `member`.
 fn unpack(version: &str) -> TempDir {
@@ -147,7 +147,7 @@ fn a_snapshot_of_etcd_gives_the_answers_of_etcd() {
         let expect = fs::read(sample.path().join("expect.json")).unwrap();
         let expect: Value = serde_json::from_slice(&expect).unwrap();
         let TakenOver { store, notes, .. } =
-            read_snapshot(&sample.path().join("snapshot.db"), false).unwrap();
+            read_snapshot(&options(&sample, "@/snapshot.db").unwrap()).unwrap();
         check(&store, &expect["from_snapshot"], version);
         assert!(has_password(&store, "carol", "carol-password"), "{version}");
         assert!(notes.len() == 1 && notes[0].contains("had the alarm NOSPACE"), "{notes:?}");
@@ -162,8 +162,113 @@ fn a_stopped_member_of_etcd_gives_the_answers_of_etcd() {
         let sample = unpack(version);
         let expect = fs::read(sample.path().join("expect.json")).unwrap();
         let expect: Value = serde_json::from_slice(&expect).unwrap();
-        let TakenOver { store, .. } = read_member(sample.path()).unwrap();
+        let TakenOver { store, .. } =
+            read_member(&options(&sample, "--from-etcd-data-dir=@").unwrap()).unwrap();
         check(&store, &expect["from_member"], version);
         assert!(has_password(&store, "carol", "new-password"), "{version}");
+    }
+}
+
+/// The options of `raftd restore` with these words, in which `@` stands for the sample.
+fn options(sample: &TempDir, words: &str) -> Result<RestoreOptions, ConfigError> {
+    let words = format!(
+        "{words} --name=n1 --data-dir=@/restored --initial-cluster=n1=http://h:1 \
+         --initial-advertise-peer-urls=http://h:1 --initial-cluster-token=restored"
+    );
+    let path = sample.path().to_str().unwrap();
+    let words: Vec<String> = words.split(' ').map(|word| word.replace('@', path)).collect();
+    RestoreOptions::parse(&words, &[])
+}
+
+/// Restores with these words, and removes the new directory.
+fn restore_from(sample: &TempDir, words: &str) -> Result<Restored, String> {
+    let options = options(sample, words).map_err(|error| error.to_string())?;
+    let restored = restore(&options).map_err(|error| error.to_string())?;
+    fs::remove_dir_all(&options.config.data_dir).unwrap();
+    Ok(restored)
+}
+
+/// The log of etcd 3.4 has passwords in the clear, so the restore has to hash them.
+#[test]
+fn members_restored_from_one_directory_of_etcd_3_4_are_one_cluster() {
+    let sample = unpack("3.4");
+    let [one, two] = [(); 2].map(|()| restore_from(&sample, "--from-etcd-data-dir=@").unwrap());
+    assert_eq!(one.cluster, two.cluster);
+}
+
+/// etcd writes its database some time after its log, also the version of a new cluster.
+#[test]
+fn the_release_of_a_member_is_found_in_its_log_as_well() {
+    for (version, release) in [("3.5", [3, 5]), ("3.7", [3, 7])] {
+        let sample = unpack(version);
+        let mut member = raft_etcd::StoppedMember::open(sample.path()).unwrap();
+        assert_eq!(member.release(), release);
+        member.contents = raft_etcd::Contents::default();
+        member.entries =
+            raft_etcd::Log::read(&sample.path().join("member/wal"), 0).unwrap().entries;
+        // etcd 3.5 sets the version through its second API.
+        assert_eq!(member.release() == [3, 7], version == "3.7");
+    }
+}
+
+#[test]
+fn the_log_of_etcd_is_read_from_its_own_directory() {
+    let sample = unpack("3.6");
+    let expected = restore_from(&sample, "--from-etcd-data-dir=@").unwrap();
+    fs::rename(sample.path().join("member/wal"), sample.path().join("log")).unwrap();
+    for words in ["--from-etcd-data-dir=@", "--from-etcd-data-dir=@ --wal-dir=@/log"] {
+        let said = restore_from(&sample, words).unwrap_err();
+        assert!(said.contains("--from-etcd-wal-dir"), "{said}");
+    }
+    let found = restore_from(&sample, "--from-etcd-data-dir=@ --from-etcd-wal-dir=@/log");
+    assert_eq!(found, Ok(expected));
+    let said = restore_from(&sample, "@/snapshot.db --from-etcd-wal-dir=@/log").unwrap_err();
+    assert!(said.contains("needs --from-etcd-data-dir"), "{said}");
+}
+
+#[test]
+fn a_snapshot_that_lost_records_is_restored_only_if_the_loss_is_accepted() {
+    let sample = unpack("3.7");
+    for words in ["@/lost-page.db", "@/lost-page.db --skip-hash-check"] {
+        let said = restore_from(&sample, words).unwrap_err();
+        assert!(said.contains("has lost entries") && said.contains("--accept-data-loss"), "{said}");
+    }
+    let Restored { notes, .. } =
+        restore_from(&sample, "@/lost-page.db --accept-data-loss").unwrap();
+    let notes = notes.join("\n");
+    assert!(notes.contains("keys may be missing") && !notes.contains("complete"), "{notes}");
+
+    fs::copy(sample.path().join("lost-page.db"), sample.path().join("member/snap/db")).unwrap();
+    let said = restore_from(&sample, "--from-etcd-data-dir=@").unwrap_err();
+    assert!(said.contains("has lost entries"), "{said}");
+}
+
+#[test]
+fn one_copy_of_the_meta_data_is_enough_for_a_restore() {
+    let sample = unpack("3.6");
+    let mut file = fs::read(sample.path().join("snapshot.db")).unwrap();
+    file[..4096].fill(0);
+    fs::write(sample.path().join("zeroed.db"), file).unwrap();
+    let said = restore_from(&sample, "@/zeroed.db").unwrap_err();
+    assert!(said.contains("the hash at the end is that of another content"), "{said}");
+    assert_eq!(restore_from(&sample, "@/zeroed.db --skip-hash-check").unwrap().keys, 259);
+}
+
+#[test]
+fn what_is_given_in_place_of_a_snapshot_is_named_with_a_remedy() {
+    let sample = unpack("3.6");
+    let packed = concat!(env!("CARGO_MANIFEST_DIR"), "/../raft-etcd/tests/samples/3.6");
+    fs::copy(format!("{packed}/snapshot.db.gz"), sample.path().join("packed")).unwrap();
+    let (pipe, _writer) = io::pipe().unwrap();
+    let pipe = format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&pipe));
+    for (words, expected) in [
+        ("@", "--from-etcd-data-dir"),
+        ("@/member", "--from-etcd-data-dir"),
+        ("@/packed", "gzip -d"),
+        ("@/expect.json", "not a backup of raftd or etcd"),
+        (&pipe, "a pipe"),
+    ] {
+        let said = restore_from(&sample, words).unwrap_err();
+        assert!(said.contains(expected), "{words}: {said}");
     }
 }

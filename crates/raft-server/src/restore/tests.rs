@@ -1,8 +1,10 @@
 //! What `raftd restore` accepts, refuses and leaves behind.
 
 use bytes::Bytes;
-use raft_api::etcdserverpb as pb;
+use raft_api::prost::Message as _;
+use raft_api::{authpb, etcdserverpb as pb};
 use raft_backup::{Encoder, Header};
+use raft_etcd::{DatabaseWriter, Layout, bucket};
 use raft_kv::{Command, PutRequest, RangeRequest};
 use raft_runtime::{EntryId, GroupId, Index, Storage as _, Term};
 use tempfile::TempDir;
@@ -243,4 +245,36 @@ fn missing_and_wrong_flags_are_reported_together() {
     fewer.retain(|word| !word.contains("token"));
     let options = RestoreOptions::parse(&fewer, &variables).unwrap();
     assert_eq!(options.config.initial_cluster_token, "restored", "a variable tells it as well");
+}
+
+/// etcd lets a user log in with an empty password, and raftd does not.
+#[test]
+fn a_user_with_an_empty_password_is_named() {
+    let (mut layout, mut file) = (Layout::default(), Vec::new());
+    for _pass in 0..2 {
+        file.clear();
+        let mut writer = DatabaseWriter::new(&mut file, layout).unwrap();
+        writer.bucket(bucket::AUTH_USERS).unwrap();
+        let hash = |password| bcrypt::hash(password, 4).unwrap();
+        let slow = hash("").replace("$04$", "$31$");
+        for (name, hash) in [("ann", hash("secret")), ("bob", hash("")), ("eve", slow)] {
+            let (name, password) = (Bytes::from(name), hash.into());
+            let user = authpb::User { name: name.clone(), password, ..authpb::User::default() };
+            writer.put(name, user.encode_to_vec()).unwrap();
+        }
+        writer.bucket(bucket::KEY).unwrap();
+        layout = writer.finish().unwrap();
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let notes = restore_as(&directory, &file, 1, &["--skip-hash-check"]).unwrap().notes;
+    assert_eq!(notes.len(), 2, "{notes:?}");
+    assert!(notes[0].starts_with("user \"bob\" has an empty password"), "{notes:?}");
+    assert!(notes[1].starts_with("the passwords of 1 users were not checked"), "{notes:?}");
+}
+
+#[test]
+fn etcd_cannot_start_in_a_restored_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    restore_as(&directory, &sound(), 1, &[]).unwrap();
+    assert!(directory.path().join("n1/member").is_file());
 }
