@@ -1,6 +1,8 @@
 //! `snapshot`: backups of a cluster, saved, verified and looked at.
 //!
 //! * A file has its name when it is whole, durable and verified; until then it is `FILE.part`.
+//! * A true copy of a store that has lost records is kept as `FILE.damaged`: it may be all there
+//!   is, but must not replace a good backup.
 //! * Only an earlier backup is replaced, never another file.
 //! * `verify` and `inspect` only read a file.
 //!
@@ -17,11 +19,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use raft_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use raft_etcd::DatabaseError;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Streaming};
 
-use self::draft::Draft;
+use self::draft::{Draft, with_suffix};
 pub(crate) use self::file::{Facts, Unusable};
 use self::file::{inspect, read_whole};
 use self::restore::RestoreArgs;
@@ -82,7 +85,7 @@ const FORMAT_HEADER: &str = "raftd-backup-format";
 
 /// Verify a backup of raftd or etcd against its checksums.
 ///
-/// Reports the position of damage. Works offline.
+/// Reports the position of damage, and records that the database had lost before. Works offline.
 #[derive(Args, Debug)]
 #[command(after_help = "Exit codes:
   0  the backup is intact
@@ -154,9 +157,16 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
             ended.map_err(|_elapsed| CliError::NotSaved { file: file.clone(), limit })??
         }
     };
-    let facts =
-        read_whole(draft.settle()?).map_err(|error| CliError::NoBackup { endpoint, error })?;
-    draft.publish()?;
+    let facts = match read_whole(draft.settle()?) {
+        Ok(facts) => facts,
+        Err(error @ Unusable::Etcd(DatabaseError::Lost(_))) => {
+            let file = with_suffix(file, ".damaged");
+            draft.publish(&file)?;
+            return Err(CliError::Backup { file, error });
+        }
+        Err(error) => return Err(CliError::NoBackup { endpoint, error }),
+    };
+    draft.publish(file)?;
     Ok(Described { action: Action::Saved, file: file.into(), facts, version })
 }
 

@@ -33,6 +33,16 @@ async fn save(server: &Server, directory: &Path, more: &[&str]) -> Ended {
     run(&arguments, directory).await
 }
 
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../raft-etcd/tests/samples");
+
+/// A file that etcd made, unpacked.
+fn sample(name: &str) -> Vec<u8> {
+    let packed = fs::File::open(format!("{SAMPLES}/{name}.gz")).expect("it is a sample");
+    let mut bytes = Vec::new();
+    GzDecoder::new(packed).read_to_end(&mut bytes).expect("it is whole");
+    bytes
+}
+
 fn files(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).expect("it is there");
     let mut names: Vec<String> = entries
@@ -166,10 +176,7 @@ async fn verify_tells_good_from_damaged_and_from_unreadable() {
 /// Snapshots of etcd are saved, verified and described as well, with the numbers of etcdutl.
 #[tokio::test]
 async fn a_snapshot_of_etcd_is_a_backup() {
-    let sample = "../raft-etcd/tests/samples/3.6/snapshot.db.gz";
-    let packed = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(sample)).unwrap();
-    let mut etcd = Vec::new();
-    GzDecoder::new(packed).read_to_end(&mut etcd).unwrap();
+    let etcd = sample("3.6/snapshot.db");
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let server = Server::start().await.with_backup(&[&etcd[..100], &etcd[100..]], None);
@@ -186,7 +193,9 @@ async fn a_snapshot_of_etcd_is_a_backup() {
     let end = etcd.len() - 32;
     for (bytes, code, expected) in [
         (&etcd[..end], 3, "backup: a database of etcd without the hash that a snapshot has"),
-        (&etcd[..end - 4096], 3, "backup: a database of etcd without the hash"),
+        (&etcd[..end - 4096], 2, "backup: damaged at page 87: the file ends after"),
+        (&etcd[..5000], 2, "backup: damaged at page 1: the file ends after"),
+        (&etcd[..end + 31], 2, "backup: damaged: 360479 bytes are not whole pages and a hash"),
         (&[&etcd[..end], &[0; 32]].concat(), 2, "backup: damaged: the hash at the end is that of"),
     ] {
         fs::write(path.join("backup"), bytes).unwrap();
@@ -233,4 +242,65 @@ async fn inspect_shows_what_a_backup_says_of_itself() {
     fs::write(path.join("f"), &SOUND[..543]).expect("it can be written");
     let (code, _, stderr) = run(&["snapshot", "inspect", "f"], path).await;
     assert_eq!(code, 2, "{stderr}");
+}
+
+/// The hash is valid, because the database had lost the page before the snapshot was made.
+#[tokio::test]
+async fn a_snapshot_that_lost_records_is_not_good_and_replaces_no_backup() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, damaged) = (directory.path(), sample("3.7/lost-page.db"));
+    fs::write(path.join("backup"), sample("3.7/snapshot.db")).unwrap();
+    let server = Server::start().await.with_backup(&[&damaged], None);
+    let (code, _, stderr) = save(&server, path, &[]).await;
+    assert!(code == 2 && stderr.starts_with("error: backup.damaged: damaged"), "{stderr}");
+    assert_eq!(files(path), ["backup", "backup.damaged"]);
+    for command in ["verify", "status"] {
+        assert_eq!(run(&["snapshot", command, "backup"], path).await.0, 0);
+        let (code, stdout, stderr) = run(&["snapshot", command, "backup.damaged"], path).await;
+        assert_eq!((code, &stdout[..]), (2, ""), "{stderr}");
+        assert!(stderr.contains("keys may be missing"), "{stderr}");
+    }
+}
+
+#[tokio::test]
+async fn what_is_given_in_place_of_a_backup_is_named_with_a_remedy() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (packed, member) = (format!("{SAMPLES}/3.6/snapshot.db.gz"), format!("{SAMPLES}/3.6"));
+    for command in ["verify", "status"] {
+        for (file, expected) in [(&packed, "gzip -d"), (&member, "--from-etcd-data-dir")] {
+            let (code, _, stderr) = run(&["snapshot", command, file], directory.path()).await;
+            assert!(code == 3 && stderr.contains(expected), "{command}: {code} {stderr}");
+        }
+    }
+}
+
+/// Only the format of raftd can be verified from front to end.
+#[tokio::test]
+async fn a_pipe_is_verified_or_named() {
+    let etcd = sample("3.6/snapshot.db");
+    for (command, bytes, code) in
+        [("verify", SOUND, 0), ("status", SOUND, 3), ("verify", &etcd[..512], 3)]
+    {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        std::io::Write::write_all(&mut writer, bytes).unwrap();
+        drop(writer);
+        let mut raftctl = Command::new(env!("CARGO_BIN_EXE_raftctl"));
+        raftctl.env_clear().args(["snapshot", command, "/dev/stdin"]).stdin(reader);
+        let Output { status, stderr, .. } = raftctl.output().await.unwrap();
+        let said = String::from_utf8(stderr).unwrap();
+        assert!(status.code() == Some(code) && (code == 0 || said.contains("a pipe")), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn a_database_without_its_first_page_is_read_by_the_second() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, mut etcd) = (directory.path(), sample("3.6/snapshot.db"));
+    etcd[..4096].fill(0);
+    fs::write(path.join("snapshot"), &etcd).unwrap();
+    fs::write(path.join("db"), &etcd[..etcd.len() - 32]).unwrap();
+    let (code, _, stderr) = run(&["snapshot", "verify", "snapshot"], path).await;
+    assert!(code == 2 && stderr.contains("the hash at the end is that of another"), "{stderr}");
+    let (_, stdout, stderr) = run(&["snapshot", "status", "db"], path).await;
+    assert!(stdout.starts_with("f5526290, 398, 259, 360 kB\n"), "{stderr}");
 }

@@ -19,7 +19,6 @@ const PACE_BYTES: usize = 32 << 20;
 
 /// A file that is being saved. Dropping it removes it.
 pub(crate) struct Draft {
-    file: PathBuf,
     part: PathBuf,
     output: File,
     unsynced_bytes: usize,
@@ -30,9 +29,7 @@ impl Draft {
     /// Begins a file, unless there is one of this name that is no backup.
     pub(crate) fn create(file: &Path) -> Result<Self, CliError> {
         refuse_existing(file)?;
-        let mut name = file.file_name().unwrap_or_default().to_owned();
-        name.push(".part");
-        let part = file.with_file_name(name);
+        let part = with_suffix(file, ".part");
         let failed = |error| failed("create", &part, error);
         // The backup has all data in plaintext, so only its owner may read it.
         let mut options = OpenOptions::new();
@@ -44,7 +41,7 @@ impl Draft {
         // One that was left over may be older than this rule. On file systems without rights of
         // their own, such as FAT, there are none to take.
         _ = output.set_permissions(Permissions::from_mode(0o600));
-        Ok(Self { file: file.into(), part, output, unsynced_bytes: 0, is_published: false })
+        Ok(Self { part, output, unsynced_bytes: 0, is_published: false })
     }
 
     /// Adds bytes.
@@ -65,11 +62,11 @@ impl Draft {
     }
 
     /// Renames the complete file durably.
-    pub(crate) fn publish(mut self) -> Result<(), CliError> {
-        refuse_existing(&self.file)?;
-        fs::rename(&self.part, &self.file).map_err(|error| failed("rename", &self.part, error))?;
+    pub(crate) fn publish(mut self, file: &Path) -> Result<(), CliError> {
+        refuse_existing(file)?;
+        fs::rename(&self.part, file).map_err(|error| failed("rename", &self.part, error))?;
         self.is_published = true;
-        let parent = self.file.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
         let directory = parent.unwrap_or_else(|| Path::new("."));
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.map_err(|error| failed("sync", directory, error))
@@ -83,6 +80,13 @@ impl Drop for Draft {
             let _ = fs::remove_file(&self.part);
         }
     }
+}
+
+/// `backup.db` with `.part` is `backup.db.part`.
+pub(super) fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
+    let mut name = file.file_name().unwrap_or_default().to_owned();
+    name.push(suffix);
+    file.with_file_name(name)
 }
 
 fn refuse_existing(file: &Path) -> Result<(), CliError> {

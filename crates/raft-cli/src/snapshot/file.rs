@@ -7,7 +7,7 @@ use std::path::Path;
 
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, Header, Member, verify};
 use raft_core::{ClusterId, EntryId, Index, Term};
-use raft_etcd::{Contents, Database, DatabaseError, bucket, status, verify_hash};
+use raft_etcd::{Contents, Database, DatabaseError, bucket, check_path, status, verify_hash};
 use serde_json::Value;
 
 /// The facts about a backup.
@@ -57,6 +57,9 @@ impl From<Fault> for Unusable {
 
 impl From<DatabaseError> for Unusable {
     fn from(error: DatabaseError) -> Self {
+        if matches!(error, DatabaseError::Foreign) {
+            return Self::Raftd(Fault::Foreign { is_of_etcd: false });
+        }
         Self::Etcd(error)
     }
 }
@@ -65,26 +68,38 @@ impl From<DatabaseError> for Unusable {
 pub(super) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
     match verify(open(path)?) {
         Ok((header, hash)) => Ok(Facts::of_raftd(header, hash)),
-        Err(Fault::Foreign { is_of_etcd: true }) => {
+        // A database whose first page is damaged does not begin like one.
+        Err(Fault::Foreign { .. }) => {
+            check_path(path)?;
+            // The hash says nothing of a file that is no database, or is cut off.
+            let database = Database::open(open(path)?)?;
             let hash = verify_hash(open(path)?)?;
-            Ok(Facts { hash: Some(Hash(hash)), ..read_database(path)? })
+            Ok(Facts { hash: Some(Hash(hash)), ..read_database(database)? })
         }
-        Err(fault) => Err(fault.into()),
+        Err(fault) => {
+            // This format is verified from a pipe as well, but not from a directory.
+            if path.is_dir() {
+                check_path(path)?;
+            }
+            Err(fault.into())
+        }
     }
 }
 
 /// Reads the two ends of a backup of raftd, or a whole database, which has no header.
 pub(super) fn inspect(path: &Path) -> Result<Facts, Unusable> {
+    check_path(path)?;
     let mut input = open(path)?;
     let header = match Backup::open(&input) {
         Ok(backup) => backup.header().clone(),
-        Err(Fault::Foreign { is_of_etcd: true }) => {
+        Err(Fault::Foreign { .. }) => {
+            let database = Database::open(open(path)?)?;
             let hash = match verify_hash(&input) {
                 Ok(hash) => Some(Hash(hash)),
                 Err(DatabaseError::Hash { is_missing: true }) => None,
                 Err(error) => return Err(error.into()),
             };
-            return Ok(Facts { hash, ..read_database(path)? });
+            return Ok(Facts { hash, ..read_database(database)? });
         }
         Err(fault) => return Err(fault.into()),
     };
@@ -113,8 +128,7 @@ impl Facts {
     }
 }
 
-fn read_database(path: &Path) -> Result<Facts, Unusable> {
-    let mut database = Database::open(open(path)?)?;
+fn read_database(mut database: Database<File>) -> Result<Facts, Unusable> {
     let contents = Contents::read(&mut database)?;
     let status = status(&mut database)?;
     let mut members = Vec::new();

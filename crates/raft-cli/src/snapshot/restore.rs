@@ -48,6 +48,9 @@ pub(crate) struct RestoreArgs {
     /// Accept a database of etcd without a valid hash, such as a copy of member/snap/db
     #[arg(long, hide_short_help = true)]
     skip_hash_check: bool,
+    /// Accept a database of etcd that has lost records; keys may be missing or out of date
+    #[arg(long, hide_short_help = true)]
+    accept_data_loss: bool,
     /// Directory of the write-ahead log, if it is not in the data directory
     #[arg(long, value_name = "DIRECTORY", hide_short_help = true)]
     wal_dir: Option<OsString>,
@@ -74,6 +77,9 @@ impl RestoreArgs {
         let mut words = vec!["restore".into(), self.file.into()];
         if self.skip_hash_check {
             words.push("--skip-hash-check".into());
+        }
+        if self.accept_data_loss {
+            words.push("--accept-data-loss".into());
         }
         for (flag, value) in [
             ("--name", Some(self.name)),
