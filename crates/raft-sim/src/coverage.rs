@@ -45,7 +45,7 @@ named! {
         Pause = "pause and burst",
         /// A process is stopped cleanly, and started again.
         CleanStop = "clean stop",
-        /// An operator requests a campaign.
+        /// An operator asks a node to campaign, or its host keeps it from leading for a while.
         Campaign = "asked to campaign",
         /// An operator requests a membership change.
         Change = "membership change",

@@ -15,6 +15,7 @@ use crate::coverage::{Fault, Phase, Phases};
 use crate::disk::{CallFault, Crash, DamageKind, SimDisk};
 use crate::network::{Burst, place};
 use crate::oracle::{Check, Failure};
+use crate::seat::Leading;
 use crate::trace::What;
 use crate::world::World;
 use crate::world::event::{Event, Remedy};
@@ -164,7 +165,10 @@ impl World {
         if self.seats[seat].is_out || !self.carry_out(fault, seat) {
             return Ok(false);
         }
-        if fault == Fault::Campaign {
+        if fault == Fault::Campaign && self.choices.chance(Site::Nemesis, 300_000) {
+            self.avoid_leading(seat, true);
+            self.push(self.now + self.a_while(), Event::Mend(Remedy::Leading(seat)));
+        } else if fault == Fault::Campaign {
             self.campaign(seat)?;
         }
         if matches!(fault, Fault::Change | Fault::Transfer) {
@@ -341,12 +345,26 @@ impl World {
         let (id, now) = (machine.id, machine.clock.at(self.now));
         let Some(process) = machine.process_mut() else { return Ok(()) };
         let led = matches!(process.raft.state().role(), Role::Leader(_));
+        if process.leading == Leading::Left {
+            process.leading = Leading::Avoided;
+        }
         process.raft.campaign(now);
         if led && !matches!(process.raft.state().role(), Role::Leader(_)) {
             let text = format!("{id} led, was asked to campaign, and stepped down");
             return Err(Failure::of("leadership", id, text));
         }
         self.touched(seat)
+    }
+
+    /// The host of a node keeps it from leading, or allows it again.
+    pub(crate) fn avoid_leading(&mut self, seat: usize, avoids: bool) {
+        let Some(process) = self.seats[seat].process_mut() else { return };
+        process.raft.avoid_leading(avoids);
+        process.leading = if avoids { Leading::Avoided } else { Leading::Allowed };
+        if avoids {
+            let nodes = vec![self.seats[seat].id];
+            self.tell(|| What::Fault { nodes, text: "is kept from leading".to_owned() });
+        }
     }
 
     /// An operator sends a request to this node.
@@ -623,6 +641,7 @@ impl World {
                 self.seats[seat].disk.heal();
                 self.seats[seat].disk.set_short(self.swarm.disk.short);
             }
+            Remedy::Leading(seat) => self.avoid_leading(seat, false),
             Remedy::Swap => self.unswap(),
             Remedy::Power { seat, life, crash } => {
                 if self.seats[seat].life == life {

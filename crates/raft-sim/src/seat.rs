@@ -99,6 +99,7 @@ pub(crate) struct Process {
     /// When the timer event that counts will come.
     pub(crate) timer: Option<u64>,
     pub(crate) is_pump_due: bool,
+    pub(crate) leading: Leading,
     /// When the first thing happened to it that its lanes do not show yet.
     pub(crate) touched_at: Time,
     /// Callers that wait.
@@ -108,6 +109,16 @@ pub(crate) struct Process {
     pub(crate) queries: BTreeMap<Ticket, Bytes>,
     /// Of these, the ones that may be answered from an older state.
     pub(crate) bounded: BTreeSet<Ticket>,
+}
+
+/// Whether the host of a node lets it lead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Leading {
+    Allowed,
+    /// The node may still lead or campaign from before, or because an operator asked it to.
+    Avoided,
+    /// The node has followed since, and has to go on following.
+    Left,
 }
 
 /// What waits for the disk.

@@ -180,7 +180,10 @@ fn a_node_that_avoids_leading_starts_no_election_and_still_votes() {
     let mut node = Bench::with_log(3, 1, &[1]);
     node.raft.avoid_leading(true);
     let answers = node.hears(2, 1, append(at(1, 1), &[1], 1));
-    let says_unfit = |message: &raft_core::Message| matches!(&message.body, Body::AppendEntriesResponse(answer) if !answer.has_room);
+    let says_unfit = |message: &raft_core::Message| {
+        let Body::AppendEntriesResponse(answer) = &message.body else { return false };
+        !answer.has_room
+    };
     assert!(answers.iter().any(says_unfit), "the leader prefers another successor");
     node.hears(2, 1, Body::TimeoutNow);
     node.times_out();

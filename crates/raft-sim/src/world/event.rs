@@ -99,6 +99,8 @@ pub(crate) enum Remedy {
     Links(Vec<(NodeId, NodeId)>),
     Clock(usize),
     Disk(usize),
+    /// The host of this node lets it lead again.
+    Leading(usize),
     Swap,
     /// Not the end of a fault, but its second half: a process is killed while its disk is opened or
     /// closed.

@@ -18,7 +18,7 @@ use crate::coverage::{Phase, Phases};
 use crate::oracle::members::recorded;
 use crate::oracle::{Check, Failure, WriteFacts};
 use crate::script::Lane;
-use crate::seat::{ApplicationJob, DiskJob, DiskWork, Process};
+use crate::seat::{ApplicationJob, DiskJob, DiskWork, Leading, Process};
 use crate::trace::What;
 
 /// The one group of this version.
@@ -63,6 +63,21 @@ impl World {
 
     /// The oracle checks a node.
     fn look(&mut self, seat: usize) -> Check {
+        let id = self.seats[seat].id;
+        if let Some(process) =
+            self.seats[seat].process_mut().filter(|it| it.leading != Leading::Allowed)
+        {
+            let follows = matches!(process.raft.state().role(), raft_core::Role::Follower(_));
+            let has_others = process.raft.state().membership().voters().len() > 1;
+            let now = if follows { Leading::Left } else { Leading::Avoided };
+            if std::mem::replace(&mut process.leading, now) == Leading::Left
+                && !follows
+                && has_others
+            {
+                let text = format!("{id} campaigns although its host keeps it from leading");
+                return Err(Failure::of("leadership", id, text));
+            }
+        }
         let seat = &self.seats[seat];
         let Some(process) = seat.process() else { return Ok(()) };
         self.election_rules.sees(seat.id, process.raft.state(), seat.clock.at(self.now));
@@ -153,7 +168,8 @@ impl World {
         let known = recorded(process.raft.state().membership(), id);
         let is_stranger = known.is_some() && known != disk;
         let misses = !process.raft.state().log().holes().is_empty();
-        if is_stalled || is_stranger || misses || after == RoleName::Learner {
+        let declines = process.leading != Leading::Allowed;
+        if is_stalled || is_stranger || misses || declines || after == RoleName::Learner {
             self.election_rules.waits(id, now);
         }
         if after == RoleName::Leader && is_owed {

@@ -174,6 +174,7 @@ impl World {
         self.network.heal(self.now);
         for seat in 0..self.seats.len() {
             self.seats[seat].disk.heal();
+            self.avoid_leading(seat, false);
             self.seats[seat].effects_left = None;
             self.seats[seat].clock.set_rate(self.now, crate::clock::TRUE_RATE);
         }

@@ -18,7 +18,7 @@ use crate::choice::Site;
 use crate::coverage::{Fault, Phase, Phases};
 use crate::disk::Crash;
 use crate::oracle::{Check, Failure};
-use crate::seat::{DiskWork, Process, Recovering, Stage};
+use crate::seat::{DiskWork, Leading, Process, Recovering, Stage};
 use crate::trace::ProcessState;
 
 /// The cluster of every world.
@@ -216,6 +216,7 @@ impl World {
             is_applying: false,
             timer: None,
             is_pump_due: false,
+            leading: Leading::Allowed,
             touched_at: now,
             open: BTreeSet::new(),
             forgotten: BTreeSet::new(),
