@@ -30,8 +30,9 @@ use self::file::{inspect, read_whole};
 use self::restore::RestoreArgs;
 use crate::answers::{Action, Described};
 use crate::client::{Client, Connection};
-use crate::error::{CliError, Failure};
-use crate::output::{Format, Report, human_bytes};
+use crate::endpoint::Endpoint;
+use crate::error::{CallError, CliError, Failure};
+use crate::output::{Format, Report, human_bytes, remark};
 
 /// The commands about backups.
 #[derive(Debug, Subcommand)]
@@ -83,6 +84,9 @@ impl BackupFormat {
 /// The metadata that asks a server for a format.
 const FORMAT_HEADER: &str = "raftd-backup-format";
 
+/// The metadata of a backup that no quorum has confirmed.
+const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+
 /// Verify a backup of raftd or etcd against its checksums.
 ///
 /// Reports the position of damage, and records that the database had lost before. Works offline.
@@ -132,18 +136,43 @@ fn describe(
     Ok(Described { action, file: file.into(), facts, version: String::new() })
 }
 
-/// Saves a backup of the first endpoint that gives one.
+/// Begins a backup at the first endpoint that has a quorum, or else at the first that gives one.
+async fn begin(
+    client: &Client,
+    format: &'static str,
+) -> Result<(Endpoint, Streaming<SnapshotResponse>), CallError> {
+    let call = async |to: Connection| {
+        let mut request = Request::new(SnapshotRequest {});
+        request.metadata_mut().insert(FORMAT_HEADER, AsciiMetadataValue::from_static(format));
+        to.maintenance().snapshot(request).await
+    };
+    let is_unconfirmed =
+        |backup: &Response<_>| backup.metadata().contains_key(WITHOUT_QUORUM_HEADER);
+    let (mut endpoint, mut backup) = client.read_from(call).await?;
+    if is_unconfirmed(&backup) {
+        let others = client.endpoints().iter().filter(|other| **other != endpoint);
+        for other in others.cloned().collect::<Vec<_>>() {
+            let answer = client.with_endpoints(vec![other.clone()]).read(call).await;
+            if let Some(confirmed) = answer.ok().filter(|backup| !is_unconfirmed(backup)) {
+                (endpoint, backup) = (other, confirmed);
+                break;
+            }
+        }
+    }
+    if is_unconfirmed(&backup) {
+        remark(format_args!(
+            "warning: {endpoint} has no quorum, so the backup may lack acknowledged writes"
+        ));
+    }
+    Ok((endpoint, backup.into_inner()))
+}
+
+/// Saves a backup.
 async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
     let SaveArgs { file, format } = args;
     let mut draft = Draft::create(file)?;
     let saved = async {
-        let call = async |to: Connection| {
-            let mut request = Request::new(SnapshotRequest {});
-            let format = AsciiMetadataValue::from_static(format.name());
-            request.metadata_mut().insert(FORMAT_HEADER, format);
-            to.maintenance().snapshot(request).await.map(Response::into_inner)
-        };
-        let (endpoint, stream) = client.read_from(call).await?;
+        let (endpoint, stream) = begin(client, format.name()).await?;
         let received = receive(stream, &mut draft).await?;
         match received {
             Ok(version) => Ok((endpoint, version)),

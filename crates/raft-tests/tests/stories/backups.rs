@@ -236,3 +236,18 @@ async fn a_member_without_a_quorum_gives_a_backup() {
         cluster.launch(0);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn raftctl_prefers_the_backup_of_a_member_with_a_quorum() {
+    let cluster = Cluster::start(Settings { is_proxied: true, ..Settings::default() }).await;
+    cluster.client(0).read_local("k").await.unwrap();
+    cluster.network().isolate(0);
+    let client = cluster.client(1);
+    let revision = eventually("the majority writes", || client.write("k", "v")).await;
+    let file = cluster.dir().join("backup");
+    let mut save = tokio::process::Command::new(raft_tests::raftctl());
+    save.args(["--command-timeout=30s", "--endpoints", &cluster.urls().join(",")]);
+    let output = save.args(["snapshot", "save"]).arg(&file).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(read_database(&std::fs::read(file).unwrap()).0.revision, revision);
+}
