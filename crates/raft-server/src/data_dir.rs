@@ -10,6 +10,7 @@ use raft_runtime::{Identity, Membership, Restored};
 
 use crate::config::{Config, Scheme};
 use crate::identity::MemberId;
+use crate::marker::{CAUGHT_UP, CORRUPT};
 use crate::recover::act::{AUDIT, FENCE};
 
 /// Whether a member of etcd keeps its data here, and none of raftd does: an empty store beside it
@@ -193,7 +194,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 }
 
 /// What a member has in its data directory.
-const OURS: [&str; 10] = [
+const OURS: [&str; 12] = [
     "LOCK",
     "SUPER",
     "SUPER.new",
@@ -202,6 +203,8 @@ const OURS: [&str; 10] = [
     "quarantine",
     "fixtures",
     GUARD,
+    CAUGHT_UP,
+    CORRUPT,
     FENCE,
     AUDIT,
 ];

@@ -3,7 +3,7 @@
 //! * A member that has never caught up knows neither the data nor whether authentication is on.
 //! * A member that is behind a working leader catches up before it answers.
 //! * A member without a quorum answers with the data and the users that it has, as etcd does. The
-//!   users are never older than the data, so no key leaves under rules that it was not stored under.
+//!   users are never older than the data, so no new key leaves under old rules.
 //!
 //! Read next: `grpc/credentials.rs`, which asks before every call.
 

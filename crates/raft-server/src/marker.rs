@@ -57,6 +57,11 @@ pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
     [CAUGHT_UP, CORRUPT].into_iter().try_for_each(|name| write(directory, name, false))
 }
 
+/// Gives a copy of the data the alarm of the original.
+pub(crate) fn copy_alarm(from: &Path, to: &Path) -> io::Result<()> {
+    write(to, CORRUPT, from.join(CORRUPT).exists())
+}
+
 fn write(directory: &Path, name: &str, is_set: bool) -> io::Result<()> {
     let path = directory.join(name);
     if is_set {

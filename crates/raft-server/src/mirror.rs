@@ -67,10 +67,11 @@ pub(crate) fn command(request: CopyRequest, caller: Option<Caller<'_>>) -> Vec<u
 /// The revision in the answer to the command.
 pub(crate) fn revision_in(mut answer: Bytes) -> Result<i64, Status> {
     let malformed = |_| Status::internal("etcdserver: the answer to the mirror is too short");
-    match Code::from(i32::from(answer.try_get_u8().map_err(malformed)?)) {
-        Code::Ok => answer.try_get_i64_le().map_err(malformed),
-        code => Err(Status::new(code, String::from_utf8_lossy(&answer))),
+    let code = Code::from(i32::from(answer.try_get_u8().map_err(malformed)?));
+    if code != Code::Ok {
+        return Err(Status::new(code, String::from_utf8_lossy(&answer)));
     }
+    answer.try_get_i64_le().map_err(malformed)
 }
 
 impl Mirror {

@@ -1,8 +1,8 @@
 //! How much the store may hold, and what happens when it does.
 //!
 //! * A write that does not fit into the quota is refused. Deletes are always allowed, and what fits
-//!   is accepted, even if the alarm was not disarmed. The alarm is for clients that list alarms, and
-//!   is cleared a minute after the last refusal.
+//!   is accepted, even if the alarm was not disarmed. The alarm is for clients that list alarms,
+//!   and is cleared a minute after the last refusal.
 //! * Writes are refused before they are proposed, so a refused write was certainly not applied.
 //! * What a compaction made superfluous is freed piece by piece, also while nothing is written.
 

@@ -67,6 +67,9 @@ accepted too.
         Read the data directory of a stopped member of etcd in place of a backup. It is not changed.
   --from-etcd-wal-dir
         The directory that this member of etcd had as --wal-dir. Default: its member/wal.
+  --for-mirror 'false'
+        Let no lease expire until 'raftctl make-mirror --same-revisions' ends, or a client changes
+        a key or a lease. Give it for every member.
   --accept-data-loss 'false'
         Accept a database of etcd that has lost records. Keys may be missing or out of date.
 
@@ -86,6 +89,8 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// Number that is added to the revision. Default 0.
     pub bump_revision: u64,
+    /// Whether leases wait for a mirror.
+    pub is_for_mirror: bool,
     /// The member as it will be started.
     pub config: Box<Config>,
 }
@@ -121,6 +126,7 @@ impl RestoreOptions {
             parsed.problems.push(text.to_owned());
         }
         let skip_hash_check = parsed.is_on(SKIP_HASH_CHECK.name);
+        let is_for_mirror = parsed.is_on(FOR_MIRROR.name);
         serve_nowhere(&mut parsed);
         for (name, example) in NEEDED {
             if parsed.text(name).is_none() {
@@ -130,6 +136,10 @@ impl RestoreOptions {
             }
         }
         let bump_revision = parsed.number(&BUMP_REVISION, 0, (0, i64::MAX.unsigned_abs()));
+        if is_for_mirror && bump_revision > 0 {
+            let text = "--for-mirror needs the revisions of the source; remove --bump-revision";
+            parsed.problems.push(text.to_owned());
+        }
         let config = Config::check(parsed, warnings)?;
         if config.initial_cluster_state != ClusterState::New {
             let text = "--initial-cluster-state=existing joins a running cluster, but a restored \
@@ -139,7 +149,15 @@ impl RestoreOptions {
         let is_etcd_data_dir = data_dir.is_some();
         let file = data_dir.or_else(|| file.map(PathBuf::from)).unwrap_or_default();
         let config = Box::new(config);
-        Ok(Self { file, is_etcd_data_dir, etcd_wal_dir, skip_hash_check, bump_revision, config })
+        Ok(Self {
+            file,
+            is_etcd_data_dir,
+            etcd_wal_dir,
+            skip_hash_check,
+            bump_revision,
+            is_for_mirror,
+            config,
+        })
     }
 }
 
@@ -166,13 +184,14 @@ const FROM_DATA_DIR: Flag =
     Flag { name: "from-etcd-data-dir", kind: Kind::Value, example: "/var/lib/etcd" };
 const FROM_WAL_DIR: Flag =
     Flag { name: "from-etcd-wal-dir", kind: Kind::Value, example: "/var/lib/etcd-wal" };
+const FOR_MIRROR: Flag = Flag { name: "for-mirror", kind: Kind::Switch, example: "true" };
 const SKIP_HASH_CHECK: Flag = Flag { name: "skip-hash-check", kind: Kind::Switch, example: "true" };
 /// etcdutl needs it beside `--bump-revision`, which always does this here.
 const MARK_COMPACTED: Flag = Flag { name: "mark-compacted", kind: Kind::Switch, example: "true" };
 
 /// The flags that only this command has.
-const OWN: [Flag; 5] =
-    [BUMP_REVISION, FROM_DATA_DIR, FROM_WAL_DIR, SKIP_HASH_CHECK, MARK_COMPACTED];
+const OWN: [Flag; 6] =
+    [BUMP_REVISION, FOR_MIRROR, FROM_DATA_DIR, FROM_WAL_DIR, SKIP_HASH_CHECK, MARK_COMPACTED];
 
 /// The required flags: defaults could restore into the wrong cluster by accident.
 const NEEDED: [(&str, &str); 5] = [
@@ -396,7 +415,12 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
             }
         })?;
     }
-    let Source { machine, origin, hash, mut notes } = read(options)?;
+    let Source { machine, origin, mut hash, mut notes } = read(options)?;
+    if options.is_for_mirror {
+        machine.mirror.begin(&machine.store);
+        // A member that was restored without the flag has another state, and must not join.
+        hash[0] ^= 1;
+    }
     let bytes = machine.store.bytes();
     if config.quota.is_some_and(|quota| bytes > quota) {
         notes.push(format!(

@@ -69,6 +69,10 @@ fn unusable(config: &Config) -> Vec<String> {
         let path = config.data_dir.display().to_string();
         found.push(ServeError::EtcdDirectory { path }.to_string());
     }
+    if data_dir::is_mixed(&config.data_dir) {
+        let path = config.data_dir.display().to_string();
+        found.push(ServeError::MixedDirectory { path }.to_string());
+    }
     found
 }
 

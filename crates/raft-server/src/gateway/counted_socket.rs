@@ -38,8 +38,9 @@ impl Count {
         self.messages.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes a ping or a pong, which may arrive in the middle of a message. Its bytes stay reserved,
-    /// because the answers to a client that does not read pile up. Returns whether they fit.
+    /// Notes a ping or a pong, which may arrive in the middle of a message. Its bytes stay
+    /// reserved, because the answers to a client that does not read pile up. Returns whether they
+    /// fit.
     pub(super) fn end_control_frame(&self, payload_len: usize) -> bool {
         let len = CONTROL_HEADER_BYTES + payload_len as u64;
         let rest = self.unfinished.load(Ordering::Relaxed).saturating_sub(len);

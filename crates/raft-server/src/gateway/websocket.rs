@@ -101,7 +101,8 @@ async fn serve(
     (mut request, method): (Request<Body>, MethodDescriptor),
     (reservation, client): (Arc<Reservation>, Client),
 ) {
-    let bytes_max = text_bytes_max(services.member.config.message_bytes_max());
+    let message_bytes_max = services.member.config.message_bytes_max();
+    let bytes_max = text_bytes_max(message_bytes_max);
     let limits = WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_message_size(Some(bytes_max))
@@ -127,7 +128,7 @@ async fn serve(
     let mut stopping = services.member.stopping.subscribe();
     tokio::select! {
         () = answering => {}
-        () = receive((asked, &count), (&method, services.member.config.message_bytes_max()), messages) => {}
+        () = receive((asked, &count), (&method, message_bytes_max), messages) => {}
         () = asked_to_stop(&mut stopping) => {}
     }
 }

@@ -1,5 +1,6 @@
 //! What the node and the store know about themselves, copied into the metrics for each scrape.
 
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use raft_api::etcdserverpb::AlarmType;

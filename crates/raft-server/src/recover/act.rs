@@ -125,6 +125,7 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     keep_etcd_out(&part).map_err(failed(&part))?;
     let refounded =
         force_new_cluster(source, &mut target, cluster, plan.term).map_err(unfinished)?;
+    crate::marker::copy_alarm(plan.from, &part).map_err(failed(&part))?;
     let done = Recovered {
         cluster,
         number,

@@ -424,6 +424,15 @@ fn etcd_can_start_in_neither_directory_of_a_recovery() {
 }
 
 #[test]
+fn a_recovery_keeps_the_alarm_of_wrong_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = survivor(directory.path());
+    fs::write(options.data_dir.join(crate::marker::CORRUPT), "").unwrap();
+    said(&options);
+    assert!(directory.path().join("n1.recovered").join(crate::marker::CORRUPT).exists());
+}
+
+#[test]
 fn member_ids_are_shown_in_hexadecimal() {
     let own = log(&[(1, 1)], 9, 7, FIVE);
     let (report, lost) = (report(1, Ok(own.clone())), BTreeSet::new());

@@ -143,7 +143,7 @@ impl WatchStreamContext {
                     return Err(End::Refused(EtcdError::Stopped.into()));
                 }
                 () = self.with.answers.closed() => return Ok(()),
-                status = lost_leader.as_mut(), if self.with.needs_leader => return Err(status.into()),
+                status = lost_leader.as_mut(), if self.with.needs_leader => Err(status.into()),
                 Ok(()) = rules.changed() => self.check_all().await,
                 request = requests.message(), if !is_silent => {
                     let request = request?;

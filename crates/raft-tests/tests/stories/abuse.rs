@@ -359,8 +359,8 @@ async fn a_long_answer_in_json_counts_against_the_limit() {
     let head = format!("POST /v3/kv/range HTTP/1.1\r\ncontent-length: {}\r\n\r\n", body.len());
     stream.write_all((head + body).as_bytes()).await.unwrap();
     stream.read_u8().await.unwrap();
-    let held = metric(&cluster, "raftd_client_inflight_bytes ").await;
-    assert!(held > 16e6, "{held}");
+    let bytes = metric(&cluster, "raftd_client_inflight_bytes ").await;
+    assert!(bytes > 16e6, "{bytes}");
     drop(stream);
     nothing_is_held(&cluster).await;
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
-use raft_api::membership::{Readmit, change::Kind};
+use raft_api::membership::{Readmit, ShowRequest, change::Kind};
 use raft_api::tonic::{Code, Status};
 use raft_api::v3electionpb::LeaderRequest;
 use raft_server::auth::{ACCESS, Access, access_of};
@@ -101,7 +101,7 @@ async fn prepare(state: State) -> (Cluster, Client, usize) {
     let leader = cluster.leader().await;
     let client = cluster.client(leader);
     eventually("the disks are recorded", async || {
-        let members = client.show(Default::default()).await?.members;
+        let members = client.show(ShowRequest {}).await?.members;
         let is_recorded = members.iter().all(|member| !member.incarnation.is_empty());
         is_recorded.then_some(()).ok_or_else(|| Status::not_found("not yet"))
     })

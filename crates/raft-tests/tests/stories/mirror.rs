@@ -36,7 +36,7 @@ impl Pair {
         copy.kill_all().await;
         for member in 0..members {
             std::fs::remove_dir_all(copy.data_dir(member)).unwrap();
-            let words = ["restore", &file].map(str::to_owned);
+            let words = ["restore", &file, "--for-mirror"].map(str::to_owned);
             let restored = run(&[&words[..], &copy.arguments(member)].concat(), &[]).await;
             assert!(restored.status.success(), "{restored:?}");
             copy.launch(member);
@@ -245,7 +245,7 @@ async fn any_history_of_the_source_gives_an_equal_destination() {
 }
 
 /// A lease that its owner keeps alive stays in the copy, whether the source is silent for longer
-/// than any call waits or the command is killed. It runs there after the command has ended in order.
+/// than any call waits or the command is killed. It runs there after a regular end.
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_of_the_destination_run_only_after_the_mirror_has_ended() {
     let source = Cluster::of(1).await;
