@@ -106,11 +106,13 @@ impl RaftNode {
         self.state.common.uses_reserve = uses_reserve;
     }
 
-    /// Keeps this node from leading, or allows it again. It starts no election unless it is the
-    /// only voter or [`campaign`](Self::campaign) is called, and as a leader it hands over as soon
-    /// as another voter is fit to lead. It still votes and acknowledges entries.
+    /// Keeps this node from leading, or allows it again. It still votes and acknowledges entries.
+    /// It starts an election only as the only voter, or after the others have failed to elect a
+    /// leader for twice the longest election timeout. As a leader it offers no snapshot, and hands
+    /// over as soon as another voter is fit to lead.
     pub fn avoid_leading(&mut self, avoids: bool) {
         self.state.common.avoids_leading = avoids;
+        self.state.common.declined_at = None;
     }
 
     /// Reports that the connection to a peer was lost, possibly with messages.

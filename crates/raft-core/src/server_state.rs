@@ -57,6 +57,8 @@ pub(crate) struct ServerState {
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Whether the host wants this node not to lead.
     pub(crate) avoids_leading: bool,
+    /// When this node first left an election to the others, since it last heard a leader.
+    pub(crate) declined_at: Option<Time>,
     /// The latest time that the host passed in.
     pub(crate) now: Time,
     pub(crate) rng: Rng,
@@ -99,6 +101,7 @@ impl ServerState {
             has_disk_room: true,
             uses_reserve: None,
             avoids_leading: false,
+            declined_at: None,
             now: Time::ZERO,
             epoch,
             forwarding: Forwarding::new(me.node, boot, hard.term),
@@ -202,6 +205,14 @@ impl ServerState {
     /// Whether this node leaves elections to the other voters. A lone voter has no others.
     pub(crate) fn declines_to_campaign(&self) -> bool {
         self.avoids_leading && !self.is_lone_voter()
+    }
+
+    /// Whether this node lets one more election timeout pass. If the others elect no leader for two
+    /// of the longest timeouts, it may have the only complete log: then it campaigns to hand over.
+    pub(crate) fn waits_for_others(&mut self) -> bool {
+        let patience = 2 * self.config.election_timeout_max;
+        self.declines_to_campaign()
+            && self.now.since(*self.declined_at.get_or_insert(self.now)) < patience
     }
 
     /// Whether this node is a good choice for a leader that hands over. Its answers say so.

@@ -219,8 +219,9 @@ impl Raft {
     }
 
     /// Keeps this node from leading until it stops, or allows it again: for an application that
-    /// finds its state to be wrong. The node starts no election unless it is the only voter, and as
-    /// a leader it hands over as soon as another voter is fit to lead. It still votes.
+    /// finds its state to be wrong. The node still votes, and campaigns only if the others cannot
+    /// elect a leader without it. As a leader it offers no snapshot, and hands over as soon as
+    /// another voter is fit to lead.
     pub fn avoid_leading(&self, avoids: bool) {
         self.node.events.push(HostEvent::AvoidLeading(avoids));
     }

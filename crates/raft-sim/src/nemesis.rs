@@ -345,7 +345,7 @@ impl World {
         let (id, now) = (machine.id, machine.clock.at(self.now));
         let Some(process) = machine.process_mut() else { return Ok(()) };
         let led = matches!(process.raft.state().role(), Role::Leader(_));
-        if process.leading == Leading::Left {
+        if let Leading::Left(_) = process.leading {
             process.leading = Leading::Avoided;
         }
         process.raft.campaign(now);

@@ -117,8 +117,8 @@ pub(crate) enum Leading {
     Allowed,
     /// The node may still lead or campaign from before, or because an operator asked it to.
     Avoided,
-    /// The node has followed since, and has to go on following.
-    Left,
+    /// The node has followed since this time, and has to leave elections to the others at first.
+    Left(Time),
 }
 
 /// What waits for the disk.

@@ -218,6 +218,7 @@ impl Follower {
         }
         common.heard_leader = Some(common.now);
         self.reset_election_timer(common);
+        common.declined_at = None;
         true
     }
 
@@ -440,7 +441,7 @@ impl Follower {
             self.reset_election_timer(common);
             return Transition::Stay;
         }
-        if common.declines_to_campaign() {
+        if common.waits_for_others() {
             self.reset_election_timer(common);
             return Transition::Stay;
         }
@@ -464,6 +465,7 @@ impl Follower {
 
     /// The leader is gone, or this node is no longer a follower.
     pub(super) fn leave(&mut self, common: &mut ServerState, out: &mut Outbox) {
+        common.declined_at = None;
         for payload in mem::take(&mut self.outgoing) {
             let origin = payload.origin().expect("what is forwarded carries its origin");
             common.forwarding.refused(origin.ticket, RefusedProposal::NotLeader, out);

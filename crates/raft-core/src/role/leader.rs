@@ -530,6 +530,8 @@ impl Leader {
                         has_entries |= !request.slice.is_empty();
                         common.send(out, *peer, progress.epoch(), Body::AppendEntries(request));
                     }
+                    // The state of this node may be wrong, and must not spread.
+                    Step::Offer(_) if common.avoids_leading => {}
                     Step::Offer(offer) => {
                         common.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
                     }

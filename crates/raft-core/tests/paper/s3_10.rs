@@ -204,3 +204,16 @@ fn a_leader_that_avoids_leading_hands_over() {
     leader.raft.avoid_leading(true);
     assert_eq!(words(&leader.times_out()).len(), 1);
 }
+
+/// The dead leader may have sent its last entry to this node alone, which then refuses every vote.
+#[test]
+fn a_node_that_avoids_leading_campaigns_when_the_others_elect_no_leader() {
+    let mut node = Bench::with_log(3, 1, &[1]);
+    node.raft.avoid_leading(true);
+    let mut timeouts = 0;
+    while node.role() == RoleName::Follower && timeouts < 100 {
+        node.times_out();
+        timeouts += 1;
+    }
+    assert!((3..=6).contains(&timeouts), "{timeouts}");
+}

@@ -61,23 +61,28 @@ impl World {
         Ok(())
     }
 
-    /// The oracle checks a node.
-    fn look(&mut self, seat: usize) -> Check {
-        let id = self.seats[seat].id;
-        if let Some(process) =
-            self.seats[seat].process_mut().filter(|it| it.leading != Leading::Allowed)
-        {
-            let follows = matches!(process.raft.state().role(), raft_core::Role::Follower(_));
-            let has_others = process.raft.state().membership().voters().len() > 1;
-            let now = if follows { Leading::Left } else { Leading::Avoided };
-            if std::mem::replace(&mut process.leading, now) == Leading::Left
-                && !follows
-                && has_others
-            {
+    /// A follower that its host keeps from leading gives the others two election timeouts.
+    fn check_avoided_leading(&mut self, seat: usize) -> Check {
+        let patience = 2 * Duration::from_nanos(self.swarm.election_max_ns());
+        let (id, now) = (self.seats[seat].id, self.seats[seat].clock.at(self.now));
+        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+        let follows = matches!(process.raft.state().role(), raft_core::Role::Follower(_));
+        let has_others = process.raft.state().membership().voters().len() > 1;
+        process.leading = match (process.leading, follows) {
+            (Leading::Left(since), false) if has_others && now.since(since) < patience => {
                 let text = format!("{id} campaigns although its host keeps it from leading");
                 return Err(Failure::of("leadership", id, text));
             }
-        }
+            (Leading::Avoided, true) => Leading::Left(now),
+            (Leading::Left(_), false) => Leading::Avoided,
+            (same, _) => same,
+        };
+        Ok(())
+    }
+
+    /// The oracle checks a node.
+    fn look(&mut self, seat: usize) -> Check {
+        self.check_avoided_leading(seat)?;
         let seat = &self.seats[seat];
         let Some(process) = seat.process() else { return Ok(()) };
         self.election_rules.sees(seat.id, process.raft.state(), seat.clock.at(self.now));
