@@ -167,6 +167,10 @@ pub struct Events {
     next: u64,
 }
 
+// Programs for 0.1.0 may move a subscription into `catch_unwind`. It only reads what it shares.
+impl std::panic::UnwindSafe for Events {}
+impl std::panic::RefUnwindSafe for Events {}
+
 impl Events {
     pub(crate) fn new(shared: Arc<Shared>, ended: watch::Receiver<Option<End>>) -> Self {
         let count = shared.event_log.count.subscribe();
