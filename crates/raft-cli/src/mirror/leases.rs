@@ -35,12 +35,14 @@ impl Leases {
         source: &Link<'_>,
         destination: &Link<'_>,
     ) -> Result<Vec<Lease>, CallError> {
+        // A lease that is named later may be missing in the lists, and belongs to the next round.
+        let named = self.named.take();
         // In this order, a lease that only the destination lists has ended in the source.
         let copied = list(destination).await?;
         let alive = list(source).await?;
         let mut changes: Vec<Lease> =
             copied.difference(&alive).map(|id| Lease { id: *id, ttl: 0 }).collect();
-        for id in self.doubtful(&alive, &copied) {
+        for id in self.doubtful(&alive, |id| !copied.contains(id) || named.contains(id)) {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let call = async |to: Connection| to.lease().lease_time_to_live(request).await;
             // A lease that has ended since the list has no granted time, which ends it here, too.
@@ -50,8 +52,7 @@ impl Leases {
     }
 
     /// The leases to ask for: all at first, later the new and the named ones, and some in turn.
-    fn doubtful(&self, alive: &BTreeSet<i64>, copied: &BTreeSet<i64>) -> BTreeSet<i64> {
-        let named = self.named.take();
+    fn doubtful(&self, alive: &BTreeSet<i64>, is_news: impl Fn(&i64) -> bool) -> BTreeSet<i64> {
         let Some(mut asked) = self.asked.replace(Some(BTreeSet::new())) else {
             return alive.clone();
         };
@@ -60,9 +61,7 @@ impl Leases {
             asked.extend(&in_turn);
             self.asked.replace(Some(asked));
         }
-        let is_doubtful =
-            |id: &&i64| !copied.contains(id) || named.contains(id) || in_turn.contains(id);
-        alive.iter().filter(is_doubtful).copied().collect()
+        alive.iter().copied().filter(|id| is_news(id) || in_turn.contains(id)).collect()
     }
 }
 

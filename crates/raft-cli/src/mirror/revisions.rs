@@ -36,7 +36,8 @@ pub(super) async fn run(source: &Client, destination: &Client) -> Result<(), Cli
     let (source, destination) =
         (Link::new(source, "source"), Link::new(destination, "destination"));
     let cluster = header(&source).await?.cluster_id;
-    let mirror = Mirror { source, destination, copied: Cell::new(0), leases: Leases::default() };
+    let (copied, newest) = (Cell::new(0), Cell::new(0));
+    let mirror = Mirror { source, destination, copied, newest, leases: Leases::default() };
     mirror.begin().await?;
     let mut stop = Stop::new()?;
     let (arrived, waiting) = channel(RESPONSES_MAX);
@@ -61,6 +62,8 @@ struct Mirror<'a> {
     destination: Link<'a>,
     /// The revision that the destination has confirmed last.
     copied: Cell<i64>,
+    /// The newest revision that the source is known to have.
+    newest: Cell<i64>,
     leases: Leases,
 }
 
@@ -103,15 +106,26 @@ impl Mirror<'_> {
         }
     }
 
-    /// Lets the leases of the destination run, unless it is behind a source that still answers.
+    /// Copies the leases once more, and lets them run unless the destination is known to be behind.
     /// Returns whether they run.
-    async fn end(&self) -> Result<bool, CallError> {
-        let copied = header(&self.destination).await?.revision;
-        let source = timeout(END_TIME_MAX / 2, header(&self.source)).await;
-        if matches!(source, Ok(Ok(source)) if source.revision > copied) {
+    async fn end(&self) -> Result<bool, CliError> {
+        let last_round = async {
+            self.copy_leases().await?;
+            self.note(header(&self.source).await?.revision);
+            Ok::<_, CliError>(())
+        };
+        if !matches!(timeout(END_TIME_MAX / 2, last_round).await, Ok(Ok(()))) {
+            remark("warning: changes of the source since the last report may be missing");
+        }
+        if header(&self.destination).await?.revision < self.newest.get() {
             return Ok(false);
         }
-        self.step(Step::End(End {})).await.map(|_| true)
+        self.step(Step::End(End {})).await?;
+        Ok(true)
+    }
+
+    fn note(&self, revision: i64) {
+        self.newest.set(self.newest.get().max(revision));
     }
 
     /// Passes on the events of the source. A response holds whole revisions.
@@ -122,6 +136,7 @@ impl Mirror<'_> {
         loop {
             let followed =
                 follow(self.source.client, request.clone(), Progress::NEVER, async |told| {
+                    self.note(told.header.map_or(0, |header| header.revision));
                     Ok(arrived.send(told.events.clone()).await.is_ok())
                 });
             match followed.await {
@@ -150,23 +165,50 @@ impl Mirror<'_> {
     /// number is older than the comparison of the leases, and the second one is newer: if they are
     /// equal, the leases were compared at that revision.
     async fn report(&self, cluster: u64) -> Result<(), CliError> {
+        let mut counted = self.copied.get();
         loop {
             let copied = self.copied.get();
-            let changes = self.leases.compare(&self.source, &self.destination).await?;
-            let mut batches = changes.chunks(LEASES_MAX);
-            // Even an empty batch shows that the destination still follows.
-            for leases in [batches.next().unwrap_or_default()].into_iter().chain(batches) {
-                self.send(&Batch { events: Vec::new(), leases: leases.to_vec() }).await?;
-            }
+            self.copy_leases().await?;
             let source = header(&self.source).await?;
             if source.cluster_id != cluster || source.revision < copied {
                 return Err(differs("the source was replaced by another cluster, or set back"));
+            }
+            self.note(source.revision);
+            if source.revision == copied && core::mem::replace(&mut counted, copied) != copied {
+                self.compare_counts(copied).await?;
             }
             if !say_line(&format!("revision {copied} of {}", source.revision))? {
                 return Ok(());
             }
             sleep(REPORT_INTERVAL).await;
         }
+    }
+
+    async fn copy_leases(&self) -> Result<(), CliError> {
+        let changes = self.leases.compare(&self.source, &self.destination).await?;
+        let mut batches = changes.chunks(LEASES_MAX);
+        // Even an empty batch shows that the destination still follows.
+        for leases in [batches.next().unwrap_or_default()].into_iter().chain(batches) {
+            self.send(&Batch { events: Vec::new(), leases: leases.to_vec() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds a deletion that the source did not send: some versions of etcd omit those of the
+    /// revision at which they were compacted.
+    async fn compare_counts(&self, revision: i64) -> Result<(), CliError> {
+        let all = RangeRequest { count_only: true, ..everything() };
+        let (there, here) =
+            tokio::try_join!(range(&self.source, &all), range(&self.destination, &all))?;
+        let is_at =
+            |answer: &RangeResponse| answer.header.is_some_and(|at| at.revision == revision);
+        if is_at(&there) && is_at(&here) && there.count != here.count {
+            return Err(differs(&format!(
+                "the source has {} keys at revision {revision}, the destination {}",
+                there.count, here.count
+            )));
+        }
+        Ok(())
     }
 
     /// Sends a batch in parts, and returns the revision of the destination afterwards.
@@ -233,4 +275,4 @@ const RESPONSES_MAX: usize = 128;
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time for the last step after a signal.
-const END_TIME_MAX: Duration = Duration::from_secs(4);
+const END_TIME_MAX: Duration = Duration::from_secs(6);

@@ -70,6 +70,11 @@ async fn start_mirror(source: &Cluster, copy: &Cluster) -> (Child, Lines<BufRead
     (mirror, reports)
 }
 
+fn interrupt(mirror: &Child) {
+    let pid = Pid::from_raw(mirror.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+}
+
 async fn next_report(reports: &mut Lines<BufReader<ChildStdout>>) -> String {
     let line = timeout(PATIENCE, reports.next_line()).await.expect("the command reports");
     line.unwrap().expect("the command runs")
@@ -277,8 +282,7 @@ async fn leases_of_the_destination_run_only_after_the_mirror_has_ended() {
     let copy = pair.copy.client(0);
     assert_eq!(copy.read("leader").await.unwrap().as_deref(), Some("me"));
 
-    let pid = Pid::from_raw(pair.mirror.id().unwrap().cast_signed()).unwrap();
-    kill_process(pid, Signal::INT).unwrap();
+    interrupt(&pair.mirror);
     assert!(pair.mirror.wait().await.unwrap().success());
     ended(&copy, 7).await;
     assert_eq!(copy.read("leader").await.unwrap(), None);
@@ -301,4 +305,33 @@ async fn a_destination_that_a_client_wrote_to_is_never_called_level() {
     let output = timeout(PATIENCE, output).await.unwrap().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(output.stdout.is_empty() && said.contains("has other keys"), "{said}");
+}
+
+/// The destination has no room, so the command knows of a revision that it has not copied.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_that_is_stopped_while_it_is_behind_can_be_continued() {
+    let mut pair = Pair::of(Cluster::of(1).await, 1).await;
+    let alarm =
+        |action| pb::AlarmRequest { action, member_id: 0, alarm: pb::AlarmType::Nospace.into() };
+    pair.copy.client(0).alarm(alarm(1)).await.unwrap();
+    pair.source.client(0).write("k", "v").await.unwrap();
+    let mut remarks = BufReader::new(pair.mirror.stderr.take().unwrap()).lines();
+    let mut remarked = async |text: &str| {
+        while !timeout(PATIENCE, remarks.next_line())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap()
+            .contains(text)
+        {}
+    };
+    remarked("waiting for the destination").await;
+    pair.source.kill(0).await;
+    interrupt(&pair.mirror);
+    remarked("run this command again").await;
+
+    pair.source.restart(0).await;
+    pair.copy.client(0).alarm(alarm(2)).await.unwrap();
+    (pair.mirror, pair.reports) = start_mirror(&pair.source, &pair.copy).await;
+    pair.level().await;
 }
