@@ -135,11 +135,8 @@ pub(crate) async fn begin(
     member.must_have_right_data()?;
     let permit = Arc::clone(&member.backups).try_acquire_owned();
     let permit = permit.map_err(|_| Status::from(EtcdError::TooManyRequests))?;
-    let has_quorum = member.read_index_or(|freshness| freshness == Freshness::CutOff).await;
-    let has_quorum = has_quorum == Ok(true);
-    if !has_quorum {
-        member.must_have_caught_up().await?;
-    }
+    let gives_up = |freshness| matches!(freshness, Freshness::CutOff | Freshness::Excluded);
+    let has_quorum = member.read_index_or(gives_up).await.map_err(|error| read_refused(&error))?;
     let (store, announced) = (member.store.clone(), member.announced.clone());
     let machine = Machine { store, announced, ..Machine::default() };
     let frozen = member.raft.inspect(Consistency::Stale, move |applied| {
@@ -148,6 +145,7 @@ pub(crate) async fn begin(
     });
     let frozen = frozen.await.map_err(|error| read_refused(&error))?;
     let frozen = frozen.map_err(|halt| Status::internal(format!("etcdserver: {halt}")))?;
+    member.must_not_be_excluded()?;
     // The store is frozen, so the users that decide from here on are not older than the backup.
     member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
     let (sender, receiver) = mpsc::channel(MESSAGES_MAX);

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raft_api::EtcdError;
 use raft_api::tonic::Status;
 use raft_runtime::{Consistency, ReadError};
 use tokio::sync::{SetOnce, watch};
@@ -29,6 +28,8 @@ pub(crate) enum Freshness {
     Behind,
     /// The member has caught up with the present leader, and keeps up.
     Current,
+    /// The member has applied all that it knows of, and has just lost its leader.
+    Electing,
     /// The member has applied all that it knows of, and reaches no quorum.
     CutOff,
     /// The other members refuse the disk of this one, or have removed it.
@@ -42,6 +43,8 @@ pub(crate) struct CatchUp {
     freshness: watch::Sender<Freshness>,
     /// The term in which the member is current, or zero. Reads load it without a lock.
     current_in: AtomicU64,
+    /// The number of refusals by peers when the member last caught up. Those no longer count.
+    old_refusals: AtomicU64,
     /// Whether the member has ever caught up with this data directory.
     once: Marker,
     /// Set when this process has caught up for the first time.
@@ -52,7 +55,13 @@ impl CatchUp {
     pub(crate) fn new(once: Marker) -> Self {
         let first = if once.is_set() { Freshness::Behind } else { Freshness::Empty };
         let (freshness, current_in) = (watch::Sender::new(first), AtomicU64::new(0));
-        Self { freshness, current_in, once, since_start: SetOnce::new() }
+        Self {
+            freshness,
+            current_in,
+            old_refusals: AtomicU64::new(0),
+            once,
+            since_start: SetOnce::new(),
+        }
     }
 
     /// Wakes an open stream soon after anything changed that its permission depends on.
@@ -86,13 +95,15 @@ impl Member {
     }
 
     async fn wait_until_caught_up(&self) -> Result<(), Status> {
-        let is_decided = |freshness| matches!(freshness, Freshness::CutOff | Freshness::Excluded);
+        let is_decided = |freshness| {
+            matches!(freshness, Freshness::Electing | Freshness::CutOff | Freshness::Excluded)
+        };
         let limit = (QUIET_TIMEOUTS + 1) * self.config.election_timeout;
         if timeout(limit, self.read_index_or(is_decided)).await == Ok(Ok(true)) {
             return Ok(());
         }
         match self.freshness() {
-            Freshness::Current | Freshness::CutOff => Ok(()),
+            Freshness::Current | Freshness::Electing | Freshness::CutOff => Ok(()),
             Freshness::Behind => Err(Status::unavailable(
                 "etcdserver: this member is behind its cluster; use another member",
             )),
@@ -114,24 +125,25 @@ impl Member {
         }
     }
 
-    /// Refuses, without waiting, at a member that cannot know the users of its cluster.
+    /// Refuses, without waiting, at a member that has not compared its users with those of its
+    /// cluster since its start, unless it has no quorum to compare them with.
     pub(crate) fn must_know_users(&self) -> Result<(), Status> {
         match self.freshness() {
-            Freshness::Behind | Freshness::Current | Freshness::CutOff => Ok(()),
-            Freshness::Empty | Freshness::Excluded => Err(self.has_no_data()),
+            Freshness::Current | Freshness::Electing | Freshness::CutOff => Ok(()),
+            Freshness::Behind if self.catch_up.since_start.initialized() => Ok(()),
+            Freshness::Behind | Freshness::Empty | Freshness::Excluded => Err(self.has_no_data()),
         }
     }
 
-    /// Refuses a call that goes through the log at a member that the others exclude. Nothing was
-    /// proposed yet, so the error may say that the call was not applied.
-    pub(crate) fn must_not_be_excluded(&self) -> Result<(), EtcdError> {
-        if self.freshness() == Freshness::Excluded { Err(EtcdError::NoLeader) } else { Ok(()) }
+    /// Refuses at a member that the others exclude, where no call can succeed.
+    pub(crate) fn must_not_be_excluded(&self) -> Result<(), Status> {
+        if self.freshness() == Freshness::Excluded { Err(self.has_no_data()) } else { Ok(()) }
     }
 
     fn has_no_data(&self) -> Status {
         Status::unavailable(if self.is_removed() && self.catch_up.once.is_set() {
             "etcdserver: this member was removed from its cluster; use another member"
-        } else if removal::refusal(self).is_some() {
+        } else if self.is_refused() {
             "etcdserver: the other members refuse the data directory of this one; use another \
              member, and run raftctl member readmit there"
         } else {
@@ -149,6 +161,18 @@ impl Member {
         let channel = &self.catch_up.freshness;
         channel
             .send_if_modified(|old| std::mem::replace(old, freshness) != freshness || has_changed);
+    }
+
+    /// Whether a peer has refused the disk of this member since it last caught up. The refusal of a
+    /// peer that is down stays on record after a readmission.
+    fn is_refused(&self) -> bool {
+        removal::refusal(self).is_some()
+            && self.refusals() > self.catch_up.old_refusals.load(Ordering::Relaxed)
+    }
+
+    fn refusals(&self) -> u64 {
+        let peers = self.raft.metrics().network().peers.into_values();
+        peers.filter_map(|peer| Some(peer.refused_by?.times)).sum()
     }
 
     fn is_fetching_snapshot(&self) -> bool {
@@ -172,7 +196,10 @@ pub(crate) async fn follow_cluster(member: Arc<Member>) {
             never = judge_unconfirmed(&member, &mut rules) => match never {},
         };
         member.catch_up.current_in.store(term, Ordering::Release);
-        keep_up(&member, term, &mut rules).await;
+        tokio::select! {
+            () = falls_behind(&member) => {}
+            () = loses_leader(&member, term, &mut rules) => {}
+        }
         member.catch_up.current_in.store(0, Ordering::Release);
     }
 }
@@ -188,6 +215,7 @@ async fn confirm(member: &Arc<Member>) -> u64 {
             sleep(member.config.heartbeat_interval).await;
             continue;
         }
+        member.catch_up.old_refusals.store(member.refusals(), Ordering::Relaxed);
         if member.catch_up.since_start.set(()).is_ok() && !member.catch_up.once.is_set() {
             member.catch_up.once.set(true).await;
         }
@@ -217,37 +245,42 @@ async fn judge_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::
         }
         let has_lost_leader = last.1.is_none() && member.catch_up.since_start.initialized();
         let has_caught_up = member.catch_up.once.is_set();
-        let freshness =
-            if removal::refusal(member).is_some() || has_caught_up && member.is_removed() {
-                Freshness::Excluded
-            } else if !has_caught_up {
-                Freshness::Empty
-            } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
-                Freshness::Behind
-            } else if has_lost_leader || is_quiet {
-                Freshness::CutOff
-            } else {
-                Freshness::Behind
-            };
+        let freshness = if member.is_refused() || has_caught_up && member.is_removed() {
+            Freshness::Excluded
+        } else if !has_caught_up {
+            Freshness::Empty
+        } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
+            Freshness::Behind
+        } else if is_quiet {
+            Freshness::CutOff
+        } else if has_lost_leader {
+            Freshness::Electing
+        } else {
+            Freshness::Behind
+        };
         member.publish(freshness, rules);
         sleep(member.config.heartbeat_interval).await;
     }
 }
 
-/// Returns when this member is no longer current.
-async fn keep_up(member: &Member, term: u64, rules: &mut Rules) {
-    let (mut committed, mut noted_at) = (member.raft.commit_index(), Instant::now());
+/// Returns when a read index takes longer than an election timeout. A follower that gets entries
+/// slowly applies all that it has, so only the leader can tell it that it is behind.
+async fn falls_behind(member: &Member) {
+    let raft = member.raft.with_timeout(member.config.election_timeout);
     loop {
-        member.publish(Freshness::Current, rules);
-        sleep(member.config.heartbeat_interval).await;
-        if member.raft.applied_index() >= committed {
-            (committed, noted_at) = (member.raft.commit_index(), Instant::now());
-        }
-        let is_led = member.raft.leader().is_some() && member.raft.term().get() == term;
-        let is_slow = noted_at.elapsed() > member.config.election_timeout;
-        if !is_led || is_slow || member.is_fetching_snapshot() || member.is_removed() {
+        sleep(member.config.election_timeout).await;
+        if raft.barrier(Consistency::Linearizable).await.is_err() {
             return;
         }
+    }
+}
+
+/// Publishes that this member is current, until the leader of this term is no longer its leader.
+async fn loses_leader(member: &Member, term: u64, rules: &mut Rules) {
+    while member.raft.leader().is_some() && member.raft.term().get() == term && !member.is_removed()
+    {
+        member.publish(Freshness::Current, rules);
+        sleep(member.config.heartbeat_interval).await;
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) async fn change(
     if let LeaseChange::Renew { .. } = change {
         member.must_serve_streams()?;
     } else {
-        member.must_not_be_corrupt()?;
+        member.must_take_writes()?;
     }
     let is_grant = matches!(change, LeaseChange::Grant { .. });
     let _room = member.reserve_room(if is_grant { LEASE_COST_BYTES } else { 0 })?;

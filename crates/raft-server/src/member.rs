@@ -107,6 +107,13 @@ impl Member {
         self.must_have_right_data()
     }
 
+    /// Refuses a write that cannot succeed here. Nothing was proposed yet, so both errors say that
+    /// it was not applied.
+    pub(crate) fn must_take_writes(&self) -> Result<(), EtcdError> {
+        self.must_not_be_excluded().map_err(|_| EtcdError::NoLeader)?;
+        self.must_not_be_corrupt()
+    }
+
     /// Refuses reads while the data of this member is known to differ from that of the others.
     pub(crate) fn must_have_right_data(&self) -> Result<(), EtcdError> {
         if self.corrupt.is_set() { Err(EtcdError::Corrupt) } else { Ok(()) }
@@ -121,7 +128,7 @@ impl Member {
                  member",
             ));
         }
-        Ok(self.must_not_be_excluded()?)
+        self.must_not_be_excluded()
     }
 
     /// Waits until the store may be read linearizably, and checks the caller against it.
@@ -173,7 +180,7 @@ impl Member {
         if entry_len(message) as u64 > self.config.max_request_bytes {
             return Err(EtcdError::RequestTooLarge.into());
         }
-        self.must_not_be_corrupt()?;
+        self.must_take_writes()?;
         let caller = self.users.checked(caller, command).await?;
         let _room = self.reserve_room(quota::cost_of(command))?;
         self.log.propose(command.encode_for(known(caller.as_ref()))).await

@@ -46,7 +46,10 @@ impl Member {
         let alarm = AlarmType::try_from(alarm)
             .map_err(|_| Status::invalid_argument(format!("etcdserver: unknown alarm {alarm}")))?;
         // Others may have raised one. Without a quorum this member tells what it knows.
-        let is_cut_off = |freshness| freshness == Freshness::CutOff;
+        let is_cut_off = |freshness| {
+            freshness == Freshness::CutOff
+                || freshness == Freshness::Electing && action == AlarmAction::Get
+        };
         let has_quorum =
             self.read_index_or(is_cut_off).await.map_err(|error| read_refused(&error))?;
         let access = if action == AlarmAction::Get { Access::User } else { Access::Root };

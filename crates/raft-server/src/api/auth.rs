@@ -33,6 +33,10 @@ impl Api {
         access: Access,
         caller: Option<&Caller>,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
+        // A client needs the status of authentication to log in and disarm the alarm.
+        if access != Access::Open {
+            self.0.must_have_right_data()?;
+        }
         self.0.linearizable_for(access, caller).await?;
         Ok(self.0.header(self.0.store.revision()))
     }

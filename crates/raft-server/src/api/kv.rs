@@ -20,6 +20,7 @@ impl Api {
     /// Waits until the local store may answer a read.
     pub(super) async fn wait_until_readable(&self, is_serializable: bool) -> Result<(), Status> {
         self.0.must_have_right_data()?;
+        self.0.must_not_be_excluded()?;
         if is_serializable {
             self.0.must_have_caught_up().await
         } else {

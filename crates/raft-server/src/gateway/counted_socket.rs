@@ -29,6 +29,8 @@ pub(super) struct Count {
     /// The bytes that arrived since the last message.
     unfinished: AtomicU64,
     messages: AtomicU64,
+    /// The pings since everything was last written.
+    unanswered: AtomicU64,
 }
 
 impl Count {
@@ -38,21 +40,23 @@ impl Count {
         self.messages.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes a ping or a pong, which may arrive in the middle of a message. Its bytes stay
-    /// reserved, because the answers to a client that does not read pile up. Returns whether they
-    /// fit.
-    pub(super) fn end_control_frame(&self, payload_len: usize) -> bool {
+    /// Notes a ping or a pong, which may arrive in the middle of a message.
+    pub(super) fn end_control_frame(&self, payload_len: usize) {
         let len = CONTROL_HEADER_BYTES + payload_len as u64;
         let rest = self.unfinished.load(Ordering::Relaxed).saturating_sub(len);
         self.unfinished.store(rest, Ordering::Relaxed);
-        self.reservation.grow(len).is_ok()
+    }
+
+    /// Notes a ping. Returns `false` if too many answers wait for a client that does not read.
+    pub(super) fn admits_ping(&self) -> bool {
+        self.unanswered.fetch_add(1, Ordering::Relaxed) < UNANSWERED_PINGS_MAX
     }
 }
 
 impl<S> CountedSocket<S> {
     pub(super) fn new(stream: S, reservation: Arc<Reservation>) -> (Self, Arc<Count>) {
-        let (unfinished, messages) = (AtomicU64::new(0), AtomicU64::new(0));
-        let count = Arc::new(Count { reservation, unfinished, messages });
+        let [unfinished, messages, unanswered] = [0; 3].map(AtomicU64::new);
+        let count = Arc::new(Count { reservation, unfinished, messages, unanswered });
         (Self { stream, count: Arc::clone(&count), longest: 0, deadline: None }, count)
     }
 
@@ -100,7 +104,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.count.unanswered.store(0, Ordering::Relaxed);
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -110,6 +116,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
 
 /// A message is in the buffer of the socket, in the queue to its service, and in that service.
 const COPIES: u64 = 3;
+
+/// The answers to so many pings take 64 KiB at most.
+const UNANSWERED_PINGS_MAX: u64 = 500;
 
 /// The header of a control frame of a client (RFC 6455 section 5.2).
 const CONTROL_HEADER_BYTES: u64 = 6;

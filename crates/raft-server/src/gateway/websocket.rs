@@ -142,10 +142,11 @@ async fn receive(
     let mut messages = Some(messages);
     while let Some(Ok(message)) = asked.next().await {
         if !message.is_text() && !message.is_binary() {
-            if count.end_control_frame(message.len()) {
-                continue;
+            if message.is_ping() && !count.admits_ping() {
+                return;
             }
-            return;
+            count.end_control_frame(message.len());
+            continue;
         }
         count.end_message();
         let Some(open) = &messages else { continue };

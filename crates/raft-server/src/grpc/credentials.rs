@@ -68,7 +68,6 @@ async fn wait_for_users(
         return Ok(());
     }
     if access == Access::Keys {
-        member.must_not_be_excluded()?;
         // A member that is starting would drop the credentials if it took authentication for off.
         let is_starting = !member.catch_up.since_start.initialized();
         return if is_starting && !shown.is_nothing() {
@@ -78,7 +77,8 @@ async fn wait_for_users(
         };
     }
     member.must_have_caught_up().await?;
-    if access == Access::Root && member.freshness() == Freshness::CutOff && !LOCAL.contains(&path) {
+    if access == Access::Root && member.freshness() != Freshness::Current && !LOCAL.contains(&path)
+    {
         // The call would wait for a leader and then act with a permission that may be gone.
         member.log.linearizable().await?;
     }

@@ -364,3 +364,18 @@ async fn a_long_answer_in_json_counts_against_the_limit() {
     drop(stream);
     nothing_is_held(&cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pings_over_a_web_socket_that_are_answered_hold_no_memory() {
+    use futures_util::{SinkExt as _, StreamExt as _};
+    use tokio_tungstenite::tungstenite::Message;
+
+    let cluster = Cluster::of(1).await;
+    let url = format!("ws://127.0.0.1:{}/v3/watch", cluster.ports().client(0));
+    let (mut socket, _) = client_async(url, connect(&cluster).await).await.unwrap();
+    for _ in 0..2000 {
+        socket.send(Message::Ping(vec![0; 125].into())).await.unwrap();
+        assert!(socket.next().await.unwrap().unwrap().is_pong());
+    }
+    nothing_is_held(&cluster).await;
+}

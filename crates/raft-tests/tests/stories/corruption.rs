@@ -113,6 +113,7 @@ async fn a_member_with_other_data_serves_nothing_and_remembers_that() {
         assert!(is_refused(client.etcd_backup().await), "backup");
         assert!(is_refused(client.read("k").await) && is_refused(client.read_local("k").await));
         assert!(is_refused(client.lease_leases(pb::LeaseLeasesRequest {}).await));
+        assert!(is_refused(client.user_list(pb::AuthUserListRequest {}).await));
         assert_eq!(client.watch().await.unwrap_err().code(), Code::Unavailable);
         let errors = client.status(pb::StatusRequest {}).await.unwrap().errors;
         assert!(errors.contains(&format!("memberID:{id} alarm:CORRUPT")), "{errors:?}");

@@ -64,6 +64,25 @@ async fn with_full_disks_root_logs_in_reads_saves_and_frees_room() {
     logs_in_reads_and_saves(&client).await;
 }
 
+/// The follower still hears its leader, and never applies the entry that turns authentication on.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_disk_hangs_stops_answering_under_its_old_users() {
+    let Some((disks, cluster)) = start().await else { return };
+    let leader = cluster.leader().await;
+    let (slow, anonymous) = ((leader + 1) % 3, cluster.client((leader + 1) % 3));
+    anonymous.write("k", "v").await.unwrap();
+    disks[slow].hold_syncs();
+    lock(&cluster.client(leader)).await;
+    let refusal = eventually("the follower refuses", async || {
+        anonymous.read_local("k").await.err().ok_or("it answers")
+    })
+    .await;
+    let backup = anonymous.etcd_backup().await;
+    disks[slow].release_syncs();
+    assert!(refusal.message().contains("behind its cluster"), "{refusal}");
+    assert!(backup.is_err());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_whose_disk_hangs_answers_renewals() {
     let Some((disks, cluster)) = start().await else { return };
