@@ -3,7 +3,7 @@
 //! * Every call comes through here before its service sees it ([`Users::admit`]); what it may do
 //!   with single keys is decided where the keys are, in `raft-kv`.
 //! * A caller is identified by a token, else by the common name of its verified client certificate.
-//! * A call that waited for the cluster is checked again ([`Users::must_still_have`]), and one that
+//! * A call that waited for the cluster is checked again (`Users::must_still_have`), and one that
 //!   stays open is checked for each message (`auth/opener.rs`).
 //! * While authentication is off, nothing here runs.
 //! * No password leaves the member that received it, and none is logged.
