@@ -114,7 +114,7 @@ impl Console {
 
     /// Checks the permission for the status of a member.
     async fn admit(&self, request: &Parts, from: SocketAddr) -> Result<Option<Caller>, Status> {
-        self.member.must_know_users()?;
+        self.member.must_know_users().await?;
         if !self.member.store.is_auth_enabled() {
             return Ok(None);
         }

@@ -125,12 +125,16 @@ impl Member {
         }
     }
 
-    /// Refuses, without waiting, at a member that has not compared its users with those of its
-    /// cluster since its start, unless it has no quorum to compare them with.
-    pub(crate) fn must_know_users(&self) -> Result<(), Status> {
+    /// Refuses at a member that has not compared its users with those of its cluster since its
+    /// start, unless it has no quorum to compare them with.
+    pub(crate) async fn must_know_users(&self) -> Result<(), Status> {
         match self.freshness() {
             Freshness::Current | Freshness::Electing | Freshness::CutOff => Ok(()),
             Freshness::Behind if self.catch_up.since_start.initialized() => Ok(()),
+            // A member passes its probes before it has stored that it caught up, so it asks anew.
+            Freshness::Behind | Freshness::Empty if self.raft.leader().is_some() => {
+                self.must_have_caught_up().await
+            }
             Freshness::Behind | Freshness::Empty | Freshness::Excluded => Err(self.has_no_data()),
         }
     }

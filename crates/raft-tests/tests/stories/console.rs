@@ -24,7 +24,8 @@ fn roles(state: &Value) -> (usize, usize, usize) {
 async fn any_member_shows_the_whole_cluster() {
     let mut cluster = Cluster::of(3).await;
     for member in 0..3 {
-        assert_eq!(roles(&state(&cluster, member).await), (1, 2, 0));
+        let state = state(&cluster, member).await;
+        assert_eq!(roles(&state), (1, 2, 0), "{state}");
     }
     let follower = (cluster.leader().await + 1) % 3;
     cluster.kill(follower).await;
