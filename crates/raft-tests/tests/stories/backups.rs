@@ -212,6 +212,8 @@ async fn what_cannot_be_restored_is_refused() {
 /// The survivor of three members gives what it has, also after a restart, and `raftctl` warns.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_quorum_gives_a_backup() {
+    // Cargo may have to build the program, which must not use up the patience below.
+    let raftctl = raft_tests::raftctl();
     let mut cluster = Cluster::of(3).await;
     let revision = cluster.client(0).write("k", "v").await.unwrap();
     cluster.client(0).write("later", "v").await.unwrap();
@@ -220,7 +222,7 @@ async fn a_member_without_a_quorum_gives_a_backup() {
     for name in ["running", "restarted"] {
         let file = cluster.dir().join(name);
         eventually("the survivor gives a backup", async || {
-            let mut save = tokio::process::Command::new(raft_tests::raftctl());
+            let mut save = tokio::process::Command::new(&raftctl);
             save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]).arg(&file);
             let output = save.output().await.unwrap();
             let said = String::from_utf8(output.stderr).unwrap();
