@@ -43,7 +43,7 @@ metadata:
 spec:
   serviceName: raftd
   replicas: 3
-  # The first member is ready only when a second one runs.
+  # At the first start, no member is ready until all three run.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raftd}
@@ -79,6 +79,8 @@ spec:
             - --initial-advertise-peer-urls=http://$(POD).raftd:2380
             - --initial-cluster=raftd-0=http://raftd-0.raftd:2380,raftd-1=http://raftd-1.raftd:2380,raftd-2=http://raftd-2.raftd:2380
             - --initial-cluster-token=raftd
+            # Pods with new volumes found no second cluster while another volume has the data.
+            - --initial-cluster-state=auto
             - --listen-metrics-urls=http://0.0.0.0:2381
           env:
             - name: POD

@@ -151,7 +151,49 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has raised the alarm CORRUPT"
-          description: "The members of {{ $labels.job }} have different data. Replace the data of the member that the alarm names."
+          description: "The members of {{ $labels.job }} have different data. If RaftTwoHistories or RaftWritesLost fires too, keep all data directories. Otherwise replace the data of the member that the alarm names."
+
+      - alert: RaftMemberEmpty
+        expr: raft_trouble{kind=~"waiting_for_founders|not_admitted"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is empty and takes no part"
+          description: "The member waits for the other initial members, or to be readmitted. Its log says which."
+
+      - alert: RaftMajorityEmpty
+        expr: max by (job) (raft_trouble{kind="majority_empty"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "most members of {{ $labels.job }} have lost their disks"
+          description: "No write is possible. Keep the data directory of the member that the logs name: it may be the only copy."
+
+      - alert: RaftTwoHistories
+        expr: max by (job) (raft_trouble{kind="two_histories"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} consists of two clusters with different data"
+          description: "Clients may be served by the wrong one. Keep all data directories until you have chosen the one that continues."
+
+      - alert: RaftDiskWentBack
+        expr: max by (job) (raft_trouble{kind="set_back"}) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "a disk of {{ $labels.job }} went back to an older copy"
+          description: "Its member has no vote until the other voters are a quorum and it has caught up. Start the members that are down."
+
+      - alert: RaftWritesLost
+        expr: max by (job) (raft_trouble{kind="lost_writes"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has lost writes that may have been acknowledged"
+          description: "The member that the logs name still has them and serves nothing. Keep its data directory."
 
       - alert: RaftLogDamaged
         expr: raft_storage_damaged_segments > 0

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{ClusterId, ConfigError, Member, NodeId, SnapshotPolicy};
+use crate::{ClusterId, ConfigError, Founding, Member, NodeId, SnapshotPolicy};
 
 /// Configuration of a node.
 ///
@@ -31,6 +31,10 @@ pub struct RaftConfig {
     pub(crate) members: BTreeMap<u64, Member>,
     /// Whether the node waits to be added to a group, instead of creating one with these members.
     joins: bool,
+    /// When the initial members begin the log: see [`with_founding`](Self::with_founding).
+    pub founding: Option<Founding>,
+    pub(crate) allows_downgrade: bool,
+    pub(crate) unix_seconds_at_zero: Option<u64>,
     /// The cluster; nodes of different clusters refuse each other.
     pub cluster: ClusterId,
     /// Time between two heartbeat rounds (§5.2). Default 50 ms; at most half of the lower election
@@ -63,7 +67,7 @@ pub struct RaftConfig {
     pub preferred_leaders: Vec<u64>,
     /// Allows lease reads, with an assumption about clocks. Set the same on all nodes. Default off.
     pub lease_reads: Option<ClockBound>,
-    /// Seed for election timeouts and epochs. The host sets a random one.
+    /// Seed for election timeouts, epochs and nonces. The host sets a random one at each start.
     pub seed: u64,
     /// When snapshots are taken, and what stays of the log behind them.
     pub snapshots: SnapshotPolicy,
@@ -155,6 +159,9 @@ impl RaftConfig {
             id,
             members,
             joins: false,
+            founding: None,
+            allows_downgrade: false,
+            unix_seconds_at_zero: None,
             cluster: ClusterId::default(),
             heartbeat_interval: Duration::from_millis(50),
             idle_heartbeat_interval: None,
@@ -217,6 +224,33 @@ impl RaftConfig {
     #[must_use]
     pub fn with_cluster_id(mut self, cluster: ClusterId) -> Self {
         self.cluster = cluster;
+        self
+    }
+
+    /// Sets when the initial members begin the log of their group, and switches on the checks for
+    /// disks that were wiped or went back. Choose [`Founding::Unanimous`] unless the group has to
+    /// start while an initial member is missing. `raft-runtime` defaults to
+    /// [`Founding::Majority`]; a bare node without a rule founds at once and checks nothing.
+    #[must_use]
+    pub const fn with_founding(mut self, founding: Founding) -> Self {
+        self.founding = Some(founding);
+        self
+    }
+
+    /// Keeps the group in the formats of version 0.1 while this node is a member, so that all
+    /// members can go back to that version. Meanwhile the group gets no
+    /// [`History`](crate::History): a second founding or lost writes may go unnoticed.
+    #[must_use]
+    pub const fn allowing_downgrade_without_history(mut self) -> Self {
+        self.allows_downgrade = true;
+        self
+    }
+
+    /// Sets the time of day at [`Time::ZERO`](crate::Time::ZERO), in seconds since 1970. It dates a
+    /// new history for operators and decides nothing.
+    #[must_use]
+    pub const fn with_unix_seconds_at_zero(mut self, seconds: u64) -> Self {
+        self.unix_seconds_at_zero = Some(seconds);
         self
     }
 

@@ -198,6 +198,11 @@ identity! {
     Incarnation
 }
 identity! {
+    /// Identifies the log of a group. A group that is founded again has another one.
+    HistoryId
+}
+
+identity! {
     /// Identifies the content of a snapshot, equal on every node that holds the same bytes.
     SnapshotId
 }

@@ -68,13 +68,15 @@
 //! adds the role; `role.rs` and `role/*` are the roles; `vote.rs` answers candidates. `log.rs` is
 //! the log, made of `entries.rs`; `compaction.rs` decides when it is compacted. `output.rs` has the
 //! jobs and receipts. `membership.rs`, `change.rs` and `quorum.rs` are members, their changes and
-//! majorities; `session.rs` recognises repeated commands; `codec.rs` encodes everything.
+//! majorities; `identity.rs` and `history.rs` guard against disks that forget; `session.rs`
+//! recognises repeated commands; `codec.rs` encodes everything.
 //!
 //! # Caveats
 //!
-//! A wiped disk under an old id is recognised once the leader has recorded the incarnations of the
-//! group, which it does with its first heartbeats. If a majority of the initial members is wiped,
-//! start none of them with the initial membership: they could form a second group.
+//! Set [`RaftConfig::with_founding`], as `raft-runtime` does. Without it a node behaves as in version
+//! 0.1: it founds its group without asking, and the group gets no [`History`]. Then a majority of
+//! wiped disks forms a second group, and a disk that went back to an older copy is not noticed.
+
 #![no_std]
 
 extern crate alloc;
@@ -92,7 +94,9 @@ mod entries;
 mod entry;
 mod error;
 mod forward;
+mod history;
 mod id;
+mod identity;
 mod invariants;
 mod log;
 mod membership;
@@ -120,10 +124,12 @@ pub use self::config::{ClockBound, Limits, RaftConfig};
 pub use self::entries::Entries;
 pub use self::entry::{Entry, EntryId, LogSlice, Origin, Payload, PayloadKind, SliceError};
 pub use self::error::{ConfigError, Outcome, ProposeError, ReadError, TransferError};
+pub use self::history::History;
 pub use self::id::{
-    ClusterId, Epoch, GroupId, Identity, Incarnation, Index, NodeId, Peer, Round, SnapshotId, Term,
-    Ticket, WriteId,
+    ClusterId, Epoch, GroupId, HistoryId, Identity, Incarnation, Index, NodeId, Peer, Round,
+    SnapshotId, Term, Ticket, WriteId,
 };
+pub use self::identity::{Extent, Founding, Trouble};
 pub use self::log::{Log, MissingEntry, Tail};
 pub use self::membership::{Member, Membership, RemovalKind};
 pub use self::message::{

@@ -39,6 +39,8 @@ pub struct Log {
     memberships: Vec<Membership>,
     snapshot: Option<SnapshotMeta>,
     missing: MissingEntries,
+    /// The entries after this one stay in memory, neither written nor sent.
+    held_after: Option<Index>,
 }
 
 /// What [`Log::splice`] did.
@@ -81,7 +83,10 @@ impl Log {
     pub(crate) fn new(restored: Restored, created: Option<Membership>) -> Self {
         let (base, last) = (restored.base, restored.last);
         let first = restored.snapshot.as_ref().map(|snapshot| snapshot.membership.clone());
-        let mut memberships: Vec<_> = first.or(restored.created).or(created).into_iter().collect();
+        // A note has the initial members, if the replica ever had any.
+        let initial = restored.created.map(Membership::into_initial);
+        let initial = initial.filter(|initial| !initial.is_empty()).or(created);
+        let mut memberships: Vec<_> = first.or(initial).into_iter().collect();
         memberships.extend(restored.memberships);
         let mut tail = Tail::default();
         tail.extend(restored.tail.into());
@@ -93,6 +98,7 @@ impl Log {
             memberships,
             snapshot: restored.snapshot,
             missing: MissingEntries::new(restored.holes),
+            held_after: None,
         }
     }
 
@@ -175,6 +181,27 @@ impl Log {
         self.tail.push(entry);
         self.tickets.extend(ticket.map(|ticket| (id.index, ticket)));
         id
+    }
+
+    /// Holds back all entries that are appended from now on.
+    pub(crate) fn hold(&mut self) {
+        self.held_after = Some(self.last().index);
+    }
+
+    /// Lets the entries that were held back be written and sent.
+    pub(crate) const fn release(&mut self) {
+        self.held_after = None;
+    }
+
+    /// Drops the entries that were held back, and returns their tickets.
+    pub(crate) fn drop_held(&mut self) -> Vec<Ticket> {
+        let kept = self.held_after.take().filter(|kept| *kept < self.last().index);
+        kept.map(|kept| self.truncate(kept.next())).unwrap_or_default()
+    }
+
+    /// The last entry that may be written and sent.
+    pub(crate) fn released(&self) -> Index {
+        self.held_after.unwrap_or_else(|| self.last().index)
     }
 
     /// Attaches the ticket of the caller that waits for the entry appended last.
@@ -288,7 +315,7 @@ impl Log {
     /// Whether something is to be written.
     pub(crate) fn has_unwritten(&self, hard: HardState) -> bool {
         let handed = self.writes.handed_hard();
-        self.writes.handed() < self.last().index
+        self.writes.handed() < self.released()
             || self.missing.has_copies()
             || (handed.term, handed.voted_for) != (hard.term, hard.voted_for)
     }
@@ -303,17 +330,28 @@ impl Log {
         // A base that was installed is written with, or before, the first entry above it.
         let handed = self.writes.handed().max(self.base().index);
         let first = handed.next();
-        let entries = if first > self.last().index {
+        let entries = if first > self.released() {
             Entries::default()
         } else {
             // What is not written yet is in memory. It is applied after the write, from the same
             // piece.
-            self.tail.join(first..self.last().index.next(), bytes_max)
+            self.tail.join(first..self.released().next(), bytes_max)
         };
         let last = entries.last().map_or(handed, |entry| entry.id.index);
         hard.commit = hard.commit.min(last);
         let id = self.writes.begin(last, hard, now);
         (id, hard, entries, self.missing.begin(id))
+    }
+
+    /// Begins a write that changes neither the log nor the hard state.
+    pub(crate) fn begin_note(&mut self, now: Time) -> (WriteId, HardState) {
+        let hard = self.writes.handed_hard();
+        (self.writes.begin(self.writes.handed(), hard, now), hard)
+    }
+
+    /// The commit hint that is, or is being, written.
+    pub(crate) fn handed_commit(&self) -> Index {
+        self.writes.handed_hard().commit
     }
 
     /// The last index that is, or is being, written.

@@ -7,11 +7,14 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 
-use crate::{EntryId, Incarnation, Index, NodeId, Promotion, quorum};
+use crate::history::Leadership;
+use crate::{EntryId, History, HistoryId, Incarnation, Index, NodeId, Promotion, quorum};
 
 /// A member with its address and the incarnation of its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +34,33 @@ pub struct Membership {
     outgoing: BTreeSet<NodeId>,
     pub(crate) promotions: BTreeMap<NodeId, Promotion>,
     departures: BTreeMap<NodeId, RemovalKind>,
+    pub(crate) history: Option<Arc<History>>,
+    /// The entry of the last change, if a new leader only repeats the members.
+    pub(crate) restates: Option<EntryId>,
+    /// Only the note of a replica has another than the default (`identity.rs`).
+    pub(crate) standing: Standing,
+}
+
+/// What a replica has found out about its own disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Standing {
+    #[default]
+    Sound,
+    /// The disk lacks entries that it acknowledged.
+    SetBack,
+    /// The disk has committed entries that the group has lost.
+    Diverged,
+}
+
+impl Standing {
+    /// The standing that two flags of a format mean.
+    pub(crate) const fn of(is_set_back: bool, has_diverged: bool) -> Self {
+        match (is_set_back, has_diverged) {
+            (_, true) => Self::Diverged,
+            (true, false) => Self::SetBack,
+            (false, false) => Self::Sound,
+        }
+    }
 }
 
 /// What happens to an outgoing voter when the joint membership ends. By default it becomes a
@@ -91,6 +121,64 @@ impl Membership {
     /// The entry of this membership; zero for the initial one.
     pub const fn id(&self) -> EntryId {
         self.id
+    }
+
+    /// The entry that last changed the members. It is [`id`](Self::id), unless a later leader has
+    /// repeated them: in a group with a history, every leader begins so.
+    pub fn last_change(&self) -> EntryId {
+        self.restates.unwrap_or(self.id)
+    }
+
+    /// Whether the members are those that this entry brought or repeated.
+    pub(crate) fn is_unchanged_since(&self, id: EntryId) -> bool {
+        let is_repetition =
+            |history: &History| id > self.last_change() && history.has_leadership(id);
+        id == self.id || id == self.last_change() || self.history().is_some_and(is_repetition)
+    }
+
+    /// The identity of the log; `None` while the group may have members of version 0.1.
+    pub fn history(&self) -> Option<&History> {
+        self.history.as_deref()
+    }
+
+    /// Gives the initial membership of a group the history of a backup, which stands for the entry
+    /// `first`. Members that restore different backups then refuse each other.
+    #[must_use]
+    pub fn restored_from(mut self, backup: HistoryId, first: EntryId) -> Self {
+        let leaderships = Vec::from([Leadership { first, nonce: 0 }]);
+        self.history =
+            Some(Arc::new(History { id: backup, since: first, began_at: 0, leaderships }));
+        self
+    }
+
+    /// Whether this is the note of a replica that waits to be readmitted, because its disk went
+    /// back.
+    pub fn is_set_back(&self) -> bool {
+        self.standing == Standing::SetBack
+    }
+
+    /// Whether this is the note of a replica that keeps entries which its group has lost.
+    pub fn has_diverged(&self) -> bool {
+        self.standing == Standing::Diverged
+    }
+
+    /// The initial membership that a note took the place of.
+    pub(crate) fn into_initial(self) -> Self {
+        if self.id == EntryId::ZERO { self } else { Self::bootstrap(self.members) }
+    }
+
+    /// The disk that is recorded for a node.
+    pub(crate) fn recorded(&self, node: NodeId) -> Option<Incarnation> {
+        self.members.get(&node)?.incarnation
+    }
+
+    /// Whether a member counts in no quorum because its disk is not recorded yet. It cannot be told
+    /// from one that was recorded elsewhere and then wiped. The initial membership knows no disks,
+    /// and a group without a history may have leaders that count all.
+    pub fn awaits_record(&self, node: NodeId) -> bool {
+        self.history.is_some()
+            && self.id != EntryId::ZERO
+            && self.members.get(&node).is_some_and(|member| member.incarnation.is_none())
     }
 
     /// Every member, voter or learner, in order.
@@ -203,17 +291,19 @@ impl Membership {
     /// Whether the nodes for which `granted` returns `true` form a quorum, in both majorities while
     /// joint.
     pub fn has_quorum(&self, granted: impl Fn(NodeId) -> bool) -> bool {
+        let granted = |node| granted(node) && !self.awaits_record(node);
         quorum::has_majority(&self.voters, &granted)
             && (self.outgoing.is_empty() || quorum::has_majority(&self.outgoing, &granted))
     }
 
     /// The highest value that a quorum has reached, for example of commit indexes.
     pub fn quorum_value<T: Copy + Ord>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
+        let value = |node| (!self.awaits_record(node)).then(|| value(node));
         let incoming = quorum::nth_reached(&self.voters, &value)?;
         if self.outgoing.is_empty() {
-            return Some(incoming);
+            return incoming;
         }
-        Some(incoming.min(quorum::nth_reached(&self.outgoing, &value)?))
+        incoming.min(quorum::nth_reached(&self.outgoing, &value)?)
     }
 
     /// The highest index that is durable on a quorum (§5.3, §5.4.2 adds the rule about terms).

@@ -10,6 +10,7 @@
 
 mod commands;
 mod receive;
+mod reports;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -25,9 +26,10 @@ use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::state::RaftState;
 use crate::{
-    Applied, ApplyJob, Captured, ConfigError, Deadline, DeadlineReason, Fetch, Fetched,
+    Applied, ApplyJob, Captured, ConfigError, Counters, Deadline, DeadlineReason, Fetch, Fetched,
     Incarnation, Load, Loaded, Member, Membership, Message, NodeId, Notice, Peer, Persist,
-    Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status, Ticket, Time, Usage,
+    Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status, Ticket, Time, Trouble,
+    Usage,
 };
 
 /// One node of one group: the pure protocol.
@@ -59,8 +61,10 @@ impl RaftNode {
     ) -> Result<Self, ConfigError> {
         config.validate()?;
         restored.validate()?;
-        let mut common = ServerState::new(config, incarnation, restored);
-        common.now = now;
+        let mut common = ServerState::new(config, incarnation, restored, now);
+        // A group of one has nobody to ask.
+        common.decide_founding();
+        common.review_removal();
         let role = Role::Follower(Follower::at_start(&mut common));
         let state = RaftState { common, role };
         let last_reported = Snapshot::of(&state);
@@ -79,11 +83,13 @@ impl RaftNode {
     /// Call this when [`deadline`](Self::deadline) has passed. A late call counts as one timeout.
     pub fn handle_timeout(&mut self, now: Time) {
         self.advance(now);
+        self.state.common.ask_founders(&mut self.out);
+        self.review_voice();
         let (common, role) = self.state.split();
         common.ask_for_missing(&mut self.out);
         let next = match role {
             Role::Follower(follower) => follower.on_timeout(common, &mut self.out),
-            Role::Candidate(candidate) => candidate.on_timeout(common),
+            Role::Candidate(candidate) => candidate.on_timeout(common, &mut self.out),
             Role::Leader(leader) => leader.on_timeout(common, &mut self.out),
         };
         self.transition(next);
@@ -120,12 +126,19 @@ impl RaftNode {
         self.advance(now);
         let (common, role) = self.state.split();
         common.unreachable.insert(peer);
+        common.replica.on_unreachable(peer, common.now);
         match role {
             Role::Follower(follower) => follower.on_unreachable(common, peer),
             Role::Candidate(_) => {}
             Role::Leader(leader) => leader.on_unreachable(common, peer),
         }
         self.finish();
+    }
+
+    /// Reports that a peer refused the connection because its membership records another disk for
+    /// this node. The group exists, so an empty node does not found it.
+    pub fn handle_refused(&mut self, peer: NodeId) {
+        self.state.common.replica.on_refused(peer);
     }
 
     /// The transport did not even queue the [`Propose`](crate::Propose) with these tickets: it was
@@ -207,6 +220,8 @@ impl RaftNode {
         let covered = fetched.snapshot.last_included;
         if !fetched.is_complete {
             mark!("fetch-failed");
+        } else if !common.may_install(&fetched.snapshot) {
+            self.out.dropped("snapshot of another history");
         } else if common
             .log
             .holes()
@@ -284,7 +299,8 @@ impl RaftNode {
             Role::Candidate(candidate) => candidate.deadline(),
             Role::Leader(leader) => leader.deadline(),
         };
-        match self.state.common.repair_at() {
+        let common = &self.state.common;
+        match common.repair_at().or_else(|| common.founding_at()) {
             Some(at) if at < deadline.at => Deadline { at, reason: DeadlineReason::Repair },
             Some(_) | None => deadline,
         }
@@ -323,6 +339,27 @@ impl RaftNode {
     /// This node.
     pub fn id(&self) -> NodeId {
         self.state.common.me.node
+    }
+
+    /// Whether this replica was removed from its group. Its host stops it then, and may delete its
+    /// data. This changes only with a timeout.
+    pub fn is_removed(&self) -> bool {
+        self.state.common.is_removed()
+    }
+
+    /// Why this replica, or a peer that it has heard from, takes no part in the group.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let common = &self.state.common;
+        let mut troubles = common.troubles(self.state.leader().is_some());
+        if let Role::Leader(leader) = &self.state.role {
+            troubles.extend(leader.set_back(common).map(|node| Trouble::SetBack { node }));
+        }
+        troubles
+    }
+
+    /// The counters of [`status`](Self::status), without the cost of the rest.
+    pub const fn counters(&self) -> &Counters {
+        &self.out.counters
     }
 
     /// Everything the node knows.

@@ -32,6 +32,10 @@ pub struct HardState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Base {
     /// The initial membership is written to an empty disk. The log begins at index 1.
+    ///
+    /// With an [id](Membership::id) above zero it is a note of the replica about itself, such as
+    /// the entry from which it is a member. A note may come at any time. It replaces the earlier
+    /// `Created` and leaves the log as it is.
     Created(Membership),
     /// This snapshot covers the log up to its last entry, and the log now begins after `upto`, at
     /// or below that. What lies between is kept for followers that are a little behind.
@@ -479,6 +483,6 @@ pub enum DeadlineReason {
     Heartbeat,
     /// A follower repeats its request for a read index.
     ReadIndex,
-    /// Missing entries are requested again.
+    /// Missing entries are requested again, or the reports of the other initial members.
     Repair,
 }

@@ -14,7 +14,7 @@ use crate::{Entry, EntryId, HardState, Index, Membership, MissingEntry, Snapshot
 pub struct Restored {
     /// Term, vote and commit hint.
     pub hard_state: HardState,
-    /// The first membership, if the group was ever created on this disk.
+    /// The newest [`Base::Created`](crate::Base::Created) of the group on this disk.
     pub created: Option<Membership>,
     /// The newest snapshot, if any.
     pub snapshot: Option<SnapshotMeta>,
@@ -39,6 +39,12 @@ impl Restored {
     /// Whether nothing was written for this group.
     pub fn is_blank(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// The entry that the group had reached when it admitted this replica; zero for a founder.
+    /// Memberships up to there say nothing about this replica.
+    pub fn floor(&self) -> EntryId {
+        self.created.as_ref().map_or(EntryId::ZERO, Membership::id)
     }
 
     /// The last entry the snapshot covers; zero without one.

@@ -119,7 +119,7 @@ impl Role {
         match self {
             Self::Follower(follower) => follower.leave(common, out),
             Self::Candidate(_) => {}
-            Self::Leader(leader) => leader.leave(out),
+            Self::Leader(leader) => leader.leave(common, out),
         }
     }
 }

@@ -18,6 +18,7 @@ use core::time::Duration;
 use self::repair::Repair;
 use crate::compaction::Compaction;
 use crate::forward::Forwarding;
+use crate::identity::Replica;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
@@ -65,11 +66,20 @@ pub(crate) struct ServerState {
     epoch: Epoch,
     pub(crate) forwarding: Forwarding,
     repair: Repair,
+    pub(crate) replica: Replica,
+    /// The commit index at the last heartbeat, and since when it is that.
+    quiet: (Index, Time),
+    is_commit_hint_due: bool,
     log_cache_bytes_max: u64,
 }
 
 impl ServerState {
-    pub(crate) fn new(config: RaftConfig, incarnation: Incarnation, restored: Restored) -> Self {
+    pub(crate) fn new(
+        config: RaftConfig,
+        incarnation: Incarnation,
+        restored: Restored,
+        now: Time,
+    ) -> Self {
         let me = Peer { node: config.node_id(), incarnation };
         let mut rng = Rng::new(config.seed);
         // A bootstrapping disk writes its first membership before anything else.
@@ -78,6 +88,8 @@ impl ServerState {
         let bootstrap = blank && !members.is_empty();
         let created = bootstrap.then(|| Membership::bootstrap(members));
         let (hard, covered) = (restored.hard_state, restored.covered().index);
+        // Its own generator leaves the timeouts of a seed as they are in version 0.1.
+        let replica = Replica::new(&restored, Rng::new(!config.seed).next_u64(), now);
         let mut log = Log::new(restored, created.clone());
         let dropped = log.drop_covered_missing();
         // Epochs must differ from those before a restart.
@@ -102,10 +114,13 @@ impl ServerState {
             uses_reserve: None,
             avoids_leading: false,
             declined_at: None,
-            now: Time::ZERO,
+            now,
             epoch,
             forwarding: Forwarding::new(me.node, boot, hard.term),
             repair: Repair::default(),
+            replica,
+            quiet: (Index::ZERO, now),
+            is_commit_hint_due: false,
             log_cache_bytes_max: config.limits.log_cache_bytes_max,
             rng,
             log,
@@ -174,9 +189,29 @@ impl ServerState {
         self.commit_index = index;
         let term = self.log.term_at(index).expect("the entry is in the log");
         self.forwarding.committed(term, out);
-        let brought = self.membership.id().index;
+        self.log.release();
+        self.end_readmission();
+        let brought = self.membership.last_change().index;
         if before < brought && brought <= index {
+            self.review_removal();
             out.notice(Notice::MembershipCommitted { membership: self.membership.clone() });
+        }
+    }
+
+    /// Asks for a write if the disk lacks the commit index.
+    pub(crate) fn write_commit_hint(&mut self) {
+        self.is_commit_hint_due = self.membership.history.is_some()
+            && self.log.handed_commit() < self.commit_index.min(self.log.handed());
+    }
+
+    /// A heartbeat was sent or received. In a pause between commits the disk gets the commit index,
+    /// so that this replica can tell after a restart that the group has lost the last entries.
+    pub(crate) fn note_heartbeat(&mut self) {
+        let (commit, since) = self.quiet;
+        if commit < self.commit_index {
+            self.quiet = (self.commit_index, self.now);
+        } else if self.now.since(since) > self.config.heartbeat_interval * 3 / 2 {
+            self.write_commit_hint();
         }
     }
 
@@ -216,8 +251,8 @@ impl ServerState {
     }
 
     /// Whether this node is a good choice for a leader that hands over. Its answers say so.
-    pub(crate) const fn is_fit_to_lead(&self) -> bool {
-        self.has_disk_room && !self.avoids_leading
+    pub(crate) fn is_fit_to_lead(&self) -> bool {
+        self.has_disk_room && !self.avoids_leading && !self.replica.is_set_back()
     }
 
     /// Whether a committed change took the vote of this node (thesis §4.2.2).
@@ -235,7 +270,7 @@ impl ServerState {
     pub(crate) fn has_led_alone(&self) -> bool {
         let (term, last) = (self.term(), self.log.last().term);
         let has_led = self.voted_for() == Some(self.me.node) && last == term;
-        term == Term::ZERO || has_led && self.membership.id().term < term
+        term == Term::ZERO || has_led && self.membership.last_change().term < term
     }
 
     pub(crate) fn is_voter(&self) -> bool {
@@ -247,7 +282,8 @@ impl ServerState {
     /// without it the change would neither complete nor be undone (thesis §4.2.2). Never with
     /// another disk than the recorded one, whose promises it does not know.
     pub(crate) fn may_campaign(&self) -> bool {
-        if self.is_other_disk(self.me) || !self.log.holes().is_empty() {
+        let is_unknown = self.is_other_disk(self.me) || self.membership.awaits_record(self.me.node);
+        if is_unknown || !self.has_voice() || !self.log.holes().is_empty() {
             return false;
         }
         let stack = self.log.memberships();
@@ -339,7 +375,11 @@ impl ServerState {
         if !self.has_write(out) {
             return None;
         }
-        let changed = self.log.has_unwritten(self.hard);
+        if let Some(note) = self.take_note() {
+            return Some(self.write_of_note(note));
+        }
+        let changed =
+            core::mem::take(&mut self.is_commit_hint_due) | self.log.has_unwritten(self.hard);
         let hard = HardState { commit: self.commit_index, ..self.hard };
         let (id, hard_state, entries, copies) =
             self.log.begin_write(hard, self.config.limits.persist_bytes_max, self.now);
@@ -355,6 +395,14 @@ impl ServerState {
         })
     }
 
+    /// A note is written before everything that the replica did after it, and in a write of its
+    /// own, because a write has one base.
+    fn write_of_note(&mut self, note: Membership) -> Persist {
+        self.base.take_if(|base| matches!(base, Base::Created(_)));
+        let (id, hard_state) = self.log.begin_note(self.now);
+        Persist { id, ..Persist::unnumbered(hard_state, Some(Base::Created(note)), Vec::new()) }
+    }
+
     /// Whether the next receipt of a write lets this node do more than drop the write.
     pub(crate) fn waits_for_disk(&self, out: &Outbox) -> bool {
         self.commit_index > self.log.durable()
@@ -364,7 +412,11 @@ impl ServerState {
 
     /// Whether there is a next write: something is to be written, or waits to be true.
     fn has_write(&self, out: &Outbox) -> bool {
-        self.log.has_unwritten(self.hard) || self.base.is_some() || out.has_promises()
+        self.log.has_unwritten(self.hard)
+            || self.base.is_some()
+            || out.has_promises()
+            || self.replica.is_note_due()
+            || self.is_commit_hint_due
     }
 
     pub(crate) fn finish_write(&mut self, persisted: Persisted) {
@@ -381,10 +433,23 @@ impl ServerState {
 
     /// The log has another membership in force.
     pub(crate) fn adopt_membership(&mut self, out: &mut Outbox) {
-        self.membership = self.log.membership();
-        out.notice(Notice::MembershipChanged { membership: self.membership.clone() });
+        let before = core::mem::replace(&mut self.membership, self.log.membership());
+        self.review_removal();
+        let takes_snapshots = self.config.snapshots.entries > 0;
+        if self.log.memberships().len() > MEMBERSHIPS_MAX && self.compares() && takes_snapshots {
+            self.compaction.want();
+        }
+        let is_restated = before.restates.or(self.membership.restates).is_some()
+            && before.last_change() == self.membership.last_change();
+        if !is_restated {
+            out.notice(Notice::MembershipChanged { membership: self.membership.clone() });
+        }
     }
 }
+
+/// Each leader adds a membership to the log, which stays in memory until a snapshot covers it. So a
+/// group without commands takes one after so many elections.
+const MEMBERSHIPS_MAX: usize = 32;
 
 /// The lower election timeout is so many times the time of a round: an order of magnitude (§5.6).
 const TIMEOUT_PER_BROADCAST: u32 = 10;

@@ -45,6 +45,12 @@ impl RaftState {
         self.common.last_applied()
     }
 
+    /// Whether this replica knows all that it once promised. One that is empty, catches up after its
+    /// admission, or whose disk went back does not, and does not campaign.
+    pub fn has_voice(&self) -> bool {
+        self.common.has_voice()
+    }
+
     /// The role with its state.
     pub fn role(&self) -> &Role {
         &self.role

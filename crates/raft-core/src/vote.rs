@@ -70,7 +70,8 @@ pub(crate) fn on_pre_vote(
     (from, epoch): (NodeId, Epoch),
     last: EntryId,
 ) {
-    let granted = is_voting_member(common) && is_up_to_date(common, last);
+    let granted =
+        is_voting_member(common) && is_up_to_date(common, last) && common.may_vote(from, last);
     mark!("pre-vote-outdated", is_voting_member(common) && !granted);
     let answer = Body::PreVoteResponse(PreVoteResponse { granted });
     common.send(out, from, epoch, answer);
@@ -83,8 +84,8 @@ pub(crate) fn on_request_vote(
     (from, epoch): (NodeId, Epoch),
     last: EntryId,
 ) -> bool {
-    let free = common.may_vote_for(from);
-    mark!("vote-already-given", !free);
+    mark!("vote-already-given", !common.may_vote_for(from));
+    let free = common.may_vote_for(from) && common.may_vote(from, last);
     let granted = is_voting_member(common) && free && is_up_to_date(common, last);
     let answer = Body::RequestVoteResponse(RequestVoteResponse { granted });
     if granted {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{GroupId, RaftConfig, SessionLimits, StateMachine};
+use raft_core::{Founding, GroupId, RaftConfig, SessionLimits, StateMachine};
 use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
 use raft_storage::{Applier, SnapshotCompression, Storage};
 use tokio::sync::{oneshot, watch};
@@ -71,10 +71,12 @@ pub(crate) struct GroupSettings {
     pub(crate) trace_one_in: u64,
     pub(crate) application_version: u32,
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
+    pub(crate) logs_troubles: bool,
 }
 
 impl Builder {
-    pub(crate) fn new(config: RaftConfig) -> Self {
+    pub(crate) fn new(mut config: RaftConfig) -> Self {
+        config.founding.get_or_insert(Founding::Majority);
         let settings = GroupSettings {
             operation_timeout: Duration::from_secs(5) + 2 * config.election_timeout_max,
             config,
@@ -84,6 +86,7 @@ impl Builder {
             trace_one_in: 0,
             application_version: 0,
             uses_reserve: None,
+            logs_troubles: true,
         };
         Self {
             settings,
@@ -175,6 +178,13 @@ impl Builder {
     /// others fail with [`WriteError::StorageFull`](crate::WriteError::StorageFull). Default none.
     pub fn reserve_for(mut self, uses_reserve: fn(&[u8]) -> bool) -> Self {
         self.settings.uses_reserve = Some(uses_reserve);
+        self
+    }
+
+    /// Leaves it to the application to log the [troubles](Raft::troubles) of the node, for example
+    /// with remedies in its own commands.
+    pub fn without_trouble_log(mut self) -> Self {
+        self.settings.logs_troubles = false;
         self
     }
 

@@ -1,6 +1,6 @@
 //! The monotonic clock of a node.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use raft_core::Time;
 
@@ -16,6 +16,13 @@ impl Clock {
 
     pub(crate) fn now(self) -> Time {
         Self::time(self.0.elapsed())
+    }
+
+    /// The time of day at which this clock started, in seconds since 1970.
+    #[expect(clippy::disallowed_methods, reason = "shown to people; it decides nothing")]
+    pub(crate) fn unix_seconds_at_zero(self) -> u64 {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        now.saturating_sub(self.0.elapsed()).as_secs()
     }
 
     /// Converts an instant; earlier ones become the start of the clock.

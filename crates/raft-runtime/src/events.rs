@@ -14,7 +14,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use raft_core::{Body, EntryId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term};
+use raft_core::{
+    Body, EntryId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
+};
 use tokio::sync::watch;
 
 use crate::error::End;
@@ -104,6 +106,8 @@ pub enum Event {
     DiskFull,
     /// The disk has enough free space again.
     DiskHasRoom,
+    /// The node has found a new [trouble](crate::Raft::troubles).
+    Trouble(Trouble),
     /// The node stopped. This is the last event.
     Stopped {
         /// The reason, with all causes.

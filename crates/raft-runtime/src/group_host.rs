@@ -136,7 +136,9 @@ impl GroupHost {
     }
 
     /// Creates a group with these members and their addresses. Call it on each of them. A group
-    /// that is on the disk already is not changed, so this can be called at each start.
+    /// that is on the disk already is not changed, so this can be called at each start. The group
+    /// begins only once its members have asked each other whether it exists
+    /// ([`RaftConfig::with_founding`]), so a node that has lost its disk does not begin it again.
     ///
     /// Other nodes are added later ([`Raft::add_member`]); there, [`group`](Self::group) alone is
     /// enough.
@@ -165,7 +167,8 @@ impl GroupHost {
     }
 
     /// Creates a group that starts from the state in `machine`, for example to restore a backup.
-    /// Call it on each of the members with the same state, before any of them starts the group. As
+    /// Call it on each of the members with the same state, before any of them starts the group.
+    /// Members whose states encode to different bytes refuse each other. As
     /// with [`create`](Self::create), a group that is on the disk already is not changed.
     ///
     /// # Errors
@@ -273,8 +276,8 @@ impl GroupHost {
     /// Deletes the data of a group on this node, whether the group needs it or not: for a group
     /// that has lost most of its members, or that ends on all nodes at once.
     ///
-    /// If other members go on, entries and votes may be missing that this node has acknowledged,
-    /// and the group may lose data.
+    /// If other members go on, this is a lost disk for them: should the group start here again, it
+    /// has no vote until it has caught up.
     ///
     /// # Errors
     ///
@@ -372,6 +375,10 @@ fn has_left(storage: &mut dyn Storage, id: GroupId, me: NodeId) -> Result<bool, 
     let covered = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
     let newest = newest.or(covered);
     let Some(newest) = newest.or(restored.created.as_ref()) else { return Ok(true) };
+    // A replica that catches up passes memberships from before it was added.
+    if restored.last < restored.floor() {
+        return Ok(false);
+    }
     let is_alone = newest.members().keys().all(|node| *node == me);
     let is_committed = newest.id().index <= restored.hard_state.commit;
     Ok(is_alone || is_committed && !newest.members().contains_key(&me))

@@ -20,7 +20,8 @@ use std::time::Duration;
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
     Payload, Peer, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusalReason,
-    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
+    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Trouble,
+    Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_storage::Query;
@@ -61,10 +62,7 @@ pub(crate) struct HostLoop {
     pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
     /// Callers that wait for a snapshot, with the index that it must cover.
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
-    /// Set after this node was removed: the time at which it stops, and the end of its log at the
-    /// last check.
-    pub(crate) removed: Option<(Time, Index)>,
-    pub(crate) removal_grace: Duration,
+    pub(crate) logs_troubles: bool,
     pub(crate) heartbeat_interval: Duration,
     /// Selects the commands that may use the reserve of a full disk.
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
@@ -119,10 +117,9 @@ impl HostLoop {
         self.publish(true);
         loop {
             self.pull();
-            let removal = self.removed.map_or(Time::NEVER, |(at, _)| at);
+
             let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
-            let until =
-                removal.min(lost).min(self.node.deadline().at).min(self.shared.tickets.due());
+            let until = lost.min(self.node.deadline().at).min(self.shared.tickets.due());
             let wait = until.min(awaited_until).since(self.clock.now());
             self.events.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
@@ -154,7 +151,7 @@ impl HostLoop {
                 self.node.handle_unreachable(now, node);
             }
             self.begin_reads(now, reads);
-            self.check_removal(now)?;
+
             if now >= self.shared.tickets.due() {
                 let expired = self.shared.tickets.expire(now);
                 for ticket in expired {
@@ -166,6 +163,9 @@ impl HostLoop {
             if now >= due.at {
                 self.note_late_heartbeat(due, now);
                 self.node.handle_timeout(now);
+                if self.node.is_removed() {
+                    return Err(Halted::Removed);
+                }
             }
         }
     }
@@ -238,10 +238,11 @@ impl HostLoop {
             HostEvent::Loaded(loaded) => self.node.handle_loaded(now, loaded),
             HostEvent::Applied(applied, at) => {
                 self.stages.apply(applied.last().index, at);
+                let before = self.node.state().last_applied();
                 self.node.handle_applied(now, applied);
-                if !self.wanted_snapshots.is_empty() && self.node.state().log().snapshot().is_none()
-                {
-                    // The snapshot was requested before any entry was applied.
+                let has_waited = |(index, _): &(Index, _)| before < *index || before == Index::ZERO;
+                if self.wanted_snapshots.iter().any(has_waited) {
+                    // The snapshot was requested before the core knew that its entry is applied.
                     self.node.capture(now);
                 }
             }
@@ -297,6 +298,7 @@ impl HostLoop {
             TransportEvent::Refused { node: by, refusal } => {
                 let reason = refusal.sentence;
                 if refusal.code == RefusalCode::Incarnation {
+                    self.node.handle_refused(by);
                     self.shared.set_refusal(by, Some(reason.clone()));
                 }
                 self.shared.event_log.record_once(Event::Refused { by, reason });
@@ -353,7 +355,8 @@ impl HostLoop {
     /// applied, or takes a new one.
     fn ask_for_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
         let newest = self.node.state().log().snapshot();
-        let applied = self.node.state().last_applied();
+        // The caller may have its answer before the core hears that the entry is applied.
+        let applied = self.node.state().last_applied().max(self.shared.applied());
         if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
             // The caller may have dropped its future.
             let _ = answer.send(Ok(newest.clone()));
@@ -398,18 +401,6 @@ impl HostLoop {
         }
     }
 
-    /// Stops a removed node after a grace period. While its log still grows, it waits longer: it
-    /// may learn that it was added again.
-    fn check_removal(&mut self, now: Time) -> Result<(), Halted> {
-        let Some((at, last)) = self.removed.filter(|(at, _)| now >= *at) else { return Ok(()) };
-        let end = self.node.state().log().last().index;
-        if end == last {
-            return Err(Halted::Removed);
-        }
-        self.removed = Some((at.after(self.removal_grace), end));
-        Ok(())
-    }
-
     fn end_reads(&self, readers: Vec<Reader>, error: ReadError) {
         let refusal = match error {
             ReadError::NoLeader => Refusal::NoLeader,
@@ -452,7 +443,10 @@ impl HostLoop {
             self.disk.load(load);
         }
         let notices = self.node.take_notices();
-        let changed = notices.iter().any(|notice| matches!(notice, Notice::RoleChanged { .. }));
+        let is_change = |notice: &Notice| {
+            matches!(notice, Notice::RoleChanged { .. } | Notice::MembershipCommitted { .. })
+        };
+        let changed = notices.iter().any(is_change);
         let mut ended = Vec::new();
         for notice in notices {
             if let Some(what) = events::of_notice(&notice) {
@@ -532,17 +526,11 @@ impl HostLoop {
             }
             Notice::MembershipChanged { membership } => {
                 tracing::info!(id = %membership.id(), %membership, "membership changed");
-                if membership.members().contains_key(&self.node.id()) {
-                    self.removed = None;
-                }
+
                 self.update_roster();
             }
             Notice::MembershipCommitted { membership } => {
                 tracing::info!(id = %membership.id(), "membership committed");
-                if !membership.members().contains_key(&self.node.id()) {
-                    let at = self.clock.now().after(self.removal_grace);
-                    self.removed = Some((at, self.node.state().log().last().index));
-                }
                 self.update_roster();
             }
             Notice::RosterChanged => self.update_roster(),
@@ -599,12 +587,27 @@ impl HostLoop {
             let own_max =
                 if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
             self.node.limit_log_cache(self.groups.log_cache_bytes_max().min(own_max));
+            self.publish_troubles();
             self.status.send_if_modified(|status| {
                 self.node.update_status(status);
                 // One receiver is for those that come later. Others that came before this update
                 // are counted; those that come now see it.
                 self.status.receiver_count() > 1
             });
+        }
+    }
+
+    /// Publishes the troubles of the node, and logs those that are new.
+    fn publish_troubles(&self) {
+        let troubles = self.node.troubles();
+        let before = self.shared.replace_troubles(troubles.clone());
+        let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
+        let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
+        for trouble in troubles.into_iter().filter(is_new) {
+            if self.logs_troubles {
+                tracing::warn!(group = %self.group, trouble = trouble.name(), "{trouble}");
+            }
+            self.shared.event_log.record(Event::Trouble(trouble));
         }
     }
 

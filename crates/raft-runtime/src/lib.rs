@@ -123,11 +123,11 @@ mod types;
 pub use bytes::Bytes;
 pub use raft_core::{
     Change, ChangeRequest, ClockBound, ClusterId, ConfigError, Counters, ElectionCause, EntryId,
-    FatalError, GroupId, Identity, InMemoryStateMachine, Incarnation, Index, Limits, Member,
-    Membership, NodeId, Outcome, Peer, ProgressMode, ProgressStatus, Promotion, RaftConfig,
-    RemovalKind, Restored, RoleCause, RoleName, SessionError, SessionLimits, SessionTag,
-    SnapshotCursor, SnapshotError, SnapshotItems, SnapshotMeta, SnapshotPolicy, SnapshotSource,
-    StateMachine, Status, Term, Usage,
+    Extent, FatalError, Founding, GroupId, History, HistoryId, Identity, InMemoryStateMachine,
+    Incarnation, Index, Limits, Member, Membership, NodeId, Outcome, Peer, ProgressMode,
+    ProgressStatus, Promotion, RaftConfig, RemovalKind, Restored, RoleCause, RoleName,
+    SessionError, SessionLimits, SessionTag, SnapshotCursor, SnapshotError, SnapshotItems,
+    SnapshotMeta, SnapshotPolicy, SnapshotSource, StateMachine, Status, Term, Trouble, Usage,
 };
 #[doc(no_inline)]
 #[expect(deprecated, reason = "earlier names, for programs that use them")]

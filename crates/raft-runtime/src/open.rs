@@ -60,6 +60,7 @@ pub(crate) fn recover(
     let applier = restore_state(state, opened, group, restored.snapshot.as_ref())?;
     let applier = applier.with_verified_payloads(is_verified);
     let config = config.clone().with_seed(random_u64()?);
+    let config = config.with_unix_seconds_at_zero(opened.clock.unix_seconds_at_zero());
     let now = opened.clock.now();
     let node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
         .map_err(StartError::Config)?;
@@ -93,8 +94,8 @@ fn identify(storage: &mut dyn Storage, config: &RaftConfig) -> Result<Identity, 
 
 /// Initializes an empty storage for a new cluster that starts from the state in `machine`, for
 /// example when restoring a backup. The members are those of `config`; every member has to be
-/// initialized with the same state. The storage is durable on return, and a node that is built with
-/// it serves that state.
+/// initialized with the same state, or the members refuse each other. The storage is durable on
+/// return, and a node that is built with it serves that state.
 ///
 /// # Errors
 ///

@@ -146,8 +146,7 @@ impl NodeParts {
             status_at: Time::ZERO,
             transfers: Vec::new(),
             wanted_snapshots: Vec::new(),
-            removed: None,
-            removal_grace: timeouts.removal_grace,
+            logs_troubles: settings.logs_troubles,
             heartbeat_interval: timeouts.retry_interval,
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
@@ -209,6 +208,7 @@ fn share(
         stages,
         late_heartbeats: AtomicU64::new(0),
         refusal: std::sync::Mutex::default(),
+        troubles: std::sync::Mutex::new(node.troubles()),
     };
     (Arc::new(shared), status)
 }

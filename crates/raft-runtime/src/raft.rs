@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::{
     EntryId, GroupId, Index, NodeId, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket,
-    Time,
+    Time, Trouble,
 };
 use raft_storage::Query;
 use tokio::sync::{oneshot, watch};
@@ -86,7 +86,7 @@ pub(crate) struct Timeouts {
     pub(crate) attempt_timeout: Duration,
     /// Time that a shutdown waits for the transfer of leadership.
     pub(crate) handover_timeout: Duration,
-    pub(crate) removal_grace: Duration,
+
     pub(crate) sampling: Sampling,
 }
 
@@ -96,7 +96,7 @@ impl Timeouts {
             retry_interval: config.heartbeat_interval,
             attempt_timeout: 2 * config.election_timeout_max,
             handover_timeout: config.election_timeout_max,
-            removal_grace: 4 * config.election_timeout_max,
+
             sampling: Sampling { cluster: config.cluster, one_in: trace_one_in },
         }
     }
@@ -233,7 +233,7 @@ impl Raft {
         query: Query,
     ) -> Result<Response, ReadError> {
         let result = self.read_until_deadline(consistency, query).await;
-        result.map_err(|error| match (&error, self.node.shared.refusal()) {
+        result.map_err(|error| match (&error, self.exclusion()) {
             (ReadError::NoLeader | ReadError::TimedOut { .. }, Some(reason)) => {
                 ReadError::NotAdmitted { reason }
             }
@@ -418,6 +418,23 @@ impl Raft {
     /// state machine rejected, or the message of a panic. `None` while the node runs.
     pub fn stop_reason(&self) -> Option<String> {
         self.node.ended.borrow().as_ref().map(|end| end.reason.clone())
+    }
+
+    /// Why this node, or a peer that it has heard from, takes no part in the group: an empty disk,
+    /// a disk that went back, two histories. Empty while all is well. Each has a text with cause
+    /// and remedy, and is also logged, an [`Event`](crate::Event) and the metric `raft_trouble`.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        self.node.shared.troubles()
+    }
+
+    /// Why this node cannot get an answer from its group, if that is known.
+    fn exclusion(&self) -> Option<String> {
+        let excludes = |trouble: &Trouble| match trouble {
+            Trouble::TwoHistories { .. } => self.leader().is_none(),
+            _ => trouble.node() == Some(self.id()),
+        };
+        let trouble = self.troubles().into_iter().find(excludes);
+        self.node.shared.refusal().or_else(|| trouble.map(|trouble| trouble.to_string()))
     }
 
     /// The current status, fetched from the host; `None` if the node stopped.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use std::{env, fs, io};
 
-use raft_core::{ClockBound, ClusterId, ConfigError, RaftConfig};
+use raft_core::{ClockBound, ClusterId, ConfigError, Founding, RaftConfig};
 
 /// Loads settings by name from files, strings and environment variables. Later values override
 /// earlier ones.
@@ -163,6 +163,7 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     ("id", "the number of this node", |_, value| value.parse::<u64>().ok().map(drop)),
     ("members", "numbers with addresses, such as 1=10.0.0.1:7000, 2=10.0.0.2:7000", members),
     setting!("cluster", COUNT, |value| read(value).map(ClusterId::new) => cluster),
+    setting!("founding", "unanimous or majority", founding => Some(founding)),
     setting!("heartbeat_interval", TIME, time => heartbeat_interval),
     setting!("election_timeout_min", TIME, time => election_timeout_min),
     setting!("election_timeout_max", TIME, time => election_timeout_max),
@@ -188,6 +189,14 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     setting!("waiting_reads_max", COUNT, read => limits.waiting_reads_max),
     setting!("forwarded_bytes_max", SIZE, size => limits.forwarded_bytes_max),
 ];
+
+fn founding(value: &str) -> Option<Founding> {
+    match value {
+        "unanimous" => Some(Founding::Unanimous),
+        "majority" => Some(Founding::Majority),
+        _ => None,
+    }
+}
 
 fn members(config: &mut RaftConfig, value: &str) -> Option<()> {
     let member = |member: &str| {
@@ -252,6 +261,7 @@ mod tests {
                 SIZE => "7 GiB",
                 COUNT => "7",
                 SWITCH => "false",
+                _ if *name == "founding" => "unanimous",
                 other => other.split_once("such as ").map_or("7", |(_, example)| example),
             };
             let mut config = plain.clone();

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use raft_core::{Index, NodeId, SessionLimits, Status};
+use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
 
 use crate::admission::Admission;
@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) event_log: EventLog,
     /// The last refusal of a peer because the disk of this node is not the recorded one.
     pub(crate) refusal: Mutex<Option<(NodeId, String)>>,
+    pub(crate) troubles: Mutex<Vec<Trouble>>,
 }
 
 impl Shared {
@@ -48,6 +49,16 @@ impl Shared {
     pub(crate) fn refusal(&self) -> Option<String> {
         let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
         refusal.as_ref().map(|(_, reason)| reason.clone())
+    }
+
+    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+        self.troubles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Publishes the troubles of the node, and returns the earlier ones.
+    pub(crate) fn replace_troubles(&self, troubles: Vec<Trouble>) -> Vec<Trouble> {
+        let mut published = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut published, troubles)
     }
 
     /// Records a refusal, or with `None` that a peer accepted this node.

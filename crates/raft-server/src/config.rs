@@ -122,6 +122,8 @@ pub struct Config {
     pub users: UserConfig,
     /// Whether a single member may drop damaged data. Default no.
     pub accept_data_loss: bool,
+    /// Whether the cluster keeps the formats of version 0.1, and so gets no id for its history.
+    pub allows_downgrade: bool,
     /// The lowest level that is logged.
     pub log_level: LogLevel,
     /// The format of log lines.
@@ -140,8 +142,11 @@ pub struct Config {
 /// Whether a member with an empty data directory creates a cluster or joins one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// Creates the cluster that `--initial-cluster` lists, together with its other members.
+    /// Creates the cluster that `--initial-cluster` lists, together with a majority of its members,
+    /// unless one of them has data.
     New,
+    /// Creates that cluster only if all of its members answer that they are empty.
+    Auto,
     /// Joins a running cluster, which lists this member or soon will.
     Existing,
 }

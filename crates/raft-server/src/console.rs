@@ -4,7 +4,7 @@
 //!   events of each member, but no keys or values.
 //! * The files of the page are open, like a login screen. It requires the permission for
 //!   `Maintenance.Status`: none while authentication is off. A member that has never caught up
-//!   cannot tell, and shows nothing.
+//!   cannot tell, and shows nothing but the refusal that it gives to every client.
 //! * Each member shows the whole cluster: it asks the others at their client ports, once for all
 //!   open pages.
 //! * The page loads nothing from other hosts, and the headers forbid it.
@@ -72,6 +72,13 @@ impl Console {
         }
         if let Some((_, content_type, content)) = file {
             return Some(respond(StatusCode::OK, content_type, *content));
+        }
+        // The page gives up before a member with a trouble would stop waiting for a leader.
+        if let Some(refusal) = self.member.refusal_for_trouble().filter(|_| path != "/token") {
+            let (error, code) = (refusal.message(), code_of(&refusal));
+            let trouble = error.strip_prefix("etcdserver: ").unwrap_or(error);
+            let body = json!({ "error": error, "trouble": trouble }).to_string();
+            return Some(respond(code, JSON, body));
         }
         let told = match path {
             "/token" => self.token(&request.headers, from).await,

@@ -6,10 +6,6 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use raft_runtime::{Identity, Membership, Restored};
-
-use crate::config::{Config, Scheme};
-use crate::identity::MemberId;
 use crate::marker::{CAUGHT_UP, CORRUPT};
 use crate::recover::act::{AUDIT, FENCE};
 
@@ -91,29 +87,6 @@ pub(crate) fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
     symlink(&target, &link)?;
     // The log syncs its own directory, but not the one above.
     target.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
-}
-
-/// Whether this disk is that of the member in the flags, which founded a cluster with the same
-/// token at another address. Now it is the only member, or the others know it at this address.
-pub(crate) fn has_moved(config: &Config, disk: Identity, restored: &Restored) -> bool {
-    let node = disk.peer.node;
-    let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
-    let newest = restored.memberships.last().or(of_snapshot).or(restored.created.as_ref());
-    let newest = newest.map(Membership::members);
-    let first = restored.created.as_ref().and_then(|first| first.members().get(&node));
-    let (Some(members), Some(first)) = (newest, first) else { return false };
-    let is_sole = members.len() == 1 && config.initial_cluster.len() == 1;
-    let is_known_here = members.get(&node).is_some_and(|own| {
-        config.initial_advertise_peer_urls.iter().any(|url| own.address == url.authority())
-    });
-    let address = String::from_utf8_lossy(&first.address);
-    let mut ids = [Scheme::Http, Scheme::Https]
-        .map(|scheme| [format!("{scheme}://{address}")])
-        .map(|url| MemberId::of(url, &config.initial_cluster_token).get())
-        .into_iter();
-    node.get() != config.member_id().get()
-        && (is_sole || is_known_here)
-        && ids.any(|id| id == node.get())
 }
 
 /// Takes the rights of others from a directory that an earlier version, or a `mkdir`, made
@@ -211,8 +184,6 @@ const OURS: [&str; 12] = [
 
 #[cfg(test)]
 mod tests {
-    use raft_runtime::{ClusterId, Incarnation, Member, NodeId, Peer};
-
     use super::*;
 
     fn mode(path: &Path) -> u32 {
@@ -294,43 +265,6 @@ mod tests {
         fs::write(old.join("wal/1.wal"), "").unwrap();
         link_log(&old, &root.path().join("other")).unwrap_err();
         assert!(old.join("wal/1.wal").exists());
-    }
-
-    /// Another token means another cluster, and where there are other members, one of them could be
-    /// meant.
-    #[test]
-    fn a_member_that_moved_is_known() {
-        let config = |url: &str, token: &str| {
-            let arguments = [
-                "--name=n1".to_owned(),
-                format!("--initial-cluster-token={token}"),
-                format!("--initial-advertise-peer-urls={url}"),
-                format!("--initial-cluster=n1={url}"),
-            ];
-            Config::parse(&arguments, &[]).unwrap()
-        };
-        let old = config("http://a:1", "shop");
-        let node = |id| NodeId::new(id).unwrap();
-        let own = node(old.member_id().get());
-        let peer = Peer { node: own, incarnation: Incarnation::new(1) };
-        let disk = Identity { cluster: ClusterId::new(u128::from(old.cluster_id())), peer };
-        let members = |members: &[(NodeId, &'static str)]| {
-            let member =
-                |address: &'static str| Member { address: address.into(), incarnation: None };
-            Membership::bootstrap(members.iter().map(|(id, at)| (*id, member(at))).collect())
-        };
-        let created = Some(members(&[(own, "a:1")]));
-        let alone = Restored { created: created.clone(), ..Restored::default() };
-        let moved = config("http://b:1", "shop");
-        assert!(has_moved(&moved, disk, &alone));
-        assert!(!has_moved(&old, disk, &alone), "it is where it was");
-        assert!(!has_moved(&config("http://b:1", "other"), disk, &alone));
-        for (address, expected) in [("a:1", false), ("b:1", true)] {
-            let memberships = vec![members(&[(own, address), (node(7), "c:1")])];
-            let restored =
-                Restored { created: created.clone(), memberships, ..Restored::default() };
-            assert_eq!(has_moved(&moved, disk, &restored), expected, "known at {address}");
-        }
     }
 
     #[test]

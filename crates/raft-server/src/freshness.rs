@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft_api::tonic::Status;
-use raft_runtime::{Consistency, ReadError};
+use raft_runtime::{Consistency, ReadError, Trouble};
 use tokio::sync::{SetOnce, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::marker::Marker;
 use crate::member::Member;
-use crate::removal;
+use crate::trouble;
 
 /// How the store of a member relates to the log of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,8 @@ pub(crate) enum Freshness {
     Electing,
     /// The member has applied all that it knows of, and reaches no quorum.
     CutOff,
-    /// The other members refuse the disk of this one, or have removed it.
+    /// The other members refuse the disk of this one or have removed it, its disk went back, or its
+    /// data is not that of the cluster.
     Excluded,
 }
 
@@ -144,7 +145,28 @@ impl Member {
         if self.freshness() == Freshness::Excluded { Err(self.has_no_data()) } else { Ok(()) }
     }
 
+    /// The refusal that every client gets here, if a trouble or a peer keeps this member out.
+    pub(crate) fn refusal_for_trouble(&self) -> Option<Status> {
+        let is_out = match self.freshness() {
+            Freshness::Excluded => true,
+            Freshness::Empty => self.own_trouble().is_some(),
+            Freshness::Behind | Freshness::Current | Freshness::Electing | Freshness::CutOff => {
+                false
+            }
+        };
+        is_out.then(|| self.has_no_data())
+    }
+
+    fn own_trouble(&self) -> Option<String> {
+        let is_own = |it: &Trouble| it.node().is_none() && *it != Trouble::Removed;
+        let own = || self.raft.troubles().into_iter().find(is_own).map(|it| self.message(&it));
+        self.excluding_trouble().or_else(own)
+    }
+
     fn has_no_data(&self) -> Status {
+        if let Some(message) = self.own_trouble() {
+            return Status::unavailable(format!("etcdserver: {message}"));
+        }
         Status::unavailable(if self.is_removed() && self.catch_up.once.is_set() {
             "etcdserver: this member was removed from its cluster; use another member"
         } else if self.is_refused() {
@@ -170,7 +192,7 @@ impl Member {
     /// Whether a peer has refused the disk of this member since it last caught up. The refusal of a
     /// peer that is down stays on record after a readmission.
     fn is_refused(&self) -> bool {
-        removal::refusal(self).is_some()
+        trouble::refusal(self).is_some()
             && self.refusals() > self.catch_up.old_refusals.load(Ordering::Relaxed)
     }
 
@@ -233,23 +255,15 @@ async fn confirm(member: &Arc<Member>) -> u64 {
 async fn judge_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::Infallible {
     let progress = || (member.raft.applied_index(), member.raft.leader());
     let (mut last, mut quiet_since) = (progress(), Instant::now());
-    // A member that was removed while it was down hears nothing, like one without a quorum.
-    let mut may_be_removed = !member.catch_up.since_start.initialized();
     loop {
         if progress() != last {
             (last, quiet_since) = (progress(), Instant::now());
         }
         let is_quiet = quiet_since.elapsed() >= QUIET_TIMEOUTS * member.config.election_timeout;
-        if is_quiet && std::mem::take(&mut may_be_removed) {
-            if removal::is_removed_for_others(member).await {
-                member.publish(Freshness::Excluded, rules);
-                return std::future::pending().await;
-            }
-            continue;
-        }
         let has_lost_leader = last.1.is_none() && member.catch_up.since_start.initialized();
         let has_caught_up = member.catch_up.once.is_set();
-        let freshness = if member.is_refused() || has_caught_up && member.is_removed() {
+        let is_out = member.is_removed() || member.excluding_trouble().is_some();
+        let freshness = if member.is_refused() || has_caught_up && is_out {
             Freshness::Excluded
         } else if !has_caught_up {
             Freshness::Empty

@@ -1,9 +1,8 @@
 //! Finds the ids of this member and its cluster before the node starts: from the disk, from the
 //! flags, or from the members of a running cluster.
 //!
-//! * A disk that has an identity keeps it. The flags only have to name the same member, and with
-//!   `--initial-cluster-state=existing` not even that: a member's peer URL may have changed since
-//!   its id was made.
+//! * A disk that has an identity keeps it, whatever the `--initial-…` flags say. Only the disk of
+//!   another member of the same cluster is refused.
 //! * The id of a running cluster cannot be computed from an `--initial-cluster` that has changed
 //!   since, so a joining member asks the running ones.
 //! * The id of a joining member is the one under which the running members look for it. Only if it
@@ -17,7 +16,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_runtime::{ClusterId, Identity, Protection, RefusalCode, probe, wanted_node_at_any};
+use raft_runtime::{
+    ClusterId, Identity, Membership, Protection, RefusalCode, Restored, probe, wanted_node_at_any,
+};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +28,7 @@ use crate::identity::MemberId;
 use crate::member::Member;
 use crate::peers;
 use crate::readiness::notify;
-use crate::removal;
+use crate::trouble;
 
 /// The ids of a member, and how a disk without a log is initialized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,24 +43,42 @@ pub struct MemberIdentity {
 }
 
 impl MemberIdentity {
-    /// The ids that the data directory and the flags give; `None` if the cluster has to be asked.
+    /// The ids of a member whose data directory has some.
     ///
-    /// A disk of another member gets the place of the flags, and the node will refuse to start on
+    /// The disk of another member gets the ids of the flags, and the node will refuse to start on
     /// it.
-    pub fn known(config: &Config, disk: Option<Identity>) -> Option<Self> {
-        let (member, founded) = (config.member_id(), cluster(config));
-        let is_new = config.initial_cluster_state == ClusterState::New;
-        match disk {
-            Some(disk) if !is_new || disk.peer.node.get() == member.get() => Some(Self {
-                member: disk.peer.node.get().into(),
-                cluster: disk.cluster,
-                // A disk that was to join may not have heard of its membership yet. Starting with
-                // the membership of the flags would let this member vote before it was added.
-                is_founder: is_new && disk.cluster == founded,
-            }),
-            None if !is_new => None,
-            Some(_) | None => Some(Self { member, cluster: founded, is_founder: true }),
+    pub fn of_disk(config: &Config, disk: Identity, restored: &Restored) -> Self {
+        let (own, founded) = (MemberId::from(disk.peer.node.get()), cluster(config));
+        let may_found = config.initial_cluster_state != ClusterState::Existing;
+        if may_found && is_of_another_member(config, own, restored) {
+            return Self { member: config.member_id(), cluster: founded, is_founder: true };
         }
+        // A disk that was to join may not have heard of its membership yet. Starting with the
+        // membership of the flags would let this member vote before it was added.
+        let is_founder = may_found && disk.cluster == founded && own == config.member_id();
+        Self { member: own, cluster: disk.cluster, is_founder }
+    }
+
+    /// The ids of a member with an empty data directory: those of the flags, unless it joins.
+    ///
+    /// # Errors
+    ///
+    /// [`JoinError`]; nothing was written.
+    pub async fn of_empty_disk(config: &Config) -> Result<Self, JoinError> {
+        let first = Self { member: config.member_id(), cluster: cluster(config), is_founder: true };
+        if config.initial_cluster_state == ClusterState::Existing {
+            return Self::learned(config).await;
+        }
+        // A restored or recovered cluster has the id of the flags only for clients. Its members
+        // would refuse the questions of this one, which might then found the cluster again.
+        let (others, protection) = (other_addresses(config), &config.ports.peers);
+        let (found, _) =
+            timeout(PROBE_TIME_MAX, ask_all(&others, protection)).await.unwrap_or_default();
+        let successors =
+            found.values().map(|other| Self { cluster: other.cluster, is_founder: false, ..first });
+        let mut successors = successors
+            .filter(|it| it.cluster != first.cluster && it.cluster_id() == first.cluster_id());
+        Ok(successors.next().unwrap_or(first))
     }
 
     /// The ids of a new member of a running cluster.
@@ -83,6 +102,32 @@ impl MemberIdentity {
         // Cluster ids of etcd have 64 bits; those of Raft have room for more.
         u64::try_from(self.cluster.get() & u128::from(u64::MAX)).unwrap_or_default()
     }
+}
+
+/// Whether the flags name this member as another one than the owner of the disk, within the cluster
+/// of that disk.
+fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -> bool {
+    let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
+    let newest = restored.memberships.last().or(of_snapshot).or(restored.created.as_ref());
+    let members = newest.into_iter().flat_map(Membership::members);
+    let is_at =
+        |urls: &[Url], address: &[u8]| urls.iter().any(|url| url.authority().as_bytes() == address);
+    let has_other_place = members.into_iter().any(|(node, member)| {
+        let is_here = is_at(&config.initial_advertise_peer_urls, &member.address);
+        if node.get() == owner.get() {
+            !is_here && config.initial_cluster.values().any(|urls| is_at(urls, &member.address))
+        } else {
+            is_here
+        }
+    });
+    owner != config.member_id()
+        && (has_other_place || config.initial_member_ids().into_values().any(|id| id == owner))
+}
+
+/// The other members of `--initial-cluster`, with each of their addresses.
+fn other_addresses(config: &Config) -> Vec<(String, String)> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    others.flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.authority()))).collect()
 }
 
 fn cluster(config: &Config) -> ClusterId {
@@ -166,12 +211,7 @@ async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> M
 /// Asks the other listed members, again and again for a bounded time. Also returns how long the
 /// slowest round of questions took.
 async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinError> {
-    let addresses: Vec<(String, String)> = config
-        .initial_cluster
-        .iter()
-        .filter(|(name, _)| **name != config.name)
-        .flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.authority())))
-        .collect();
+    let addresses = other_addresses(config);
     if addresses.is_empty() {
         return Err(JoinError::Alone);
     }
@@ -265,8 +305,8 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
             _ = added => return,
             () = sleep(WAITING_TELL_DELAY) => {}
         }
-        // A refused member has another problem, which `removal.rs` logs.
-        if removal::refusal(member).is_some() {
+        // A refused member has another problem, which `trouble.rs` logs.
+        if trouble::refusal(member).is_some() || !member.raft.troubles().is_empty() {
             continue;
         }
         let refused = member.raft.metrics().network().refused.into_values();
@@ -336,32 +376,46 @@ mod tests {
         Identity { cluster: ClusterId::new(cluster), peer }
     }
 
-    /// A blank disk founds or asks; a known one stays what it is, and begins with a membership only
-    /// in the cluster that it founded.
+    /// A disk with these members at these addresses.
+    fn restored(members: &[(u64, &'static str)]) -> Restored {
+        let member = |(node, address): &(u64, &'static str)| {
+            let member = raft_runtime::Member { address: (*address).into(), incarnation: None };
+            (NodeId::new(*node).unwrap(), member)
+        };
+        let created = Some(Membership::bootstrap(members.iter().map(member).collect()));
+        Restored { created, ..Restored::default() }
+    }
+
     #[test]
-    fn the_disk_counts_more_than_the_flags() {
+    fn a_disk_keeps_its_ids_and_founds_only_the_cluster_of_its_flags() {
         let two = "a=http://a:1,b=http://b:1";
-        let new = config("new", two);
-        let (member, founded) = (new.member_id(), cluster(&new));
-        let first = MemberIdentity { member, cluster: founded, is_founder: true };
-        assert_eq!(MemberIdentity::known(&new, None), Some(first));
-        assert_eq!(MemberIdentity::known(&config("existing", two), None), None);
+        let (new, blank) = (config("new", two), Restored::default());
+        let first =
+            MemberIdentity { member: new.member_id(), cluster: cluster(&new), is_founder: true };
+        let own = identity(first.member.get(), first.cluster.get());
+        assert_eq!(MemberIdentity::of_disk(&new, own, &blank), first);
+        assert_eq!(MemberIdentity::of_disk(&config("auto", two), own, &blank), first);
 
-        let own = identity(member.get(), founded.get());
-        assert_eq!(MemberIdentity::known(&new, Some(own)), Some(first));
-        let grown = config("new", "a=http://a:1,b=http://b:1,c=http://c:1");
         let waits = MemberIdentity { is_founder: false, ..first };
-        assert_eq!(MemberIdentity::known(&grown, Some(own)), Some(waits), "its flags have changed");
-        assert_eq!(MemberIdentity::known(&config("existing", two), Some(own)), Some(waits));
+        let grown = config("new", "a=http://a:1,b=http://b:1,c=http://c:1");
+        assert_eq!(MemberIdentity::of_disk(&grown, own, &blank), waits);
+        assert_eq!(MemberIdentity::of_disk(&config("existing", two), own, &blank), waits);
 
-        let other = identity(77, founded.get());
-        assert_eq!(
-            MemberIdentity::known(&new, Some(other)),
-            Some(first),
-            "the node will refuse the disk"
-        );
-        let moved = MemberIdentity { member: 77.into(), ..waits };
-        assert_eq!(MemberIdentity::known(&config("existing", two), Some(other)), Some(moved));
+        let elsewhere = MemberIdentity::of_disk(&new, identity(77, 9), &restored(&[(77, "x:1")]));
+        assert_eq!((elsewhere.member.get(), elsewhere.cluster.get()), (77, 9));
+    }
+
+    /// The token may differ, so the addresses tell whose disk it is.
+    #[test]
+    fn the_disk_of_another_member_of_the_cluster_does_not_get_its_own_ids() {
+        let two = "a=http://a:1,b=http://b:1";
+        for members in [&[(77, "a:1")][..], &[(77, "x:1"), (78, "b:1")]] {
+            let of = |state| {
+                MemberIdentity::of_disk(&config(state, two), identity(77, 9), &restored(members))
+            };
+            assert_ne!(of("new").member.get(), 77, "{members:?}");
+            assert_eq!(of("existing").member.get(), 77, "members may exchange their addresses");
+        }
     }
 
     /// All members that answer must be in one cluster, and none may have the id of this one.

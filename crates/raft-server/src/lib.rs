@@ -73,13 +73,13 @@ pub mod quota;
 mod readiness;
 pub mod recover;
 pub mod refusals;
-pub mod removal;
 pub mod restore;
 mod router;
 pub mod server;
 pub mod shutdown;
 pub mod state_machine;
 pub mod tls;
+pub mod trouble;
 pub mod watch;
 pub mod worker_pool;
 

@@ -141,7 +141,7 @@ impl RestoreOptions {
             parsed.problems.push(text.to_owned());
         }
         let config = Config::check(parsed, warnings)?;
-        if config.initial_cluster_state != ClusterState::New {
+        if config.initial_cluster_state == ClusterState::Existing {
             let text = "--initial-cluster-state=existing joins a running cluster, but a restored \
                         cluster is new; remove the flag or write --initial-cluster-state=new";
             return Err(ConfigError { violations: vec![text.to_owned()] });

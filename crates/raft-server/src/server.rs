@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    Corruption, FileOptions, FileStorage, GroupId, Halted, Host, Keyring, KeyringError, Limits,
-    Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport, Restored, SnapshotPolicy,
-    StartError, Storage as _, StorageError, SyncMode,
+    Corruption, FileOptions, FileStorage, Founding, GroupId, Halted, Host, Keyring, KeyringError,
+    Limits, Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport, Restored,
+    SnapshotPolicy, StartError, Storage as _, StorageError, SyncMode,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
@@ -42,9 +42,9 @@ use crate::quota::Quota;
 use crate::readiness::{announce_when_ready, notify};
 use crate::recover::act::{FENCE, Fence, fence_of};
 use crate::refusals::Refusals;
-use crate::removal;
 use crate::state_machine::{Machine, uses_reserve};
 use crate::tls::{CertificateError, watch_certificates};
+use crate::trouble;
 use crate::worker_pool::WorkerPool;
 
 /// Why a member could not start or had to stop.
@@ -171,8 +171,8 @@ impl fmt::Display for ServeError {
                 fence.into.display()
             ),
             Self::Start(error) if matches!(**error, StartError::ForeignDisk { .. }) => f.write_str(
-                "cannot start; if its peer URL was changed with raftctl member update, add \
-                 --initial-cluster-state=existing",
+                "cannot start on the data directory of another member of the cluster; if the \
+                 members have exchanged their peer URLs, add --initial-cluster-state=existing",
             ),
             Self::Certificate(_) => f.write_str("cannot generate a certificate"),
             Self::Keyring(_) => f.write_str("cannot load the certificates for clients"),
@@ -219,23 +219,25 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// [`ServeError`] with a remedy; nothing on disk is lost.
-pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
+pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
     let files_max = raise_limit();
     let mut stop = std::pin::pin!(stop);
-    let storage = open_storage(&mut config)?;
+    let (storage, restored) = open_storage(&config)?;
     config.ports.prepare().map_err(ServeError::Certificate)?;
     let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
     let keyring = keyring.map_err(ServeError::Keyring)?;
-    let identity = if let Some(identity) = MemberIdentity::known(&config, storage.identity()) {
+    let known = storage.identity().map(|disk| MemberIdentity::of_disk(&config, disk, &restored));
+    drop(restored);
+    let identity = if let Some(identity) = known {
         identity
     } else {
         tokio::select! {
             () = &mut stop => return Ok(()),
-            learned = MemberIdentity::learned(&config) => learned.map_err(ServeError::Join)?,
+            found = MemberIdentity::of_empty_disk(&config) => found.map_err(ServeError::Join)?,
         }
     };
     log_start(&config, identity);
@@ -264,7 +266,6 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
                 ServeError::Halted(halted)
             }
         }),
-        () = removal::removed(Arc::clone(&member)) => Err(ServeError::Removed),
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
     tracing::info!("stopping");
@@ -283,7 +284,7 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
 }
 
 /// Opens the data directory, if it is one for this member.
-fn open_storage(config: &mut Config) -> Result<FileStorage, ServeError> {
+fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
     let path = config.data_dir.display().to_string();
     // A fence that cannot be looked at is in a directory that cannot be opened either.
     if let Ok(Some(fence)) = fence_of(&config.data_dir) {
@@ -306,10 +307,7 @@ fn open_storage(config: &mut Config) -> Result<FileStorage, ServeError> {
     data_dir::keep_private(&config.data_dir);
     let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
     log_recovery(storage.recovery(), &restored);
-    if storage.identity().is_some_and(|disk| data_dir::has_moved(config, disk, &restored)) {
-        config.initial_cluster_state = ClusterState::Existing;
-    }
-    Ok(storage)
+    Ok((storage, restored))
 }
 
 /// Logs what an operator should know of the data directory.
@@ -337,6 +335,7 @@ fn log_recovery(report: &RecoveryReport, restored: &Restored) {
 fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
     let mut background = JoinSet::new();
     background.spawn(follow_cluster(Arc::clone(member)));
+    background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     let (raft, store) = (member.raft.clone(), member.store.clone());
@@ -443,6 +442,7 @@ fn start_node(
         .operation_timeout(config.operation_timeout())
         .application_version(MIRROR_VERSION)
         .reserve_for(uses_reserve)
+        .without_trouble_log()
         .build()
         .map_err(|error| ServeError::Start(Box::new(error)))?;
     let cluster_id = identity.cluster_id();
@@ -505,7 +505,15 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     } else {
         RaftConfig::join(identity.member.get())
     };
+    // A member that was told to join may have the initial members from an earlier start.
+    let founding = match config.initial_cluster_state {
+        ClusterState::New => Founding::Majority,
+        ClusterState::Auto | ClusterState::Existing => Founding::Unanimous,
+    };
+    let raft =
+        if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
     raft.with_cluster_id(identity.cluster)
+        .with_founding(founding)
         .with_heartbeat_interval(config.heartbeat_interval)
         .with_election_timeout(config.election_timeout, 2 * config.election_timeout)
         .with_preferred_leaders(config.preferred_leaders.iter().map(|id| id.get()).collect())

@@ -22,8 +22,8 @@
 //! membership records it: its node may return automatically under its old id without harm.
 //!
 //! The last write of a file has no witness: a disk that loses it silently cannot be distinguished
-//! from one that never had it. A whole disk that returns to an older state is the same case.
-//! Neither is part of A to C (class X): damage does not hit the last write.
+//! from one that never had it. It is no part of A to C: damage does not hit the last write. Disks
+//! that are wiped without regard to quorums, or return to an older state, are in `world/habits.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -84,7 +84,9 @@ impl Atlas {
     /// Whether a disk counts for a membership: it is whole, and the recorded one.
     pub(crate) fn counts(&self, membership: &Membership, disk: &Disk<'_>) -> bool {
         let recorded = recorded(membership, disk.node);
-        !self.is_damaged(disk.node) && (recorded.is_none() || recorded == disk.incarnation)
+        !self.is_damaged(disk.node)
+            && (recorded.is_none() || recorded == disk.incarnation)
+            && !membership.awaits_record(disk.node)
     }
 
     /// Whether the disks that count are a quorum of each of these memberships.

@@ -28,6 +28,9 @@ use crate::world::{Ingredients, Judge, Search, World};
 /// Default number of events of a storm.
 pub const EVENTS: u64 = 10_000;
 
+/// More groups than this make a run slow and show nothing new.
+const GROUPS_MAX: usize = 64;
+
 /// The seeds to run, and the report of a failing one.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -89,6 +92,7 @@ pub struct Plan<M> {
     judge: Option<Arc<dyn Judge>>,
     fixed: Fixed,
     events: u64,
+    groups: Option<usize>,
 }
 
 impl<M> fmt::Debug for Plan<M> {
@@ -127,6 +131,7 @@ impl<M: StateMachine> Plan<M> {
             judge: None,
             fixed: Fixed::default(),
             events: EVENTS,
+            groups: None,
         }
     }
 
@@ -154,6 +159,14 @@ impl<M: StateMachine> Plan<M> {
     #[must_use]
     pub fn nodes(mut self, nodes: u64) -> Self {
         self.fixed.nodes = nodes;
+        self
+    }
+
+    /// Sets the number of groups that share the machines, each with its own state machines and
+    /// clients. Otherwise a third of the seeds have two to four.
+    #[must_use]
+    pub fn groups(mut self, groups: u64) -> Self {
+        self.groups = Some(usize::try_from(groups).unwrap_or(usize::MAX).clamp(1, GROUPS_MAX));
         self
     }
 
@@ -197,13 +210,14 @@ impl<M: StateMachine> Plan<M> {
         self
     }
 
-    fn ingredients(&self) -> Ingredients {
+    pub(crate) fn ingredients(&self) -> Ingredients {
         Ingredients {
             machines: Arc::new(Arc::new(self.examination.clone())),
             workload: Arc::clone(&self.workload),
             judge: self.judge.clone(),
             fixed: self.fixed.clone(),
             events: self.events,
+            groups: self.groups,
         }
     }
 }
@@ -321,8 +335,8 @@ fn two_ways<M: StateMachine>(
     let run = || {
         let mut world = World::new(Choices::random(seed), plan.ingredients()).traced();
         runner::run(&mut world);
-        let journal = world.examiner.journal().unwrap_or_default();
-        (world.trace.take().unwrap_or_default(), world.swarm.describe(), journal)
+        let journal = world.group.examiner.journal().unwrap_or_default();
+        (world.group.trace.take().unwrap_or_default(), world.swarm.describe(), journal)
     };
     let ((first, world, journal), (mut second, _, other)) = (run(), run());
     let application = journal.compared(&other);

@@ -111,6 +111,23 @@ named! {
 }
 
 named! {
+    /// A habit of a careless operator. Unlike a [`Fault`], it may cost writes.
+    #[non_exhaustive]
+    Habit {
+        /// Any number of disks are wiped, and their nodes start with unchanged flags.
+        WipeAny = "disks wiped at will",
+        /// Any number of disks go back to older copies.
+        SetBack = "older copy of disks",
+        /// Any number of initial members are restored, not all from the same backup.
+        Restore = "backups restored",
+        /// A member deletes its replica, and is added again with the same disk.
+        Leave = "leave and return",
+        /// A new replica is cut off and restarted while it passes old memberships.
+        SlowCatchUp = "slow catch-up",
+    }
+}
+
+named! {
     /// What a node is doing when a fault hits it. It may be in several phases at once.
     Phase {
         /// Follows a leader or waits for one.
@@ -153,7 +170,7 @@ pub struct Coverage {
 
 impl Default for Coverage {
     fn default() -> Self {
-        let (rows, columns) = (Fault::ALL.len(), Phase::ALL.len());
+        let (rows, columns) = (Fault::ALL.len() + Habit::ALL.len(), Phase::ALL.len());
         Self { cells: vec![0; rows * columns], totals: vec![0; rows] }
     }
 }
@@ -170,6 +187,24 @@ impl Coverage {
         for phase in Phase::ALL.iter().filter(|phase| phases.has(**phase)) {
             self.cells[fault as usize * Phase::ALL.len() + *phase as usize] += 1;
         }
+    }
+
+    /// A habit hit a node in these phases. Habits have the rows after those of the faults.
+    pub(crate) fn hit_habit(&mut self, habit: Habit, phases: Phases) {
+        for phase in Phase::ALL.iter().filter(|phase| phases.has(**phase)) {
+            self.cells[habit.cell(*phase)] += 1;
+        }
+    }
+
+    /// How often this habit hit a node in this phase.
+    pub fn count_habit(&self, habit: Habit, phase: Phase) -> u64 {
+        self.cells[habit.cell(phase)]
+    }
+
+    /// All combinations of a habit and a phase that never happened.
+    pub fn missing_habits(&self) -> Vec<(Habit, Phase)> {
+        let all = Habit::ALL.iter().flat_map(|h| Phase::ALL.iter().map(move |p| (*h, *p)));
+        all.filter(|(habit, phase)| self.count_habit(*habit, *phase) == 0).collect()
     }
 
     /// How often this fault happened in this phase.
@@ -197,6 +232,12 @@ impl Coverage {
         let all = Fault::ALL.iter().flat_map(|f| Phase::ALL.iter().map(move |p| (*f, *p)));
         let possible = all.filter(|(fault, phase)| fault.impossible_in(*phase).is_none());
         possible.filter(|(fault, phase)| self.count(*fault, *phase) == 0).collect()
+    }
+}
+
+impl Habit {
+    const fn cell(self, phase: Phase) -> usize {
+        (Fault::ALL.len() + self as usize) * Phase::ALL.len() + phase as usize
     }
 }
 
@@ -265,6 +306,12 @@ impl fmt::Display for Coverage {
                     Some(_) => write!(f, " {:>10} |", "–")?,
                     None => write!(f, " {:>10} |", self.count(*fault, *phase))?,
                 }
+            }
+        }
+        for habit in Habit::ALL {
+            write!(f, "\n| {habit:<22} |")?;
+            for phase in Phase::ALL {
+                write!(f, " {:>10} |", self.count_habit(*habit, *phase))?;
             }
         }
         writeln!(f)

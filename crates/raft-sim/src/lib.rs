@@ -111,7 +111,7 @@
 //!   the phase they hit.
 //! * `oracle.rs` checks every event; `history.rs`, `model.rs` and `linearizability.rs` check the
 //!   answers that clients received.
-//! * `groups.rs` is another, smaller world: many groups on the same machines.
+//! * `world/group.rs`: many groups on the same machines. `world/habits.rs`: a careless operator.
 //! * `typed.rs` is for state machines whose types are known; `texts.rs` shows them in reports.
 //! * `trace.rs` keeps the events, `journal.rs` what state machines did, `shrink.rs` removes
 //!   choices, `report.rs` prints a report, `html.rs` draws it.

@@ -62,6 +62,10 @@ struct Worlds {
     /// faults: one leader has to stay.
     #[arg(long, conflicts_with = "nodes")]
     regions: bool,
+    /// Number of groups on the same machines, instead of one in two thirds of the seeds and two to
+    /// four in the others.
+    #[arg(long, conflicts_with = "regions", value_parser = clap::value_parser!(u64).range(1..=64))]
+    groups: Option<u64>,
     /// Number of events with faults, before a core of nodes is healed and has to come to rest.
     #[arg(long, default_value_t = EVENTS, value_parser = clap::value_parser!(u64).range(1..))]
     events: u64,
@@ -73,6 +77,10 @@ impl Worlds {
         let plan = Plan::new(InMemoryStateMachine::new, Registers::default())
             .model(MapModel)
             .events(self.events);
+        let plan = match self.groups {
+            Some(groups) => plan.groups(groups),
+            None => plan,
+        };
         match self.nodes {
             _ if self.regions => plan.regions(),
             Some(nodes) => plan.nodes(nodes),
@@ -85,7 +93,8 @@ impl Worlds {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}"));
         let events = (self.events != EVENTS).then(|| format!(" --events {}", self.events));
         let regions = self.regions.then(|| " --regions".to_owned());
-        nodes.into_iter().chain(regions).chain(events).collect()
+        let groups = self.groups.map(|groups| format!(" --groups {groups}"));
+        nodes.into_iter().chain(groups).chain(regions).chain(events).collect()
     }
 }
 

@@ -27,10 +27,8 @@ impl Mutant {
     }
 }
 
-const GROUPS: &str = "only `raft-sim groups` has more than one group";
-
 /// All known bugs, by area: elections, replication, reads and clients, forwarding, membership,
-/// storage.
+/// storage, many groups, identity.
 pub const REGISTRY: &[Mutant] = &[
     mutant("E1", "ES", "A candidate counts votes that were given in an earlier campaign."),
     mutant("E2a", "ES", "Stepping down within a term forgets the vote given in it."),
@@ -164,7 +162,13 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("D28a", "DUR", "SUPER is believed although only the memory of the system may have it."),
     mutant("D30b", "REC", "An update of SUPER begins with the only half that is whole."),
     mutant("D32", "DUR", "What a restart believed is not noted as durable."),
-    mutant("G1", "DUR", "A group that was deleted is there again after a restart.").unseen(GROUPS),
-    mutant("G2", "ES", "A node that left a group forgets how it voted there.").unseen(GROUPS),
-    mutant("G4", "DUR", "The receipt of a write goes to another group.").unseen(GROUPS),
+    mutant("G1", "DUR", "A group that was deleted is there again after a restart."),
+    mutant("G2", "ES", "A node that left a group forgets how it voted there."),
+    mutant("G4", "DUR", "The receipt of a write goes to another group."),
+    mutant("I1a", "ES LC", "A replica that catches up votes and campaigns by an old membership."),
+    mutant("I1b", "CFG", "A replica that catches up takes an old membership for its removal."),
+    mutant("I2a", "ID DUR", "An empty initial member founds the group without asking the others."),
+    mutant("I2b", "ID LM", "A replica takes entries and snapshots of another history."),
+    mutant("I3a", "ID DUR", "A disk that went back keeps its vote."),
+    mutant("I3b", "ID DUR", "A replica gives up committed entries that its leader has lost."),
 ];

@@ -11,7 +11,7 @@ use raft_core::{NodeId, Role};
 use crate::atlas::Class;
 use crate::choice::Site;
 use crate::clock::TRUE_RATE;
-use crate::coverage::{Fault, Phase, Phases};
+use crate::coverage::{Fault, Habit, Phase, Phases};
 use crate::disk::{CallFault, Crash, DamageKind, SimDisk};
 use crate::network::{Burst, place};
 use crate::oracle::{Check, Failure};
@@ -19,6 +19,7 @@ use crate::seat::Leading;
 use crate::trace::What;
 use crate::world::World;
 use crate::world::event::{Event, Remedy};
+use crate::world::group::Group;
 
 const MILLIS: u64 = 1_000_000;
 const SECONDS: u64 = 1_000_000_000;
@@ -27,6 +28,8 @@ const SECONDS: u64 = 1_000_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Nemesis {
     armed: Vec<(Fault, Phase)>,
+    /// The habit that waits for a phase.
+    habit: Option<(Habit, Phase)>,
     has_stopped: bool,
 }
 
@@ -52,6 +55,7 @@ const AIMS: [&[Phase]; 5] = [
 impl Nemesis {
     pub(crate) fn stop(&mut self) {
         self.armed.clear();
+        self.habit = None;
         self.has_stopped = true;
     }
 }
@@ -64,6 +68,7 @@ impl World {
         }
         let at = self.some_time(self.swarm.fault_ns);
         self.push(at, Event::Strike);
+        self.focus_any();
         let fault = *self.choices.pick(Site::Nemesis, &self.swarm.faults);
         if self.choices.chance(Site::Nemesis, 600_000) {
             let aims = *self.choices.pick(Site::Nemesis, &AIMS);
@@ -74,6 +79,49 @@ impl World {
         let seat = self.choices.choose(Site::Nemesis, self.seats.len() as u64);
         self.inject(fault, usize::try_from(seat).expect("a small number"))?;
         Ok(())
+    }
+
+    pub(crate) fn open_habits(&mut self) {
+        if !self.swarm.habits.is_empty() {
+            let at = self.some_time(self.habit_ns());
+            self.push(at, Event::Habit);
+        }
+    }
+
+    /// The mean time between two careless acts. They are rarer than faults, so that a group has
+    /// something to lose.
+    fn habit_ns(&self) -> u64 {
+        self.swarm.fault_ns + 6 * self.swarm.election_ns
+    }
+
+    /// The operator follows one of the habits, at once or when a node is in a certain phase.
+    pub(crate) fn act_carelessly(&mut self) -> Check {
+        if self.nemesis.has_stopped {
+            return Ok(());
+        }
+        self.open_habits();
+        self.focus_any();
+        let habit = *self.choices.pick(Site::Operator, &self.swarm.habits);
+        let has_no_copy = self.seats.iter().all(|machine| machine.copy.is_none());
+        if habit == Habit::SetBack && (has_no_copy || self.choices.chance(Site::Operator, 400_000))
+        {
+            self.copy_disks();
+        } else if self.choices.chance(Site::Operator, 400_000) {
+            let aims = *self.choices.pick(Site::Operator, &AIMS);
+            self.nemesis.habit = Some((habit, *self.choices.pick(Site::Operator, aims)));
+        } else {
+            let seat = self.choices.choose(Site::Operator, self.seats.len() as u64);
+            self.follow_habit(habit, usize::try_from(seat).expect("a small number"))?;
+        }
+        Ok(())
+    }
+
+    /// Faults that concern one replica hit any group.
+    fn focus_any(&mut self) {
+        if self.group_count() > 1 {
+            let place = self.choices.choose(Site::Nemesis, self.group_count() as u64);
+            self.focus(usize::try_from(place).expect("a small number"));
+        }
     }
 
     /// Lets a fault wait for a phase. Damage is allowed seldom, so it waits the longest.
@@ -105,6 +153,12 @@ impl World {
 
     /// A node may have entered a phase that a fault waits for.
     pub(crate) fn aim(&mut self, seat: usize) -> Check {
+        if let Some((habit, phase)) = self.nemesis.habit
+            && self.phases(seat).has(phase)
+        {
+            self.nemesis.habit = None;
+            self.follow_habit(habit, seat)?;
+        }
         if self.nemesis.armed.is_empty() {
             return Ok(());
         }
@@ -332,11 +386,13 @@ impl World {
         true
     }
 
-    fn clock_changed(&mut self, seat: usize) {
-        if let Some(process) = self.seats[seat].process_mut() {
-            process.timer = None;
-        }
-        self.set_timer(seat);
+    pub(crate) fn clock_changed(&mut self, seat: usize) {
+        self.each_group(|world| {
+            if let Some(process) = world.seats[seat].process_mut() {
+                process.timer = None;
+            }
+            world.set_timer(seat);
+        });
     }
 
     /// An operator asks a node to campaign: a leader keeps leading.
@@ -382,7 +438,7 @@ impl World {
         ids.filter(|id| *id != self.seats[seat].id).collect()
     }
 
-    fn burst(&mut self, seat: usize, what: Burst) -> bool {
+    pub(crate) fn burst(&mut self, seat: usize, what: Burst) -> bool {
         let until = self.now + self.a_while();
         let id = self.seats[seat].id;
         for other in self.others(seat) {
@@ -410,6 +466,13 @@ impl World {
         let at = self.now + self.a_while();
         self.push(at, Event::Mend(Remedy::Links(links)));
         can
+    }
+
+    /// Cuts a machine off from all others until this time.
+    pub(crate) fn isolate_until(&mut self, seat: usize, until: u64) {
+        let links = self.all_links(seat);
+        links.iter().for_each(|(from, to)| _ = self.network.cut(*from, *to));
+        self.push(until, Event::Mend(Remedy::Links(links)));
     }
 
     /// Between a machine and one other, both ways.
@@ -469,9 +532,10 @@ impl World {
 
     /// Whether everything on this disk may be lost.
     fn may_lose(&self, seat: usize) -> bool {
-        let (disks, possible) = (self.all_disks(), self.oracle.possible());
-        let node = self.seats[seat].id;
-        self.swarm.class != Class::Undamaged && self.atlas.allows(node, &disks, &possible)
+        let allows = |group: &Group| {
+            self.atlas.allows(self.seats[seat].id, &self.disks_of(group), &group.oracle.possible())
+        };
+        self.swarm.class != Class::Undamaged && self.groups().all(allows)
     }
 
     fn damage(&mut self, seat: usize, kind: DamageKind) -> bool {
@@ -506,45 +570,15 @@ impl World {
     /// An empty disk replaces the old one. The node returns automatically under its old id, as one
     /// of the first members or as one that waits to be added; nodes that recorded its old disk
     /// ignore it until the operator readmits it.
-    ///
-    /// Before the old disk is recorded everywhere, the replacement cannot be detected: operators
-    /// must avoid it.
     fn wipe(&mut self, seat: usize) -> bool {
         let id = self.seats[seat].id;
-        let is_lost = self.atlas.is_damaged(id);
-        let is_known = self.may_be_exchanged(id) && self.no_disk_is_new(seat);
-        if self.seats[seat].is_swapped || !is_known || !is_lost && !self.may_lose(seat) {
+        let is_allowed = self.atlas.is_damaged(id) || self.may_lose(seat);
+        if self.seats[seat].is_swapped || !is_allowed || !self.may_lose_disk(seat) {
             return false;
         }
-        self.replace_disk(seat);
-        // The only voter of a group is elected without other votes.
-        let is_alone = self.swarm.nodes == 1;
-        let joins =
-            id.get() > self.swarm.nodes || is_alone || self.choices.chance(Site::Members, 500_000);
-        self.seats[seat].joins = joins || self.a_first_member_waits_to_join(seat);
+        let joins = id.get() > self.swarm.nodes || self.choices.chance(Site::Members, 500_000);
+        self.wipe_disk(seat, joins);
         true
-    }
-
-    /// Whether another first member has a new disk without a membership. With the first entries of
-    /// the log it would vote for this node, and the two would make a group of their own.
-    fn a_first_member_waits_to_join(&self, seat: usize) -> bool {
-        let others = self.seats.iter().filter(|other| other.id != self.seats[seat].id);
-        let mut wiped = others.filter(|o| o.was_replaced && o.id.get() <= self.swarm.nodes);
-        wiped.any(|other| self.oracle.images[place(other.id)].membership().is_none())
-    }
-
-    /// Whether a member may leave and return with another disk: all nodes can distinguish the two.
-    pub(crate) fn may_be_exchanged(&self, node: NodeId) -> bool {
-        let is_out = |node: NodeId| self.seats[place(node)].is_out;
-        self.oracle.is_known_everywhere(node, is_out)
-    }
-
-    /// A member that was removed gets a blank disk, and waits to be added.
-    pub(crate) fn throw_disk_away(&mut self, seat: usize) {
-        if !self.seats[seat].is_swapped {
-            self.replace_disk(seat);
-            self.seats[seat].joins = true;
-        }
     }
 
     pub(crate) fn replace_disk(&mut self, seat: usize) {
@@ -554,26 +588,16 @@ impl World {
         }
         let machine = &mut self.seats[seat];
         machine.disk.wipe();
-        machine.under_way.clear();
         machine.is_initialized = false;
         machine.halted = None;
         machine.was_replaced = true;
         machine.incarnation = None;
-        self.oracle.wiped(id);
+        self.each_group(|world| {
+            let under_way = std::mem::take(&mut world.seats[seat].under_way);
+            world.group.oracle.wiped(id, &under_way);
+        });
         self.atlas.replaced(id);
         self.start_later(seat);
-    }
-
-    /// Whether no other disk was replaced, or is a first member's that never started, and knows
-    /// nothing of its group yet: two of them that begin with the first members would make a group
-    /// of their own.
-    fn no_disk_is_new(&self, seat: usize) -> bool {
-        let others = self.seats.iter().filter(|other| other.id != self.seats[seat].id);
-        let mut founders = others.filter(|other| !other.joins);
-        founders.all(|other| match self.oracle.images[place(other.id)].membership() {
-            Some(newest) => !other.was_replaced || newest.id() != raft_core::EntryId::ZERO,
-            None => !other.was_replaced && other.id.get() > self.swarm.nodes,
-        })
     }
 
     /// Two machines get each other's disk, and must refuse to start with it.

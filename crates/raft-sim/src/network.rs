@@ -40,6 +40,8 @@ pub struct NetworkProfile {
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) number: u64,
+    /// The position of its group in the world.
+    pub(crate) group: usize,
     pub(crate) from: Peer,
     pub(crate) to: NodeId,
     pub(crate) frame: Bytes,
@@ -145,7 +147,13 @@ impl Network {
     }
 
     /// Sends a message: decides when, how often and whether it arrives.
-    pub(crate) fn send(&mut self, now: u64, message: &Message, choices: &Choices) -> Sent {
+    pub(crate) fn send(
+        &mut self,
+        now: u64,
+        group: usize,
+        message: &Message,
+        choices: &Choices,
+    ) -> Sent {
         let (from, to) = (message.from, message.to);
         let frame = self.pack(message);
         let profile = self.profile;
@@ -158,7 +166,7 @@ impl Network {
         let worth = if is_heartbeat(message) { 1 } else { 8 };
         let kept = choices.chance(Site::Keep, worth * often(link.keeps_until, profile.keep));
         let damaged = choices.chance(Site::Corrupt, often(link.corrupts_until, profile.corrupt));
-        let packet = self.packet(from, to, frame);
+        let packet = self.packet(group, from, to, frame);
         let mut sent = Sent { number: packet.number, ..Sent::default() };
         if kept {
             if self.kept.len() == KEPT_MAX {
@@ -171,7 +179,7 @@ impl Network {
             return sent;
         }
         if doubled {
-            let double = self.packet(from, to, packet.frame.clone());
+            let double = self.packet(group, from, to, packet.frame.clone());
             let (at, _) = self.arrival(now, &double, choices);
             sent.arrivals.push((at, double));
         }
@@ -200,9 +208,9 @@ impl Network {
         Some((now + profile.delay_ns + length + jitter).max(clogged))
     }
 
-    fn packet(&mut self, from: Peer, to: NodeId, frame: Bytes) -> Packet {
+    fn packet(&mut self, group: usize, from: Peer, to: NodeId, frame: Bytes) -> Packet {
         self.packets += 1;
-        Packet { number: self.packets, from, to, frame, is_damaged: false }
+        Packet { number: self.packets, group, from, to, frame, is_damaged: false }
     }
 
     /// When a packet arrives that leaves now, and whether it overtakes another.
@@ -248,7 +256,7 @@ impl Network {
             return None;
         }
         let kept = (*choices.pick(Site::Keep, &kept)).clone();
-        let packet = self.packet(kept.from, kept.to, kept.frame);
+        let packet = self.packet(kept.group, kept.from, kept.to, kept.frame);
         let (at, _) = self.arrival(now, &packet, choices);
         Some((at, packet))
     }

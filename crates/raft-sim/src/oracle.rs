@@ -5,6 +5,7 @@
 //! `oracle/image.rs`.
 
 mod election_rules;
+mod histories;
 mod image;
 mod leadership;
 pub(crate) mod members;
@@ -24,6 +25,7 @@ use raft_core::{
 };
 
 pub(crate) use self::election_rules::ElectionRules;
+use self::histories::Histories;
 pub(crate) use self::image::{Image, WriteFacts};
 use self::members::{Added, Ghost, is_majority, is_quorum};
 use self::reads::Asked;
@@ -84,6 +86,10 @@ struct Committed {
 #[derive(Debug)]
 pub(crate) struct Oracle {
     pub(crate) images: Vec<Image>,
+    /// Whether a disk has forgotten promises that the group relied on. Then there is no single
+    /// history to compare with, and only the checks of `histories.rs` and of single disks remain.
+    pub(crate) is_forked: bool,
+    histories: Histories,
     leaders: BTreeMap<Term, NodeId>,
     /// By node, term and disk.
     votes: BTreeMap<(NodeId, Term, Option<Incarnation>), NodeId>,
@@ -127,6 +133,8 @@ impl Oracle {
     pub(crate) fn new(nodes: usize, first: Membership) -> Self {
         Self {
             images: vec![Image::default(); nodes],
+            is_forked: false,
+            histories: Histories::default(),
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
             born: Vec::new(),
@@ -198,6 +206,9 @@ impl Oracle {
 
     /// Log Matching, by induction: an id names one payload and one entry before it.
     pub(crate) fn entry(&mut self, node: NodeId, prev: EntryId, entry: &Entry) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let index = at(entry.id.index);
         if self.born.len() <= index {
             self.born.resize(index + 1, Vec::new());
@@ -220,6 +231,9 @@ impl Oracle {
 
     /// Entries read back from a disk are the ones that were written.
     pub(crate) fn loaded(&self, node: NodeId, entries: &[Entry]) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         for entry in entries {
             let born = self.born.get(at(entry.id.index)).into_iter().flatten();
             let known = born.into_iter().find(|born| born.term == entry.id.term);
@@ -238,9 +252,19 @@ impl Oracle {
             self.is_sound(node, snapshot)?;
         }
         let image = &mut self.images[place(node)];
-        let before = image.hard;
-        image.write(facts, &self.terms);
+        let (before, kept, was_empty) = (
+            image.hard,
+            image.kept(),
+            image.last() == EntryId::ZERO && image.floor == EntryId::ZERO,
+        );
+        image.write(facts, &self.terms, &self.histories);
+        if was_empty {
+            image.born_at = image.floor.index.min(Index::new(self.terms.len() as u64));
+        }
         let hard = image.hard;
+        if self.histories.is_needed {
+            self.keeps_its_history(node, &kept, facts)?;
+        }
         if hard.term < before.term {
             let text =
                 format!("the term of {node} goes back from {} to {}", before.term, hard.term);
@@ -251,6 +275,9 @@ impl Oracle {
 
     /// One vote a term, for ever.
     fn votes(&mut self, node: NodeId, hard: HardState) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let Some(vote) = hard.voted_for else { return Ok(()) };
         let disk = self.images[place(node)].incarnation;
         let known = *self.votes.entry((node, hard.term, disk)).or_insert(vote);
@@ -269,12 +296,13 @@ impl Oracle {
         restored: &Restored,
         under_way: &[WriteFacts],
     ) -> Check {
-        let mut found = Image::restored(restored, &self.terms);
-        found.incarnation = self.images[place(node)].incarnation;
         let mut expected = self.images[place(node)].clone();
         let acknowledged = expected.clone();
         let mut next = under_way.iter();
-        while expected != found {
+        // What left the log is not on the disk any more, and is taken from what is expected.
+        let found_beside = |expected: &Image| Image::restored(restored, &expected.log);
+        while expected != found_beside(&expected) {
+            let found = found_beside(&expected);
             let Some(facts) = next.next() else {
                 let text = format!(
                     "{node} had acknowledged {acknowledged} and had {} writes under way; after a \
@@ -283,12 +311,10 @@ impl Oracle {
                 );
                 return Err(Failure::of("durability", node, text));
             };
-            expected.write(facts, &self.terms);
+            expected.write(facts, &self.terms, &self.histories);
         }
-        let hard = found.hard;
-        // The values of entries that left the log are known from before.
-        found.members = expected.members;
-        self.images[place(node)] = found;
+        let hard = restored.hard_state;
+        self.images[place(node)] = Image { hard, ..expected };
         self.votes(node, hard)
     }
 
@@ -296,6 +322,9 @@ impl Oracle {
 
     /// A node after an event.
     pub(crate) fn look(&mut self, node: NodeId, state: &RaftState) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let (commit, log) = (state.commit_index(), state.log());
         if matches!(state.role(), Role::Leader(_)) {
             self.leads(node, state)?;
@@ -350,7 +379,9 @@ impl Oracle {
             }
             None => self.leaders.insert(term, node),
         };
-        let membership = state.membership();
+        // The first entry of a leader may record disks that did not count in its election.
+        let earlier = state.log().memberships().iter().rfind(|it| it.id().term < term);
+        let membership = earlier.unwrap_or_else(|| state.membership());
         let voted = |voter| self.has_voted(membership, (voter, term), node);
         if !is_quorum(membership, voted) {
             let text = format!(
@@ -406,7 +437,8 @@ impl Oracle {
         let own = self.membership();
         let held = |by| self.is_held(own, by, (id.index, id.term));
         let present = state.membership();
-        let counted = |by| self.is_held(present, by, (id.index, id.term));
+        let counted =
+            |by| !present.awaits_record(by) && self.is_held(present, by, (id.index, id.term));
         let counts = matches!(state.role(), Role::Leader(_));
         if is_majority(own.voters(), held) && (!counts || is_quorum(present, counted)) {
             return Ok(());
@@ -429,11 +461,15 @@ impl Oracle {
     /// A leader appended the proposal of one of its own callers.
     pub(crate) fn appended(&mut self, id: EntryId, ticket: Ticket) {
         self.local.insert(id, ticket);
+        *self.histories.proposed.entry(id).or_default() += 1;
     }
 
     /// A node reports that a proposal was not and will never be applied. That is impossible for an
     /// entry of a log: another node may hold it.
     pub(crate) fn denied(&mut self, node: NodeId, ticket: Ticket) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         if let Some((id, _)) = self.local.iter().find(|(_, local)| **local == ticket) {
             let text = format!("{node} calls t{ticket} not applied, which it had appended as {id}");
             return Err(Failure::of("outcomes", node, text));
@@ -454,6 +490,9 @@ impl Oracle {
 
     /// A message leaves a node: what it promises is durable, and only leaders append.
     pub(crate) fn leaves(&mut self, message: &Message, leader: Option<&RaftState>) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         self.rounds(message)?;
         let (node, term) = (message.from.node, message.term);
         let image = &self.images[place(node)];
@@ -540,6 +579,9 @@ impl Oracle {
 
     /// State Machine Safety: committed entries, in order, and none that this disk may lose.
     pub(crate) fn applies(&mut self, node: NodeId, entry: &Entry) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let (id, last) = (entry.id, &mut self.applied[place(node)]);
         let fault = |text: String| Err(Failure::of("state machine safety", node, text));
         if id.index != last.next() {
@@ -575,6 +617,9 @@ impl Oracle {
 
     /// Equal index, equal state.
     pub(crate) fn digest(&mut self, node: NodeId, index: Index, digest: u64) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         if self.digests.len() <= at(index) {
             self.digests.resize(at(index) + 1, None);
         }

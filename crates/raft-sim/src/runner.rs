@@ -70,8 +70,8 @@ pub(crate) fn run(world: &mut World) -> Run {
     });
     let Outcome { failure, hash } = outcome;
     let coverage = world.coverage.clone();
-    let committed = world.oracle.committed();
-    let operations = world.history.operations().len();
+    let committed = world.groups().map(|group| group.oracle.committed()).sum();
+    let operations = world.groups().map(|group| group.history.operations().len()).sum();
     let (events, simulated_ns) = (world.step, world.now);
     Run { failure, events, simulated_ns, hash, coverage, committed, operations }
 }
@@ -224,7 +224,7 @@ pub(crate) fn report(
         Some(failure) => (failure.oracle.to_owned(), failure.statement),
         None => (Report::PASSED.to_owned(), "every oracle is content".to_owned()),
     };
-    let application = world.examiner.journal().unwrap_or_default().application();
+    let application = world.group.examiner.journal().unwrap_or_default().application();
     let report = Report {
         seed,
         command: command.to_owned(),
@@ -238,7 +238,7 @@ pub(crate) fn report(
         // The thousands of choices of a passing run are not reported.
         choices: shrunk.iter().filter(|_| failed).map(ToString::to_string).collect(),
         choices_before: before,
-        trace: world.trace.take().unwrap_or_default(),
+        trace: world.group.trace.take().unwrap_or_default(),
         disks: world.disks(),
         history: world.last_operations(),
     };
@@ -254,7 +254,7 @@ fn relatives(oracle: &str) -> Vec<String> {
         "state machine safety" | "equal states" | "snapshots" | "state machine" | "invariant" => {
             "SMS"
         }
-        "identity" => "ID",
+        "identity" | "one history" | "removal" => "ID",
         "bounds" => "RES",
         "commit index" | "commit rule (§5.4.2)" | "order of marks" => "CI",
         "promises" => "MT",
@@ -278,6 +278,18 @@ fn relatives(oracle: &str) -> Vec<String> {
     relatives.map(|mutant| format!("{}: {}", mutant.id, mutant.bug)).collect()
 }
 
+/// The first words of what a group lacked to come to rest. Shrinking keeps them, because it would
+/// otherwise drift to any world that is stuck.
+fn lack(failure: &Failure) -> Option<Vec<&str>> {
+    let (_, lack) = failure.statement.split_once("were not enough: ")?;
+    Some(
+        lack.split([' ', ';'])
+            .filter(|word| word.chars().all(char::is_alphabetic))
+            .take(2)
+            .collect(),
+    )
+}
+
 /// The smallest list of choices found that fails in the same way, and not much later than after
 /// `events`: most candidates do not fail, and to see that in whole runs takes minutes.
 fn shrink_run(
@@ -294,7 +306,9 @@ fn shrink_run(
         let world = World::new(Choices::replay(choices), ingredients.clone());
         let again = run(&mut world.up_to(events.saturating_mul(2)));
         left.set(left.get().saturating_sub(again.events));
-        again.failure.is_some_and(|again| again.oracle == failure.oracle)
+        again
+            .failure
+            .is_some_and(|again| again.oracle == failure.oracle && lack(&again) == lack(failure))
     };
     if !fails(&recorded) {
         return recorded;

@@ -4,12 +4,14 @@
 //! pumps them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
     Apply, Capture, Captured, Chunk, Entry, Fetch, Fetched, Incarnation, Index, Load, NodeId,
-    Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Ticket, Time,
+    Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Term, Ticket,
+    Time,
 };
 use raft_storage::{Applier, FileStorage, Receiver, SnapshotManager, StorageError, Written};
 
@@ -17,6 +19,7 @@ use crate::clock::NodeClock;
 use crate::disk::{Crash, SimDisk};
 use crate::oracle::WriteFacts;
 use crate::world::event::{Ask, Event};
+use crate::world::habits::DiskCopy;
 
 /// A machine.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
@@ -27,12 +30,10 @@ pub(crate) struct Seat {
     /// Events of earlier lives are void.
     pub(crate) life: u64,
     pub(crate) stage: Stage,
-    /// What happened while the machine did nothing; `None` unless it is paused.
-    pub(crate) backlog: Option<Vec<Event>>,
+    /// What happened while the machine did nothing, by group; `None` unless it is paused.
+    pub(crate) backlog: Option<Vec<(usize, Event)>>,
     /// Effects until it crashes, if that is planned, and how.
     pub(crate) effects_left: Option<(u64, Crash)>,
-    /// Writes that were under way when a process ended, until the disk is read again.
-    pub(crate) under_way: Vec<WriteFacts>,
     /// Numbers the starts of the operating system.
     pub(crate) boot: u64,
     /// Whether its disk got an identity.
@@ -43,21 +44,52 @@ pub(crate) struct Seat {
     pub(crate) excused: u64,
     /// It takes no part any more.
     pub(crate) is_out: bool,
-    /// A blank disk of it waits to be added, instead of beginning with the first members.
-    pub(crate) joins: bool,
     /// Another disk once had its id.
     pub(crate) was_replaced: bool,
     /// Which disk it has, once that was read.
     pub(crate) incarnation: Option<Incarnation>,
-    /// A leadership transfer was requested and has not happened yet.
-    pub(crate) is_transferring: bool,
     /// It has another machine's disk.
     pub(crate) is_swapped: bool,
+    /// Whether it has left version 0.1 behind, in a world that upgrades.
+    pub(crate) is_upgraded: bool,
+    /// Whether it is cut off and restarted while it catches up.
+    pub(crate) is_hindered: bool,
+    /// The newest copy of its disk.
+    pub(crate) copy: Option<DiskCopy>,
+    /// Its part of each group.
+    pub(crate) replicas: Vec<Replica>,
+    /// The group in focus, whose replica the seat dereferences to.
+    pub(crate) focus: usize,
+}
+
+/// The part of a machine that belongs to one group.
+pub(crate) struct Replica {
+    pub(crate) process: Option<Box<Process>>,
+    /// Writes that were under way when a process ended, until the disk is read again.
+    pub(crate) under_way: Vec<WriteFacts>,
+    /// A blank disk of it waits to be added, instead of beginning with the first members.
+    pub(crate) joins: bool,
+    /// A leadership transfer was requested and has not happened yet.
+    pub(crate) is_transferring: bool,
     /// The commit index as last reported.
     pub(crate) told_commit: Index,
     /// When it last ceased to lead.
     pub(crate) led_until: Option<u64>,
     pub(crate) role: RoleName,
+}
+
+impl Deref for Seat {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replicas[self.focus]
+    }
+}
+
+impl DerefMut for Seat {
+    fn deref_mut(&mut self) -> &mut Replica {
+        &mut self.replicas[self.focus]
+    }
 }
 
 /// What a machine does.
@@ -67,29 +99,42 @@ pub(crate) enum Stage {
     /// A process reads its disk.
     Recovering(Box<Recovering>),
     /// A process runs.
-    Up(Box<Process>),
+    Up(Box<Host>),
     /// A process is shutting down and closes its disk.
     Stopping,
 }
 
 /// What a process has read before it takes part.
 pub(crate) struct Recovering {
+    pub(crate) host: Host,
+    /// What it has read of each group.
+    pub(crate) groups: Vec<(Restored, Applier)>,
+}
+
+/// What the groups of a running process share.
+pub(crate) struct Host {
     pub(crate) storage: FileStorage,
-    pub(crate) restored: Restored,
     pub(crate) snapshots: Arc<SnapshotManager>,
-    pub(crate) applier: Applier,
+    /// What the disk does, and the group that it began with.
+    pub(crate) disk_work: Option<(usize, DiskWork)>,
+    /// The groups whose replicas have stopped and wait to be deleted.
+    pub(crate) deletions: VecDeque<usize>,
+    /// The group that the disk served last.
+    pub(crate) turn: usize,
 }
 
 /// A node with what pumps it: the host's part of production, without its threads.
 pub(crate) struct Process {
     pub(crate) raft: RaftNode,
-    pub(crate) storage: FileStorage,
+    /// Its term and vote when the oracle last looked.
+    pub(crate) ballot: (Term, Option<NodeId>),
+    /// Whether it has led a log from the first entry on.
+    pub(crate) has_founded: bool,
     pub(crate) applier: Applier,
     pub(crate) snapshots: Arc<SnapshotManager>,
     pub(crate) fetch: Option<Fetching>,
     pub(crate) is_capturing: bool,
     pub(crate) disk_queue: VecDeque<DiskJob>,
-    pub(crate) disk_work: Option<DiskWork>,
     /// Writes taken from the node and not durable yet.
     pub(crate) writes: usize,
     /// The time of the last event before each of them was taken, and the time of taking it.
@@ -157,8 +202,20 @@ pub(crate) struct Fetching {
 
 /// What the disk is doing; its result is known and its time has not come.
 pub(crate) enum DiskWork {
-    Wrote { result: Result<Vec<Written>, StorageError>, facts: Vec<WriteFacts>, begins: bool },
-    Loaded { load: Load, result: Result<Vec<Entry>, StorageError> },
+    Wrote {
+        result: Result<Vec<Written>, StorageError>,
+        facts: Vec<(usize, WriteFacts)>,
+        begins: bool,
+    },
+    /// A replica was deleted.
+    Deleted {
+        result: Result<(), String>,
+        facts: WriteFacts,
+    },
+    Loaded {
+        load: Load,
+        result: Result<Vec<Entry>, StorageError>,
+    },
     Snapshot(SnapshotWork),
 }
 
@@ -171,7 +228,16 @@ pub(crate) enum ApplicationJob {
 }
 
 impl Seat {
-    pub(crate) fn new(id: NodeId, disk: SimDisk) -> Self {
+    pub(crate) fn new(id: NodeId, disk: SimDisk, groups: usize, joins: bool) -> Self {
+        let replica = |_| Replica {
+            process: None,
+            under_way: Vec::new(),
+            joins,
+            is_transferring: false,
+            told_commit: Index::ZERO,
+            led_until: None,
+            role: RoleName::Follower,
+        };
         Self {
             id,
             disk,
@@ -180,34 +246,53 @@ impl Seat {
             stage: Stage::Down,
             backlog: None,
             effects_left: None,
-            under_way: Vec::new(),
             boot: 1,
             is_initialized: false,
             halted: None,
             excused: 0,
             is_out: false,
-            joins: false,
             was_replaced: false,
             incarnation: None,
-            is_transferring: false,
             is_swapped: false,
-            told_commit: Index::ZERO,
-            led_until: None,
-            role: RoleName::Follower,
+            is_upgraded: false,
+            is_hindered: false,
+            copy: None,
+            replicas: (0..groups).map(replica).collect(),
+            focus: 0,
         }
     }
 
     pub(crate) fn process(&self) -> Option<&Process> {
+        self.process.as_deref()
+    }
+
+    pub(crate) fn process_mut(&mut self) -> Option<&mut Process> {
+        self.process.as_deref_mut()
+    }
+
+    pub(crate) fn host(&self) -> Option<&Host> {
         match &self.stage {
-            Stage::Up(process) => Some(process),
+            Stage::Up(host) => Some(host),
             Stage::Down | Stage::Recovering(_) | Stage::Stopping => None,
         }
     }
 
-    pub(crate) fn process_mut(&mut self) -> Option<&mut Process> {
+    pub(crate) fn host_mut(&mut self) -> Option<&mut Host> {
         match &mut self.stage {
-            Stage::Up(process) => Some(process),
+            Stage::Up(host) => Some(host),
             Stage::Down | Stage::Recovering(_) | Stage::Stopping => None,
+        }
+    }
+
+    /// The writes of the group in focus that the disk is busy with.
+    pub(crate) fn being_written(&self) -> Vec<&WriteFacts> {
+        match self.host().and_then(|host| host.disk_work.as_ref()) {
+            Some((_, DiskWork::Wrote { facts, .. })) => {
+                let own = facts.iter().filter(|(group, _)| *group == self.focus);
+                own.map(|(_, facts)| facts).collect()
+            }
+            Some((group, DiskWork::Deleted { facts, .. })) if *group == self.focus => vec![facts],
+            Some(_) | None => Vec::new(),
         }
     }
 

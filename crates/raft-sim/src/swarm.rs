@@ -7,12 +7,12 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use raft_core::{ClockBound, Limits, RaftConfig, SessionLimits, SnapshotPolicy};
+use raft_core::{ClockBound, Founding, Limits, RaftConfig, SessionLimits, SnapshotPolicy};
 use raft_storage::{Alignment, FileOptions, SnapshotCompression};
 
 use crate::atlas::Class;
 use crate::choice::{Choices, Site};
-use crate::coverage::Fault;
+use crate::coverage::{Fault, Habit};
 use crate::disk::DiskProfile;
 use crate::network::NetworkProfile;
 
@@ -84,8 +84,16 @@ pub(crate) struct Drawn {
     /// Ratio of the maximum to the minimum election timeout. With a large ratio, an isolated leader
     /// stays leader while the others elect a new one: the hard case for reads.
     pub(crate) election_spread: u64,
-    /// Whether memberships record the incarnations of voters. Without this, no disk is replaced.
+    /// Whether memberships record the incarnations of voters. Without this, a run ends when a
+    /// disk is replaced.
     pub(crate) records_disks: bool,
+    /// The number of groups on the machines.
+    pub(crate) groups: usize,
+    /// The rule of founding; `None` if all nodes behave as version 0.1 for ever.
+    pub(crate) founding: Option<Founding>,
+    /// Whether the nodes begin as version 0.1, and are upgraded when they restart.
+    pub(crate) upgrades: bool,
+    pub(crate) habits: Vec<Habit>,
 }
 
 impl Deref for Drawn {
@@ -190,7 +198,26 @@ impl Drawn {
             writes_max: usize::try_from(c.spread(Site::Swarm, 1, 16)).unwrap_or(1),
             permutes: c.chance(Site::Swarm, 500_000),
         };
-        Self { swarm, election_spread, records_disks: !c.chance(Site::Members, 200_000) }
+        let (founding, upgrades) = draw_version(c);
+        let has_many_groups = c.chance(Site::Members, 340_000) && !fixed.is_regional;
+        let groups = if has_many_groups { *c.pick(Site::Members, &[2, 2, 3, 4]) } else { 1 };
+        let records_disks = founding.is_some() || !c.chance(Site::Members, 400_000);
+        // A plan that chooses its faults gets the habits only with the wiped disks.
+        let is_careless = !fixed.without_operator
+            && fixed.faults.as_ref().is_none_or(|faults| faults.contains(&Fault::Wipe))
+            && c.chance(Site::Operator, 450_000);
+        let mut habits = Habit::ALL.to_vec();
+        // Version 0.1 promises nothing after a disk went back, or backups that differ.
+        let is_judged = |habit: &Habit| {
+            founding.is_some() && !upgrades || !matches!(habit, Habit::SetBack | Habit::Restore)
+        };
+        habits.retain(|habit| is_careless && is_judged(habit) && c.chance(Site::Operator, 400_000));
+        Self { swarm, election_spread, records_disks, groups, founding, upgrades, habits }
+    }
+
+    /// Whether every node checks for disks that forget, from its first start on.
+    pub(crate) const fn checks_from_the_start(&self) -> bool {
+        self.founding.is_some() && !self.upgrades
     }
 
     /// The settings of a node that belongs to the first members, or joins later.
@@ -245,6 +272,11 @@ impl Drawn {
         let idle = format!("{:?}", self.idle_heartbeat_ns().map(Duration::from_nanos));
         rows.push(("heartbeat interval of idle groups".to_owned(), idle));
         rows.push(("disks of voters are recorded".to_owned(), self.records_disks.to_string()));
+        rows.push(("groups".to_owned(), self.groups.to_string()));
+        rows.push(("rule of founding".to_owned(), format!("{:?}", self.founding)));
+        rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));
+        let habits: Vec<&str> = self.habits.iter().map(|habit| habit.name()).collect();
+        rows.push(("habits of the operator".to_owned(), habits.join(", ")));
         rows
     }
 }
@@ -298,6 +330,17 @@ impl Swarm {
             ("equal moments are permuted", self.permutes.to_string()),
         ];
         rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+}
+
+/// The rule of founding, and whether the nodes get it only by an upgrade.
+fn draw_version(c: &Choices) -> (Option<Founding>, bool) {
+    let (strict, majority) = (Some(Founding::Unanimous), Some(Founding::Majority));
+    match c.choose(Site::Members, 10) {
+        0..=3 => (majority, false),
+        4..=6 => (strict, false),
+        7 => (majority, true),
+        _ => (None, false),
     }
 }
 

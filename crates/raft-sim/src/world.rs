@@ -11,6 +11,8 @@
 
 mod clients;
 pub(crate) mod event;
+pub(crate) mod group;
+pub(crate) mod habits;
 mod lanes;
 mod liveness;
 mod operator;
@@ -20,18 +22,17 @@ mod sessions;
 mod snapshots;
 mod verdict;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{Body, Member, Membership, Message, NodeId, Role, RoleName, Ticket};
+use raft_core::{Body, Member, Membership, Message, NodeId, RaftNode, Role, RoleName};
 
 use crate::atlas::{Atlas, Disk};
 use crate::choice::{Choices, Site, mix};
 use crate::coverage::{Coverage, Fault, Phase, Phases};
 use crate::disk::SimDisk;
-use crate::history::History;
-use crate::machine::{Examiner, Machines};
+
+use crate::machine::Machines;
 use crate::nemesis::Nemesis;
 use crate::network::{self, Network, Packet, place};
 use crate::oracle::members::recorded;
@@ -43,11 +44,8 @@ use crate::swarm::{Drawn, Fixed};
 use crate::trace::{ProcessState, Trace, TraceEvent, What};
 use crate::workload::Workload;
 
-use self::clients::{Client, OldRead, Probe};
 use self::event::Event;
-pub(crate) use self::lanes::GROUP;
-use self::liveness::Liveness;
-use self::operator::RequestedChange;
+use self::group::Group;
 pub(crate) use self::verdict::{Judge, Search};
 
 /// The parts of a world, without its choices.
@@ -59,6 +57,8 @@ pub(crate) struct Ingredients {
     pub(crate) fixed: Fixed,
     /// Events of the storm, before everything is healed.
     pub(crate) events: u64,
+    /// The number of groups; `None`: the seed decides.
+    pub(crate) groups: Option<usize>,
 }
 
 /// A run.
@@ -68,34 +68,28 @@ pub(crate) struct World {
     pub(crate) ingredients: Ingredients,
     pub(crate) now: u64,
     pub(crate) step: u64,
-    pub(crate) queue: Queue<Event>,
+    /// The events to come, each with the position of its group.
+    pub(crate) queue: Queue<(usize, Event)>,
     pub(crate) seats: Vec<Seat>,
     pub(crate) network: Network,
-    pub(crate) oracle: Oracle,
-    pub(crate) election_rules: ElectionRules,
+    /// The group in focus.
+    pub(crate) group: Group,
+    other_groups: Vec<Group>,
     pub(crate) atlas: Atlas,
     pub(crate) nemesis: Nemesis,
     /// How long election timeouts may become where they adapt to the network, in nanoseconds.
     pub(crate) adaptive_ns: Option<u64>,
     pub(crate) coverage: Coverage,
-    pub(crate) examiner: Box<dyn Examiner>,
-    pub(crate) history: History,
-    pub(crate) clients: Vec<Client>,
-    /// Which operation a ticket is an attempt of.
-    pub(crate) attempts: BTreeMap<Ticket, usize>,
     pub(crate) tickets: u64,
-    pub(crate) operations: u64,
-    /// What the operator waits for.
-    pub(crate) requested_changes: Vec<RequestedChange>,
-    /// Reads that may be answered from an older state, as they were answered.
-    pub(crate) old_reads: Vec<OldRead>,
-    pub(crate) probe: Option<Probe>,
-    pub(crate) liveness: Option<Liveness>,
-    pub(crate) trace: Option<Trace>,
+    /// How often a process ended without warning.
+    pub(crate) crashes: u64,
+    /// How often a replica was deleted.
+    pub(crate) departures: u64,
     /// The state of a script and its record; `None` if choices are random.
     pub(crate) script: Option<Control>,
     hash: [u64; 2],
-    pub(crate) is_finished: bool,
+    /// Whether something happened after which version 0.1 promises nothing.
+    pub(crate) is_over: bool,
     /// Maximum number of events.
     step_max: u64,
 }
@@ -110,6 +104,9 @@ pub(crate) struct Outcome {
 /// More events to come than this means that something multiplies.
 const QUEUE_MAX: usize = 200_000;
 
+/// Why a packet vanishes whose connection a leader refuses.
+const NOT_LET_IN: &str = "not let in";
+
 /// Operations of clients in a report.
 const OPERATIONS_TOLD: usize = 40;
 
@@ -121,7 +118,8 @@ const LENGTH_MAX: u64 = 60;
 
 impl World {
     pub(crate) fn new(choices: Choices, ingredients: Ingredients) -> Self {
-        let swarm = Drawn::draw(&choices, &ingredients.fixed);
+        let mut swarm = Drawn::draw(&choices, &ingredients.fixed);
+        swarm.groups = ingredients.groups.unwrap_or(swarm.groups);
         let swarm = if ingredients.fixed.is_regional { swarm.calmed() } else { swarm };
         let nodes = usize::try_from(swarm.machines).expect("a world has few nodes");
         let adapts = choices.chance(Site::Members, 250_000) && !ingredients.fixed.is_regional;
@@ -137,9 +135,10 @@ impl World {
             }
         }
         world.draw_regions();
-        world.open_operator();
-        world.open_clients();
+        world.each_group(Self::open_operator);
+        world.each_group(Self::open_clients);
         world.arm_damage();
+        world.open_habits();
         if !world.swarm.faults.is_empty() {
             let at = world.some_time(world.swarm.fault_ns);
             world.push(at, Event::Strike);
@@ -158,58 +157,55 @@ impl World {
         let idle_ns = swarm.idle_heartbeat_ns().unwrap_or_default();
         let latest_ns = adaptive_ns.unwrap_or_else(|| swarm.election_max_ns()) + 2 * idle_ns;
         let seats = (1..=swarm.machines).filter_map(NodeId::new).map(|id| {
-            let joins = id.get() > swarm.nodes;
-            Seat { joins, ..Seat::new(id, SimDisk::new(swarm.disk, choices.clone())) }
+            let disk = SimDisk::new(swarm.disk, choices.clone());
+            Seat::new(id, disk, swarm.groups, id.get() > swarm.nodes)
         });
         let first = (1..=swarm.nodes).filter_map(NodeId::new).map(|id| (id, Member::default()));
         let first = Membership::bootstrap(first.collect());
-        let mut world = Self {
+        let group = |place| {
+            let mut oracle = Oracle::new(nodes, first.clone());
+            if let Some(drift) = swarm.lease_drift_ppm {
+                oracle.has_leases(swarm.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift));
+            }
+            if swarm.checks_from_the_start() {
+                oracle.expects_forks();
+            }
+            let timeouts = [swarm.election_ns, latest_ns].map(Duration::from_nanos);
+            let rules = ElectionRules::new(nodes, timeouts, swarm.pre_vote);
+            Group::new(place, oracle, rules, ingredients.machines.examiner())
+        };
+        Self {
             now: 0,
             step: 0,
             queue: Queue::new(),
             seats: seats.collect(),
             network: Network::new(nodes, swarm.network),
-            oracle: Oracle::new(nodes, first),
-            election_rules: ElectionRules::new(
-                nodes,
-                [swarm.election_ns, latest_ns].map(Duration::from_nanos),
-                swarm.pre_vote,
-            ),
+            group: group(0),
+            other_groups: (1..swarm.groups).map(group).collect(),
             atlas: Atlas::new(swarm.class),
             nemesis: Nemesis::default(),
             adaptive_ns,
             coverage: Coverage::default(),
-            examiner: ingredients.machines.examiner(),
-            history: History::default(),
-            clients: Vec::new(),
-            attempts: BTreeMap::new(),
             tickets: 0,
-            operations: 0,
-            requested_changes: Vec::new(),
-            old_reads: Vec::new(),
-            probe: None,
-            liveness: None,
-            trace: None,
+            crashes: 0,
+            departures: 0,
             script: None,
             hash: [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
-            is_finished: false,
+            is_over: false,
             step_max: u64::MAX,
             choices,
             swarm,
             ingredients,
-        };
-        if let Some(drift) = world.swarm.lease_drift_ppm {
-            let lasts = world.swarm.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift);
-            world.oracle.has_leases(lasts);
         }
-        world
     }
 
     /// Keeps everything that happens.
     pub(crate) fn traced(mut self) -> Self {
-        let nodes = self.seats.iter().map(|seat| seat.id).collect();
-        self.trace = Some(Trace { nodes, events: Vec::new() });
-        self.examiner.record();
+        self.each_group(|world| {
+            let nodes = world.seats.iter().map(|seat| seat.id).collect();
+            world.group.trace = Some(Trace { nodes, events: Vec::new() });
+            world.group.examiner.record();
+        });
         self
     }
 
@@ -221,38 +217,52 @@ impl World {
 
     /// Runs to the end.
     pub(crate) fn run(&mut self) -> Outcome {
-        let mut failure = None;
-        while !self.is_finished && self.step < self.step_max {
-            if let Err(found) = self.next() {
-                failure = Some(found);
-                break;
-            }
+        let mut failure = self.restore_at_the_start().err();
+        while failure.is_none() && !self.is_finished() && self.step < self.step_max {
+            failure = self.next().err().filter(|_| !self.is_over);
         }
-        failure = failure.or_else(|| self.judge_clients().err());
-        if let Some(failure) = &failure {
+        failure = failure.or_else(|| self.try_each_group(|world| world.judge_clients()).err());
+        if let Some(failure) = &mut failure {
+            if self.group_count() > 1 {
+                failure.statement = format!("in group {}, {}", self.group.id(), failure.statement);
+            }
             let (node, text) = (failure.node, failure.to_string());
             self.tell(|| What::Failure { node, text });
         }
-        self.feed(self.oracle.committed() as u64);
+        self.feed(self.group.oracle.committed() as u64);
         Outcome { failure, hash: self.hash }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.is_over || self.groups().all(|group| group.is_finished)
+    }
+
+    /// The events of the storm. Many groups get more, but not in proportion: a run stays short.
+    fn storm_events(&self) -> u64 {
+        self.ingredients.events.saturating_mul(self.group_count() as u64 + 1) / 2
     }
 
     /// The next event.
     fn next(&mut self) -> Check {
-        let Some((at, event)) = self.queue.pop() else {
+        let Some((at, (group, event))) = self.queue.pop() else {
             return Err(Failure::new("progress", "no event is left"));
         };
         self.now = self.now.max(at);
         self.step += 1;
+        self.focus(group);
         if self.queue.len() > QUEUE_MAX
-            || self.step > self.ingredients.events.max(LENGTH_MIN).saturating_mul(LENGTH_MAX)
+            || self.step
+                > self
+                    .storm_events()
+                    .max(LENGTH_MIN * self.group_count() as u64)
+                    .saturating_mul(LENGTH_MAX)
         {
             let text = format!("{} events to come after {}", self.queue.len(), self.step);
             return Err(Failure::new("progress", text));
         }
-        self.oracle.passes(self.now);
+        self.group.oracle.passes(self.now);
         self.feed(self.now);
-        if self.liveness.is_none() && self.step >= self.ingredients.events {
+        if self.group.liveness.is_none() && self.step >= self.storm_events() {
             if self.ingredients.fixed.is_regional {
                 self.end_regions()?;
             } else {
@@ -266,7 +276,7 @@ impl World {
         if let Some(seat) = event.seat()
             && let Some(backlog) = &mut self.seats[seat].backlog
         {
-            backlog.push(event);
+            backlog.push((self.group.place, event));
             return Ok(());
         }
         match event {
@@ -285,7 +295,9 @@ impl World {
                 self.resume(seat);
                 Ok(())
             }
-            Event::Unreachable { seat, life, peer } => self.unreachable(seat, life, peer),
+            Event::Unreachable { seat, life, peer } => {
+                self.try_each_group(|world| world.unreachable(seat, life, peer))
+            }
             Event::Client { client, at } => {
                 self.client(client, at);
                 Ok(())
@@ -297,6 +309,7 @@ impl World {
             }
             Event::SendKept { to } => {
                 if let Some((at, packet)) = self.network.send_kept(self.now, to, &self.choices) {
+                    self.focus(packet.group);
                     self.announce(&packet);
                     self.push(at, Event::Arrive(packet));
                 }
@@ -311,6 +324,7 @@ impl World {
                 self.chunk_late(seat, life, fetch, asked)
             }
             Event::Strike => self.strike(),
+            Event::Habit => self.act_carelessly(),
             Event::Operate => self.operate(),
             Event::Exchange(exchange) => self.go_on_exchanging(exchange),
             Event::Mend(remedy) => {
@@ -324,7 +338,7 @@ impl World {
     pub(crate) fn push(&mut self, at: u64, event: Event) {
         let Some(event) = self.hold_back(event) else { return };
         let tie = if self.swarm.permutes { self.choices.choose(Site::Tie, 4) } else { 0 };
-        self.queue.push(at, tie, event);
+        self.queue.push(at, tie, (self.group.place, event));
     }
 
     /// A moment about so far away: at least a quarter of that, and less than twice.
@@ -340,11 +354,15 @@ impl World {
         self.hash[1] = self.hash[1].rotate_left(23).wrapping_mul(0x9fb2_1c65_1e98_df25) ^ word;
     }
 
-    /// Records an event, if the trace is kept.
+    /// Records an event, if the trace is kept. All groups see what happens to a machine.
     pub(crate) fn tell(&mut self, what: impl FnOnce() -> What) {
-        if let Some(trace) = &mut self.trace {
-            trace.events.push(TraceEvent { step: self.step, at: self.now, what: what() });
+        let Some(trace) = &mut self.group.trace else { return };
+        let event = TraceEvent { step: self.step, at: self.now, what: what() };
+        if matches!(event.what, What::Process { .. } | What::Fault { .. }) {
+            let others = self.other_groups.iter_mut().filter_map(|group| group.trace.as_mut());
+            others.for_each(|other| other.events.push(event.clone()));
         }
+        trace.events.push(event);
     }
 
     pub(crate) fn tell_process(&mut self, seat: usize, state: ProcessState, text: &str) {
@@ -363,8 +381,10 @@ impl World {
                 self.checks_timeout_now(seat, &message)?;
             }
             let leader = self.seats[place(message.to)].process().map(|other| other.raft.state());
-            self.oracle.leaves(&message, leader)?;
-            self.election_rules.leaves(&message)?;
+            self.group.oracle.leaves(&message, leader)?;
+            if !self.group.oracle.is_forked {
+                self.group.election_rules.leaves(&message)?;
+            }
             self.post(seat, &message);
             if self.effect(seat) {
                 return Ok(false);
@@ -379,7 +399,7 @@ impl World {
         let machine = &mut self.seats[seat];
         let leader = machine.process().map(|process| process.raft.state());
         let leader = leader.filter(|state| matches!(state.role(), Role::Leader(_)));
-        leader.map_or(Ok(()), |state| self.oracle.checks_successor(message, state))?;
+        leader.map_or(Ok(()), |state| self.group.oracle.checks_successor(message, state))?;
         machine.is_transferring = true;
         Ok(())
     }
@@ -389,7 +409,7 @@ impl World {
         if message.body.is_bulk() && !self.network.has_room(from, to) {
             return self.unsent(seat, message);
         }
-        let posted = self.network.send(self.now, message, &self.choices);
+        let posted = self.network.send(self.now, self.group.place, message, &self.choices);
         self.narrate_message(message, posted.vanished.is_some());
         let phases = self.phases(place(from)).and(self.phases(place(to)));
         for (fault, met) in [
@@ -402,7 +422,7 @@ impl World {
                 self.coverage.hit(fault, phases);
             }
         }
-        if self.trace.is_some() {
+        if self.group.trace.is_some() {
             self.tell_sent(message, &posted);
         }
         for (at, packet) in posted.arrivals {
@@ -433,7 +453,7 @@ impl World {
     fn announce(&mut self, packet: &Packet) {
         let phases = self.phases(place(packet.to)).and(self.phases(place(packet.from.node)));
         self.coverage.hit(Fault::Late, phases);
-        if self.trace.is_none() {
+        if self.group.trace.is_none() {
             return;
         }
         let (from, to, number) = (packet.from.node, packet.to, packet.number);
@@ -451,11 +471,16 @@ impl World {
             (_, false, _) => Some("cut"),
             (None, ..) => Some("corrupted"),
             (_, _, None) => Some("no process"),
-            (_, _, Some(process)) if !process.raft.admits(packet.from) => Some("not let in"),
+            (_, _, Some(process)) if !process.raft.admits(packet.from) => Some(NOT_LET_IN),
             (Some(_), true, Some(_)) => None,
         };
         if let Some(why) = why {
             self.tell(|| What::Vanished { packet: number, why });
+            let sender = &mut self.seats[place(packet.from.node)];
+            let is_told = why == NOT_LET_IN && sender.incarnation == Some(packet.from.incarnation);
+            if let Some(process) = sender.process_mut().filter(|_| is_told) {
+                process.raft.handle_refused(packet.to);
+            }
             return Ok(());
         }
         let to = packet.to;
@@ -469,32 +494,43 @@ impl World {
         let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
         let raft = &mut process.raft;
         let node = message.to;
-        let before = self.election_rules.before(node, raft.state(), now);
+        let before = self.group.election_rules.before(node, raft.state(), now);
+        let unscreened =
+            |raft: &RaftNode| raft.counters().dropped.get("history not compared").copied();
+        let screened_before = unscreened(raft);
         raft.handle_message(now, message.clone());
-        let is_durable = self.oracle.knows_hard_state(node, raft.state());
+        let is_report =
+            matches!(&message.body, Body::FetchEntryResponse(it) if it.id.index.get() == 0);
+        let is_heard =
+            unscreened(raft) == screened_before && !is_report && !self.group.oracle.is_forked;
+        let is_durable = self.group.oracle.knows_hard_state(node, raft.state());
         let recorded = recorded(raft.state().membership(), message.from.node);
         let is_other = recorded.is_some_and(|recorded| recorded != message.from.incarnation);
         let is_word = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
         // A request of another disk may be refused, and needs no answer.
-        if !is_other || is_word {
-            self.election_rules.after(message, before, (raft.state(), is_durable), now)?;
+        if is_heard && (!is_other || is_word) {
+            self.group.election_rules.after(message, before, (raft.state(), is_durable), now)?;
         } else if matches!(message.body, Body::RequestVote(_)) {
-            self.election_rules.waits(node, now);
+            self.group.election_rules.waits(node, now);
         }
-        self.election_rules.is_due(node, before, raft, now)?;
+        if !self.group.oracle.is_forked {
+            self.group.election_rules.is_due(node, before, raft, now)?;
+        }
         self.narrate_unheard(seat, message, &unheard);
+        self.notices_going_back(seat, message)?;
         let life = self.seats[seat].life;
         self.touched(seat)?;
-        if self.swarm.pump_ns == 0 && self.seats[seat].life == life {
-            self.election_rules.has_answered(node)?;
+        if self.swarm.pump_ns == 0 && self.seats[seat].life == life && !self.group.oracle.is_forked
+        {
+            self.group.election_rules.has_answered(node)?;
         }
         Ok(())
     }
 
     /// The disks of all machines, for the atlas.
-    pub(crate) fn all_disks(&self) -> Vec<Disk<'_>> {
+    pub(crate) fn disks_of<'a>(&self, group: &'a Group) -> Vec<Disk<'a>> {
         let disk = |seat: &Seat| {
-            let image = &self.oracle.images[place(seat.id)];
+            let image = &group.oracle.images[place(seat.id)];
             Disk { node: seat.id, incarnation: image.incarnation, log: &image.log }
         };
         self.seats.iter().map(disk).collect()
@@ -505,7 +541,7 @@ impl World {
     /// What each disk certainly holds, and why its node halted, if it did.
     pub(crate) fn disks(&self) -> Vec<(NodeId, String)> {
         let describe = |seat: &Seat| {
-            let mut parts = vec![self.oracle.images[place(seat.id)].to_string()];
+            let mut parts = vec![self.group.oracle.images[place(seat.id)].to_string()];
             parts.extend(seat.halted.as_ref().map(|halted| format!("halted: {halted}")));
             parts.extend(self.atlas.is_damaged(seat.id).then(|| "damaged".to_owned()));
             (seat.id, parts.join("; "))
@@ -515,7 +551,7 @@ impl World {
 
     /// The last operations of clients.
     pub(crate) fn last_operations(&self) -> Vec<String> {
-        let operations = self.history.operations();
+        let operations = self.group.history.operations();
         let from = operations.len().saturating_sub(OPERATIONS_TOLD);
         let numbered = operations.iter().enumerate().skip(from);
         let texts = self.ingredients.machines.texts();
@@ -532,8 +568,9 @@ impl World {
             Stage::Down => return none,
             Stage::Recovering(_) => return none.with(Phase::Recovery),
             Stage::Stopping => return none.with(Phase::Stopping),
-            Stage::Up(process) => process,
+            Stage::Up(_) => seat.process(),
         };
+        let Some(process) = process else { return none };
         let state = process.raft.state();
         let commit = state.commit_index();
         let role = match (state.role(), seat.role) {
@@ -547,12 +584,10 @@ impl World {
         };
         let led = seat.led_until.is_some_and(|until| self.now <= until + self.swarm.heartbeat_ns)
             && !matches!(state.role(), Role::Leader(_));
-        let (mut truncates, mut begins) = (false, false);
-        if let Some(DiskWork::Wrote { facts, begins: new, .. }) = &process.disk_work {
-            let len = self.oracle.images[place(seat.id)].log.len();
-            truncates = facts.iter().any(|facts| facts.truncates(len));
-            begins = *new;
-        }
+        let len = self.group.oracle.images[place(seat.id)].log.len();
+        let truncates = seat.being_written().iter().any(|facts| facts.truncates(len));
+        let work = seat.host().and_then(|host| host.disk_work.as_ref());
+        let begins = matches!(work, Some((_, DiskWork::Wrote { begins: true, .. })));
         let is_transferring = seat.is_transferring && matches!(state.role(), Role::Leader(_));
         none.with(role)
             .with_if(state.membership().is_joint(), Phase::Joint)

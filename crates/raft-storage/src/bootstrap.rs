@@ -3,7 +3,8 @@
 //!
 //! * The state becomes a snapshot of [`FIRST`], and the log begins after it, as if a leader had
 //!   installed it (Figure 13). Every member that starts from the same state with the same members
-//!   has the same entry there, so the Log Matching Property holds.
+//!   has the same entry there, so the Log Matching Property holds. The checksum of the state
+//!   is the id of the history, so members that start from different states refuse each other.
 //! * The identity is written first: an interrupted disk belongs to the new cluster but is empty.
 //!   Its node waits, and never begins with an empty log.
 //!
@@ -11,8 +12,9 @@
 
 use core::fmt;
 
+use crc_fast::{CrcAlgorithm, Digest};
 use raft_core::{
-    Base, EntryId, FatalError, GroupId, HardState, Identity, Index, Membership, Persist,
+    Base, EntryId, FatalError, GroupId, HardState, HistoryId, Identity, Index, Membership, Persist,
     SessionTable, SnapshotError, SnapshotMeta, StateMachine, Term,
 };
 
@@ -86,6 +88,7 @@ pub fn bootstrap_group(
     membership: &Membership,
     machine: &dyn StateMachine,
 ) -> Result<(SnapshotMeta, Persist), BootstrapError> {
+    let membership = &membership.clone().restored_from(checksum(machine)?, FIRST);
     let state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
     let mut source = framed(state, &SessionTable::default());
     let snapshot = manager
@@ -94,4 +97,21 @@ pub fn bootstrap_group(
     let state = HardState { term: FIRST.term, commit: FIRST.index, ..HardState::default() };
     let base = Some(Base::Installed(snapshot.clone()));
     Ok((snapshot, Persist::unnumbered(state, base, Vec::new())))
+}
+
+/// The checksum of the snapshot of a state, with its length. The order of the bytes does not count,
+/// because equal hash maps write their entries in different orders.
+fn checksum(machine: &dyn StateMachine) -> Result<HistoryId, BootstrapError> {
+    let mut state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
+    let mut counts = [0_u64; 256];
+    while let Some(chunk) = state.next_chunk().map_err(BootstrapError::Snapshot)? {
+        for byte in &chunk {
+            counts[usize::from(*byte)] += 1;
+        }
+    }
+    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+    for count in counts {
+        digest.update(&count.to_le_bytes());
+    }
+    Ok(HistoryId::new(u128::from(digest.finalize()) << 64 | u128::from(counts.iter().sum::<u64>())))
 }

@@ -46,6 +46,7 @@ const LAWS: &[fn(&mut dyn Subject)] = &[
     a_tail_stays_behind_the_snapshot,
     an_installed_snapshot_replaces_the_log,
     memberships_are_found_with_their_entries,
+    a_note_replaces_the_first_membership_and_leaves_the_log,
     payloads_keep_their_bytes_and_seal,
     a_broken_rule_is_refused_and_final,
 ];
@@ -224,6 +225,19 @@ fn memberships_are_found_with_their_entries(subject: &mut dyn Subject) {
     persist(&mut *storage, GROUP, entries(2, [(2, 3)]));
     let mut storage = reopen(subject, storage);
     assert_eq!(restored(&mut *storage, GROUP).memberships, expected[..1], "truncation rolls back");
+}
+
+fn a_note_replaces_the_first_membership_and_leaves_the_log(subject: &mut dyn Subject) {
+    let mut storage = owned(subject);
+    let created = |membership| {
+        Persist::unnumbered(state(1, 0, 0), Some(Base::Created(membership)), Vec::new())
+    };
+    persist(&mut *storage, GROUP, created(members(3)));
+    persist(&mut *storage, GROUP, entries(1, [(1, 1), (1, 2)]));
+    let note = members(3).brought_by(id(1, 9));
+    persist(&mut *storage, GROUP, created(note.clone()));
+    let restored = restored(&mut *reopen(subject, storage), GROUP);
+    assert_eq!((restored.created, restored.last), (Some(note), id(1, 2)), "a note and the log");
 }
 
 fn payloads_keep_their_bytes_and_seal(subject: &mut dyn Subject) {

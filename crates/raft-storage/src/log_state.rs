@@ -199,10 +199,11 @@ impl LogState {
         self.created.is_some() || self.snapshot.is_some() || self.last != EntryId::ZERO
     }
 
-    /// A blank disk learns the first membership of its group.
+    /// A blank disk learns the first membership of its group, or a replica writes a note about itself.
     pub(crate) fn create(&mut self, membership: Membership) -> Result<(), RuleError> {
+        let is_note = membership.id() != EntryId::ZERO;
         self.check(
-            !self.has_data(),
+            is_note || !self.has_data(),
             "a group is created once, before anything else",
             membership.id(),
         )?;

@@ -36,7 +36,7 @@ fn a_node_finds_the_state_it_was_founded_with() {
     let restored = storage.restore(GroupId::ZERO).unwrap();
     assert_eq!(restored.snapshot.as_ref(), Some(&snapshot));
     assert_eq!((restored.base, restored.last), (raft_storage::FIRST, raft_storage::FIRST));
-    assert_eq!(snapshot.membership, membership(3));
+    assert_eq!(snapshot.membership.members(), membership(3).members());
 
     let manager = Arc::new(storage.snapshots().unwrap());
     let mut source = manager.open_source(GroupId::ZERO, snapshot.id).unwrap();
@@ -49,7 +49,7 @@ fn a_node_finds_the_state_it_was_founded_with() {
     let incarnation = identity(1).peer.incarnation;
     let node = RaftNode::new(RaftConfig::join(1), incarnation, restored, Time::ZERO).unwrap();
     assert_eq!(node.status().role, RoleName::Follower, "a voter, although it was told nothing");
-    assert_eq!(node.status().membership, membership(3));
+    assert_eq!(node.status().membership, snapshot.membership);
 }
 
 /// Members found on their own: the snapshots they begin with are one and the same.

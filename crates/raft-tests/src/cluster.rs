@@ -8,10 +8,10 @@
 //!
 //! Read next: `load.rs`.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
+use std::{fs, io};
 
 use raft_api::etcdserverpb::StatusRequest;
 use raft_server::config::Config;
@@ -378,6 +378,29 @@ impl Cluster {
         let status = ended(self.process(member)).await;
         self.kill(member).await;
         status
+    }
+
+    /// Removes the data directory of a member that does not run.
+    pub fn wipe(&self, member: usize) {
+        fs::remove_dir_all(self.data_dir(member)).expect("a data directory can be removed");
+    }
+
+    /// Copies the data directory of a running member, which pauses meanwhile as it would for a
+    /// snapshot of its machine.
+    pub fn copy_data_dir(&mut self, member: usize) {
+        let dir = self.data_dir(member);
+        self.process(member).pause();
+        let copied =
+            Command::new("cp").arg("-a").arg(&dir).arg(dir.with_extension("copy")).status();
+        self.process(member).resume();
+        assert!(copied.is_ok_and(|status| status.success()), "{} is not copied", dir.display());
+    }
+
+    /// Puts the copy in the place of the data directory of a member that does not run.
+    pub fn set_back(&self, member: usize) {
+        self.wipe(member);
+        let dir = self.data_dir(member);
+        fs::rename(dir.with_extension("copy"), dir).expect("the data directory was copied");
     }
 
     /// Records members that exited on their own, or because of a signal from the test.

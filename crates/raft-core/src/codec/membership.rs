@@ -1,25 +1,41 @@
 //! A membership as bytes: what a membership entry carries and what a bootstrap writes.
 //!
 //! ```text
-//! version u8 = 1
+//! version u8 = 1, or 2 if anything follows the members
 //! id      term varint, index varint
 //! members count varint, then each, by ascending node: node varint,
 //!         flags u8 (1 voter, 2 outgoing, 4 incarnation, 8 promoted by itself, 16 replaces,
 //!         32 removed when the joint membership ends, 64 readmitted then), incarnation u128 if
 //!         flag 4, the node it replaces varint if flag 16, the next incarnation u128 if flag 64,
 //!         address length varint, address
+//! flags   u8 (1 history, 2 restates, 4 went back, 8 diverged)
+//! history if flag 1: id u128, since, seconds varint, count varint, then each leader: its first
+//!         entry, nonce u32
+//! restates if flag 2: the entry of the last change
 //! ```
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{CodecError, Reader, put_varint};
+use super::{CodecError, Reader, put_id, put_varint, take_id};
+use crate::history::Leadership;
+use crate::membership::Standing;
 use crate::{
-    EntryId, Incarnation, Index, Member, Membership, NodeId, Promotion, RemovalKind, Term,
+    EntryId, History, HistoryId, Incarnation, Index, Member, Membership, NodeId, Promotion,
+    RemovalKind, Term,
 };
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+
+/// Release 0.1 reads only this version, so it is written wherever it is enough.
+const VERSION_WITHOUT_HISTORY: u8 = 1;
+
+const HAS_HISTORY: u8 = 1;
+const RESTATES: u8 = 2;
+const WENT_BACK: u8 = 4;
+const DIVERGED: u8 = 8;
 
 /// Encodes a membership.
 pub fn encode_membership(membership: &Membership) -> Bytes {
@@ -40,8 +56,13 @@ pub fn decode_membership(bytes: Bytes) -> Result<Membership, CodecError> {
     Ok(membership)
 }
 
-pub(super) fn put_membership(membership: &Membership, out: &mut BytesMut) {
-    out.put_u8(VERSION);
+pub(crate) fn put_membership(membership: &Membership, out: &mut BytesMut) {
+    let flag = |holds: bool, bit: u8| if holds { bit } else { 0 };
+    let flags = flag(membership.history.is_some(), HAS_HISTORY)
+        | flag(membership.restates.is_some(), RESTATES)
+        | flag(membership.standing == Standing::SetBack, WENT_BACK)
+        | flag(membership.standing == Standing::Diverged, DIVERGED);
+    out.put_u8(if flags == 0 { VERSION_WITHOUT_HISTORY } else { VERSION });
     put_varint(out, membership.id().term.get());
     put_varint(out, membership.id().index.get());
     put_varint(out, membership.members().len() as u64);
@@ -74,11 +95,58 @@ pub(super) fn put_membership(membership: &Membership, out: &mut BytesMut) {
         put_varint(out, member.address.len() as u64);
         out.put_slice(&member.address);
     }
+    if flags != 0 {
+        out.put_u8(flags);
+    }
+    if let Some(history) = membership.history() {
+        put_history(history, out);
+    }
+    if let Some(restated) = membership.restates {
+        put_id(out, restated);
+    }
 }
 
-pub(super) fn take_membership(reader: &mut Reader) -> Result<Membership, CodecError> {
+fn put_history(history: &History, out: &mut BytesMut) {
+    out.put_u128_le(history.id.get());
+    put_id(out, history.since);
+    put_varint(out, history.began_at);
+    put_varint(out, history.leaderships.len() as u64);
+    for leadership in &history.leaderships {
+        put_id(out, leadership.first);
+        out.put_u32_le(leadership.nonce);
+    }
+}
+
+fn take_history(reader: &mut Reader) -> Result<History, CodecError> {
+    let id = HistoryId::new(reader.u128("history id")?);
+    let (since, began_at) = (take_id(reader)?, reader.varint("history time")?);
+    let leadership = |reader: &mut Reader| {
+        Ok(Leadership { first: take_id(reader)?, nonce: reader.u32("nonce")? })
+    };
+    let count = reader.count("leaderships", 6)?;
+    let leaderships = (0..count).map(|_| leadership(reader)).collect::<Result<_, CodecError>>()?;
+    Ok(History { id, since, began_at, leaderships })
+}
+
+/// Adds what version 2 has after the members.
+fn take_additions(
+    mut membership: Membership,
+    reader: &mut Reader,
+) -> Result<Membership, CodecError> {
+    let flags = reader.byte("membership flags")?;
+    if flags == 0 || flags >= WENT_BACK | DIVERGED {
+        return Err(CodecError::Invalid("membership flags", u64::from(flags)));
+    }
+    let history = (flags & HAS_HISTORY != 0).then(|| take_history(reader)).transpose()?;
+    membership.history = history.map(Arc::new);
+    membership.restates = (flags & RESTATES != 0).then(|| take_id(reader)).transpose()?;
+    membership.standing = Standing::of(flags & WENT_BACK != 0, flags & DIVERGED != 0);
+    Ok(membership)
+}
+
+pub(crate) fn take_membership(reader: &mut Reader) -> Result<Membership, CodecError> {
     let version = reader.byte("membership version")?;
-    if version != VERSION {
+    if version != VERSION && version != VERSION_WITHOUT_HISTORY {
         return Err(CodecError::Version { found: version, known: VERSION });
     }
     let term = Term::new(reader.varint("membership term")?);
@@ -124,7 +192,8 @@ pub(super) fn take_membership(reader: &mut Reader) -> Result<Membership, CodecEr
         }
         members.insert(node, Member { address, incarnation });
     }
-    Membership::from_parts(id, members, voters, outgoing)
+    let membership = Membership::from_parts(id, members, voters, outgoing)
         .and_then(|membership| membership.with_plans(promotions, departures))
-        .ok_or(CodecError::Invalid("membership voters", 0))
+        .ok_or(CodecError::Invalid("membership voters", 0))?;
+    if version == VERSION { take_additions(membership, reader) } else { Ok(membership) }
 }

@@ -10,7 +10,7 @@ use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::{
     ApplyJob, Ballot, ElectionCause, Follower, Incarnation, Log, Member, Membership, Payload,
-    RaftConfig, Restored, RoleCause, SnapshotId, SnapshotMeta,
+    RaftConfig, Restored, RoleCause, SnapshotId, SnapshotMeta, Time,
 };
 
 fn n(id: u64) -> NodeId {
@@ -54,7 +54,7 @@ fn snapshot(covered: u64) -> SnapshotMeta {
 /// Node 1 as it starts with a disk that was not validated.
 fn started(disk: Restored) -> RaftState {
     let config = RaftConfig::new(1, vec![2, 3]);
-    let mut common = ServerState::new(config, Incarnation::new(7), disk);
+    let mut common = ServerState::new(config, Incarnation::new(7), disk, Time::ZERO);
     let role = Role::Follower(Follower::at_start(&mut common));
     RaftState { common, role }
 }

@@ -462,7 +462,7 @@ fn prev_around_the_base_is_judged_by_what_is_committed() {
 #[should_panic(expected = "only what is in the log is durable")]
 fn a_durable_mark_beyond_the_log_is_noticed() {
     let config = RaftConfig::new(1, vec![2, 3]);
-    let mut common = ServerState::new(config, Incarnation::new(7), Restored::default());
+    let mut common = ServerState::new(config, Incarnation::new(7), Restored::default(), Time::ZERO);
     let role = Role::Follower(Follower::at_start(&mut common));
     let mut state = RaftState { common, role };
     invariants::check(&state);

@@ -14,10 +14,17 @@ use crate::{
 impl RaftNode {
     /// The rules for every role, in order, then the table.
     pub(super) fn receive(&mut self, message: Message) {
-        let Message { from, to, term, epoch, body } = message;
-        if !self.is_known(from, to, &body) {
+        let me = self.state.common.me.node;
+        if message.to == me && message.from.node != me && self.exchange_reports(&message) {
+            self.state.common.unreachable.remove(&message.from.node);
             return;
         }
+        if !self.is_known(message.from, message.to, &message.body)
+            || !self.state.common.screen(&mut self.out, &message)
+        {
+            return;
+        }
+        let Message { from, term, epoch, body, .. } = message;
         let sender = (from.node, epoch);
         self.state.common.unreachable.remove(&from.node);
         if let (common, Role::Leader(leader)) = self.state.split() {

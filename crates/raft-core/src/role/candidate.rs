@@ -111,10 +111,13 @@ impl Candidate {
     }
 
     /// The campaign had no result in time: begin another (§5.2, split votes).
-    pub(crate) fn on_timeout(&self, common: &ServerState) -> Transition {
+    pub(crate) fn on_timeout(&self, common: &mut ServerState, out: &mut Outbox) -> Transition {
         if common.now < self.deadline {
             return Transition::Stay;
         }
+        common.write_commit_hint();
+        common.inquire(out);
+        common.conclude_removal();
         if common.is_disk_stalled() {
             return Transition::Follow { leader: None, cause: RoleCause::DiskStalled };
         }

@@ -120,6 +120,10 @@ impl Follower {
                 return Self::answer(common, out, (from, epoch), request, result);
             }
             Err(SpliceError::Committed(index)) => {
+                // The report could not show this if the replica has missed too many leaders.
+                if common.membership.history().is_some() {
+                    common.diverge(out, from);
+                }
                 return out.violation(Violation::CommittedConflict { index, from });
             }
             Err(SpliceError::Malformed(_)) => return out.dropped("malformed membership"),
@@ -142,6 +146,7 @@ impl Follower {
         self.leader_commit = self.leader_commit.max(request.leader_commit);
         common.advance_commit(self.leader_commit.min(self.accepted), out);
         if slice.is_empty() && common.commit_index() == common.log.last().index {
+            common.note_heartbeat();
             self.idle_heartbeats = idle_heartbeats.saturating_add(1);
             self.wait_longer_if_idle(common);
         }
@@ -167,7 +172,9 @@ impl Follower {
 
     /// Whether the leader is expected to send heartbeats less often.
     pub(crate) fn is_idle(&self, common: &ServerState) -> bool {
-        common.config.idle_interval().is_some() && self.idle_heartbeats >= FOLLOWER_ROUNDS
+        common.config.idle_interval().is_some()
+            && self.idle_heartbeats >= FOLLOWER_ROUNDS
+            && !common.seems_removed()
     }
 
     fn wait_longer_if_idle(&mut self, common: &ServerState) {
@@ -436,6 +443,9 @@ impl Follower {
         if common.now < self.election_deadline {
             return Transition::Stay;
         }
+        common.write_commit_hint();
+        common.inquire(out);
+        common.conclude_removal();
         if !common.may_campaign() || common.is_disk_stalled() {
             // A learner does not campaign (thesis §4.2.1), nor does a node whose disk is stalled.
             self.reset_election_timer(common);

@@ -14,6 +14,7 @@ mod idle;
 mod notice;
 mod progress;
 mod read;
+mod report;
 mod transfer;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -95,9 +96,25 @@ impl Leader {
             is_lease_void: false,
             transfer_not_before: None,
         };
-        leader.append(common, Payload::no_op(), None);
+        leader.begin_term(common, out);
         leader.heartbeat(common, out);
         leader
+    }
+
+    /// Appends the first entry of the term. In a group with a history it repeats the membership,
+    /// which then names this leadership.
+    fn begin_term(&mut self, common: &mut ServerState, out: &mut Outbox) {
+        let Some(membership) = common.first_membership() else {
+            self.append(common, Payload::no_op(), None);
+            return;
+        };
+        self.append(common, Payload::membership(&membership), None);
+        common.adopt_membership(out);
+        // No command may reach a disk that does not know its history to be committed, because the
+        // first leader of another founding may replace such a log.
+        if common.commit_index() == Index::ZERO {
+            common.log.hold();
+        }
     }
 
     fn append(
@@ -246,7 +263,9 @@ impl Leader {
         let (reader, index) = (Reader::Remote { node, epoch, batch }, common.commit_index());
         // The request shows that its sender was in this term after the reads began, as an echo
         // would. If both nodes are a quorum, no later leader had been elected by then.
-        let is_confirmed = common.membership.has_quorum(|it| it == node || it == common.me.node);
+        let counts = self.progress.get(&node).is_none_or(|progress| progress.counts(common));
+        let is_confirmed =
+            counts && common.membership.has_quorum(|it| it == node || it == common.me.node);
         if is_confirmed && index >= self.term_start {
             mark!("read-confirmed-by-its-request");
             self.answer_read(common, out, reader, index);
@@ -315,6 +334,7 @@ impl Leader {
         if grew {
             progress.matched_in(self.round);
             self.commit(common, out);
+            self.record_late_founder(common, out, from);
         }
         self.confirm_rounds(common, out);
         self.maybe_send_timeout_now(common, out);
@@ -403,15 +423,16 @@ impl Leader {
         if node == common.me.node {
             return common.log.durable();
         }
-        self.progress.get(&node).map_or(Index::ZERO, Progress::match_index)
+        let counted = self.progress.get(&node).filter(|progress| progress.counts(common));
+        counted.map_or(Index::ZERO, Progress::match_index)
     }
 
     /// The newest round that a quorum answered: no other node led when it began.
     fn confirmed_round(&self, common: &ServerState) -> Round {
         let echoed = |node| match self.progress.get(&node) {
-            Some(progress) => progress.round_echoed(),
+            Some(progress) if progress.counts(common) => progress.round_echoed(),
             None if node == common.me.node => self.round,
-            None => Round::ZERO,
+            Some(_) | None => Round::ZERO,
         };
         common.membership.quorum_value(echoed).unwrap_or(Round::ZERO)
     }
@@ -467,6 +488,7 @@ impl Leader {
             return Transition::Follow { leader: None, cause: RoleCause::DiskStalled };
         }
         common.broadcast_time = self.broadcast_time(common);
+        common.note_heartbeat();
         self.end_transfer(common, out);
         self.maintain_membership(common, out);
         self.transfer_if_unfit(common, out);
@@ -513,6 +535,7 @@ impl Leader {
             self.reads.attach(self.round, common.commit_index());
             self.confirm_rounds(common, out);
         }
+        self.introduce(common, out);
         let mut context = self.append_context(common);
         let round_trip = self.broadcast.bound();
         context.is_commit_due = !self.notice.waits(common.now, context.commit, round_trip);
@@ -606,7 +629,11 @@ impl Leader {
     }
 
     /// Leadership ends. Proposals keep their tickets: their entries may still commit.
-    pub(super) fn leave(&mut self, out: &mut Outbox) {
+    pub(super) fn leave(&mut self, common: &mut ServerState, out: &mut Outbox) {
+        for ticket in common.log.drop_held() {
+            out.counters.proposals_failed += 1;
+            out.notice(Notice::Dropped { ticket });
+        }
         out.forget_replication_loads();
         self.abandon_change(out);
         for reader in self.reads.abandon() {

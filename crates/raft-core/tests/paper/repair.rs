@@ -145,7 +145,6 @@ fn whoever_has_an_entry_gives_it() {
         (at(2, 1), Found::Absent),
         (at(3, 2), Found::Absent),
         (at(9, 1), Found::Absent),
-        (at(0, 0), Found::Absent),
     ] {
         node.receive(2, 1, Body::FetchEntry(FetchEntry { id }));
         let sent = node.loads();

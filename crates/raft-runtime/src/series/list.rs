@@ -10,7 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_core::{ElectionCause, NodeId, ProgressMode, ProgressStatus, RoleName, Status, Usage};
+use raft_core::{
+    ElectionCause, NodeId, ProgressMode, ProgressStatus, RoleName, Status, Trouble, Usage,
+};
 use raft_net::{NetStats, PeerStats, RoundTrips};
 use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats, SyncMode};
 
@@ -26,6 +28,7 @@ impl Metrics {
         let peers = peers(&status, &network);
         let mut all = Vec::new();
         all.extend(protocol(&status));
+        all.push(troubles(&self.shared.troubles()));
         all.extend(self.proposals(&status));
         all.extend(self.queues(&status, &network));
         all.extend(replication(&status, &peers));
@@ -85,6 +88,13 @@ impl Metrics {
             queues.map(|(queue, fill)| ([("queue", queue)], fill)),
         )
     }
+}
+
+fn troubles(troubles: &[Trouble]) -> Family {
+    let help = "1 while this node has, or knows a peer to have, a trouble of this kind.";
+    Family::gauge("raft_trouble", help).each(Trouble::NAMES, |family, kind| {
+        family.with(&[("kind", kind)], troubles.iter().any(|trouble| trouble.name() == *kind))
+    })
 }
 
 /// Adds levels and limits of queues to two families, with the same labels.

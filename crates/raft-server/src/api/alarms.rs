@@ -32,7 +32,8 @@ impl Member {
         let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
         let own = [(lacks_space, AlarmType::Nospace), (self.corrupt.is_set(), AlarmType::Corrupt)];
         let own = own.into_iter().filter(|(is_raised, _)| *is_raised);
-        own.map(|(_, alarm)| (self.id(), alarm)).chain(self.raised_alarms()).collect()
+        let others = self.members_with_other_data().into_iter().map(|id| (id, AlarmType::Corrupt));
+        own.map(|(_, alarm)| (self.id(), alarm)).chain(others).chain(self.raised_alarms()).collect()
     }
 
     /// Lists, raises or disarms alarms; returns those that it was about.

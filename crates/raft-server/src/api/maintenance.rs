@@ -15,7 +15,7 @@ use crate::auth::{Caller, Opener};
 use crate::backup::{self, BackupFormat, BackupStream};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::corruption::hash;
-use crate::removal;
+use crate::trouble;
 
 #[async_trait]
 impl Maintenance for Api {
@@ -44,9 +44,10 @@ impl Maintenance for Api {
         let unsynced = (mode != SyncMode::Full).then(|| {
             format!("sync mode {}: a power failure may lose acknowledged writes", mode.name())
         });
-        let refused = removal::refusals(member).into_iter();
+        let refused = trouble::refusals(member).into_iter();
         let refused = refused.map(|sentence| format!("refused by a peer: {sentence}"));
         let errors = no_leader.into_iter().chain(unsynced).chain(alarms).chain(refused);
+        let errors = errors.chain(member.trouble_messages());
         Ok(Response::new(pb::StatusResponse {
             header: member.header(store.revision),
             version: ETCD_VERSION.to_owned(),

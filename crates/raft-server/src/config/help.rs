@@ -22,7 +22,16 @@ pub fn help() -> String {
 }
 
 fn entry(text: &mut String, row: &Row) {
-    _ = writeln!(text, "  --{} '{}'\n        {}", row.flag.name, row.default, row.help);
+    _ = writeln!(text, "  --{} '{}'", row.flag.name, row.default);
+    let mut line = String::from(INDENT);
+    for word in row.help.split(' ') {
+        if line.len() + 1 + word.len() > HELP_WIDTH {
+            _ = writeln!(text, "{line}");
+            line = String::from(INDENT);
+        }
+        _ = write!(line, " {word}");
+    }
+    _ = writeln!(text, "{line}");
 }
 
 fn listed(text: &mut String, wanted: impl Fn(Support) -> bool) {
@@ -58,3 +67,7 @@ Exit status of a member: 0 stopped by a signal, 1 failed, 3 removed from its clu
 
 /// Columns of the narrowest usual terminal.
 const WIDTH: usize = 90;
+
+/// Columns of the description of a flag, which begins with the indent and a blank.
+const HELP_WIDTH: usize = 100;
+const INDENT: &str = "       ";

@@ -77,6 +77,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         sync_mode: sync_mode(&mut parsed, warnings),
         users: users(&mut parsed, warnings),
         accept_data_loss: accept_data_loss(&parsed, warnings),
+        allows_downgrade: parsed.is_on("allow-downgrade"),
         log_level: log_level(&mut parsed),
         log_format: log_format(&mut parsed),
         log_rotation: log_rotation(&mut parsed, &log_outputs),
@@ -242,11 +243,13 @@ fn listed_urls(urls: &[Url]) -> String {
 fn cluster_state(parsed: &mut Parsed) -> ClusterState {
     match parsed.text("initial-cluster-state").unwrap_or("new") {
         "" | "new" => ClusterState::New,
+        "auto" => ClusterState::Auto,
         "existing" => ClusterState::Existing,
         other => {
             let problem = format!(
                 "--initial-cluster-state {other:?} is invalid: expected new, to bootstrap a \
-                 cluster, or existing, to join one"
+                 cluster, auto, to bootstrap it only if all of its members are empty, or \
+                 existing, to join one"
             );
             parsed.problems.push(problem);
             ClusterState::New

@@ -204,7 +204,15 @@ pub static WORKING: &[Row] = &[
         "initial-cluster-state",
         "new",
         "new",
-        "new: bootstrap a cluster. existing: join one, after 'raftctl member add'.",
+        "For an empty data directory. auto: bootstrap a cluster once all initial members answer \
+         that they are empty. new: a majority of them is enough. existing: join one, after \
+         'raftctl member add'.",
+    ),
+    switch(
+        Group::Clustering,
+        "allow-downgrade",
+        "Keep the formats of version 0.1, so that all members can go back to it. Meanwhile a \
+         second bootstrap or lost writes may go unnoticed.",
     ),
     works(
         Group::Clustering,

@@ -95,7 +95,7 @@ async fn fetch(channel: Channel, token: Option<HeaderValue>) -> Result<View, Str
     let body = Limited::new(answer.into_body(), VIEW_BYTES_MAX).collect().await;
     let body = body.map_err(|error| innermost(&*error))?.to_bytes();
     let view: View = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
-    if status == StatusCode::OK {
+    if status == StatusCode::OK || view["trouble"].is_string() {
         return Ok(view);
     }
     Err(view["error"].as_str().unwrap_or("no reason was given").to_owned())

@@ -57,6 +57,7 @@ pub(super) async fn of(member: &Member) -> Result<View, Status> {
             "is_full": member.quota.is_full(),
         },
         "is_corrupt": member.corrupt.is_set(),
+        "troubles": member.trouble_messages(),
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
         "serving": network.snapshots.serving,
@@ -168,8 +169,8 @@ fn happening(what: &Event) -> Value {
         Event::DiskFull => json!({ "kind": "disk full" }),
         Event::DiskHasRoom => json!({ "kind": "disk has room" }),
         Event::Stopped { reason } => json!({ "kind": "stopped", "reason": reason }),
-        // The library may have more events than this page knows.
-        _ => json!({ "kind": "other" }),
+        // The page shows troubles while they last, and the library may have more events.
+        Event::Trouble(_) | _ => json!({ "kind": "other" }),
     }
 }
 

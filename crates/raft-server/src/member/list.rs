@@ -53,8 +53,7 @@ impl Member {
 
     /// Whether this member was removed from the cluster, as far as it knows.
     pub fn is_removed(&self) -> bool {
-        let membership = self.raft.metrics().status().membership;
-        !membership.is_empty() && !membership.members().contains_key(&self.raft.id())
+        self.raft.troubles().contains(&raft_runtime::Trouble::Removed)
     }
 }
 

@@ -59,7 +59,7 @@ pub enum Fate {
     Survived,
     /// Its disk was reported and is unreadable.
     Damaged,
-    /// Its disk was reported, and is not the one that the membership has recorded.
+    /// Its disk was reported, and is not the recorded one, or has another history.
     OtherDisk,
     /// It answers.
     Answers,
@@ -113,6 +113,7 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
     let logs: Vec<(NodeId, &Report, &LogFacts)> = of_this_cluster
         .iter()
         .filter_map(|report| Some((report.node(), *report, report.log.as_ref().ok()?)))
+        .filter(|(_, _, other)| log.is_comparable_with(other))
         .collect();
     let mut best = (own, log);
     for (_, report, log) in &logs {
@@ -155,7 +156,8 @@ fn loss(
 ) -> Loss {
     let has = |node: NodeId| {
         let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
-        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived))
+        let is_set_back = logs.iter().any(|(of, _, log)| *of == node && log.is_set_back);
+        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived)) && !is_set_back
     };
     let is_synced =
         |node: NodeId| logs.iter().any(|(of, _, log)| *of == node && log.unsynced.is_none());
@@ -190,7 +192,7 @@ fn fits(membership: &Membership, disk: Identity) -> bool {
 }
 
 fn fate(node: NodeId, evidence: &Evidence<'_>, membership: &Membership) -> Fate {
-    let Evidence { own, brought, answers, .. } = *evidence;
+    let Evidence { own, log, brought, answers, .. } = *evidence;
     let cluster = own.owner.cluster;
     if node == own.node() {
         return if fits(membership, own.owner) { Fate::Here } else { Fate::OtherDisk };
@@ -199,7 +201,9 @@ fn fate(node: NodeId, evidence: &Evidence<'_>, membership: &Membership) -> Fate 
     let mut reported = reported.filter(|report| report.owner.cluster == cluster);
     if let Some(report) = reported.find(|report| report.node() == node) {
         return match &report.log {
-            Ok(_) if fits(membership, report.owner) => Fate::Survived,
+            Ok(other) if fits(membership, report.owner) && log.is_comparable_with(other) => {
+                Fate::Survived
+            }
             Ok(_) => Fate::OtherDisk,
             Err(_) => Fate::Damaged,
         };
@@ -230,6 +234,16 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
                 format!(
                     "{file}: member {node} belongs to cluster {theirs}, this directory to cluster \
                      {ours}: remove it from --survivors"
+                ),
+            ));
+        } else if report.log.as_ref().is_ok_and(|other| !log.is_comparable_with(other)) {
+            let node = MemberId::from(report.node().get());
+            refusals.push(refusal(
+                "other-history",
+                format!(
+                    "{file}: member {node} has another history than this directory, and the two \
+                     cannot be merged: remove it from --survivors to continue this history, or \
+                     recover from its directory to continue that one"
                 ),
             ));
         } else if report.node() == own.node() && report.log.as_ref() != Ok(log) {
@@ -335,7 +349,7 @@ fn quorum_refused(
         let theirs = &candidate.membership;
         let votes = |node: NodeId| {
             logs.iter().any(|(of, report, log)| {
-                *of == node && log.last <= candidate.last && fits(theirs, report.owner)
+                *of == node && log.may_elect(node, candidate) && fits(theirs, report.owner)
             })
         };
         if theirs.has_quorum(votes) {
@@ -344,9 +358,12 @@ fn quorum_refused(
             return Some(start(who.collect(), theirs));
         }
     }
+    let best = logs.iter().map(|(_, _, log)| *log).max_by_key(|log| log.last);
     let lives = |node: NodeId| {
         let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
+        let is_mute = |log: &LogFacts| !best.is_some_and(|best| log.may_elect(node, best));
         fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived | Fate::Answers))
+            && !logs.iter().any(|(of, _, log)| *of == node && is_mute(log))
     };
     membership.has_quorum(lives).then(|| {
         let who = membership.members().keys().filter(|node| membership.is_voter(**node));
@@ -379,9 +396,8 @@ fn voters(membership: &Membership) -> String {
 
 /// Members that answer although they are to be forgotten, or although their disks were reported.
 ///
-/// A majority that begins with empty directories and `--initial-cluster-state=new` would bootstrap
-/// the old cluster again without its keys, so the operator must know about every member that
-/// answers.
+/// Once the survivor has left, a majority with empty directories and `--initial-cluster-state=new`
+/// founds the old cluster again without its keys. So the operator must know of all that answer.
 fn living_refused(
     evidence: &Evidence<'_>,
     membership: &Membership,

@@ -48,6 +48,12 @@ pub struct LogFacts {
     pub runs: Vec<(Index, Term)>,
     /// The newest membership, committed or not.
     pub membership: Membership,
+    /// The id of its history; `None` for a log of version 0.1.
+    pub history: Option<u128>,
+    /// Whether the disk is known to lack entries that it acknowledged.
+    pub is_set_back: bool,
+    /// Whether the log has entries that its cluster has lost.
+    pub has_diverged: bool,
     /// The sync mode, unless it is `full` or the log was closed cleanly.
     pub unsynced: Option<String>,
     /// An incomplete write that was never acknowledged.
@@ -65,6 +71,22 @@ impl LogFacts {
         }
         let run = self.runs.partition_point(|(first, _)| *first <= index).checked_sub(1)?;
         Some(self.runs[run].1)
+    }
+
+    /// Whether index and term mean the same in both logs.
+    pub fn is_comparable_with(&self, other: &Self) -> bool {
+        let are_two = self.history.zip(other.history).is_some_and(|(ours, theirs)| ours != theirs);
+        !are_two && self.has_diverged == other.has_diverged
+    }
+
+    /// Whether the vote of this disk counts for a candidate with that log.
+    pub fn may_elect(&self, voter: NodeId, candidate: &Self) -> bool {
+        let member = candidate.membership.members().get(&voter);
+        let is_initial = candidate.membership.id() == EntryId::ZERO;
+        let is_recorded = member.is_some_and(|member| member.incarnation.is_some());
+        self.last <= candidate.last
+            && !(self.is_set_back || self.has_diverged)
+            && (is_recorded || is_initial || candidate.history.is_none())
     }
 
     /// The last entry that both logs have. Beyond it none is equal (§5.3, the Log Matching
@@ -86,6 +108,8 @@ impl From<(Restored, SyncMode, bool)> for LogFacts {
         let membership = restored.memberships.last().cloned();
         let membership =
             membership.or_else(|| restored.snapshot.map(|snapshot| snapshot.membership));
+        let note = restored.created.unwrap_or_default();
+        let membership = membership.unwrap_or_else(|| note.clone());
         let is_unsynced = mode != SyncMode::Full && !was_closed;
         Self {
             term: state.term,
@@ -94,7 +118,17 @@ impl From<(Restored, SyncMode, bool)> for LogFacts {
             covered,
             last: restored.last,
             runs: restored.terms,
-            membership: membership.or(restored.created).unwrap_or_default(),
+            history: membership.history().map(|history| history.id().get()),
+            is_set_back: note.is_set_back(),
+            has_diverged: note.has_diverged(),
+            // A report has only these parts, and has to equal the log that it was made from.
+            membership: Membership::from_parts(
+                membership.id(),
+                membership.members().clone(),
+                membership.voters().clone(),
+                membership.outgoing().clone(),
+            )
+            .unwrap_or_default(),
             unsynced: is_unsynced.then(|| mode.name().to_owned()),
             torn: None,
         }
@@ -219,6 +253,9 @@ fn log(log: &LogFacts) -> Value {
         "last": entry(log.last),
         "runs": runs.collect::<Vec<_>>(),
         "membership": membership(&log.membership),
+        "history": log.history.map(|id| format!("{id:032x}")),
+        "is_set_back": log.is_set_back,
+        "has_diverged": log.has_diverged,
         "unsynced": log.unsynced,
         "torn": log.torn,
     })
@@ -264,6 +301,9 @@ fn take_log(value: &Value) -> Option<LogFacts> {
         last: take_entry(&value["last"])?,
         runs: value["runs"].as_array()?.iter().map(run).collect::<Option<_>>()?,
         membership: take_membership(&value["membership"])?,
+        history: hex(&value["history"]),
+        is_set_back: value["is_set_back"] == true,
+        has_diverged: value["has_diverged"] == true,
         unsynced: text(&value["unsynced"]),
         torn: text(&value["torn"]),
     })

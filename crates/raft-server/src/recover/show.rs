@@ -146,7 +146,7 @@ fn describe_fate(fate: &Fate) -> String {
         Fate::Here => "becomes the only member".to_owned(),
         Fate::Survived => "its disk was reported".to_owned(),
         Fate::Damaged => "its disk was reported and is unreadable".to_owned(),
-        Fate::OtherDisk => "reported with a disk that is not the recorded one".to_owned(),
+        Fate::OtherDisk => "reported with another disk or history than the recorded one".to_owned(),
         Fate::Answers => "answers".to_owned(),
         Fate::Replaced(found) => format!("gone; {} answers at its address", owner_label(*found)),
         Fate::Gone(why) => format!("gone ({why})"),

@@ -219,6 +219,26 @@ fn a_quorum_is_started_and_not_recovered() {
     assert_eq!(codes(&compared(&grown, &[other], &[], &[])), ["quorum-lives"]);
 }
 
+#[test]
+fn a_disk_that_went_back_is_no_part_of_a_quorum() {
+    let own = log(&[(1, 1)], 9, 9, THREE);
+    let set_back = LogFacts { is_set_back: true, ..log(&[(1, 1)], 4, 4, THREE) };
+    let found = compared(&own, &[report(2, Ok(set_back))], &[], &[]);
+    assert_eq!((codes(&found), found.loss), (vec![], Loss::Gone));
+}
+
+#[test]
+fn a_longer_log_of_another_history_is_never_called_the_better_one() {
+    let own = LogFacts { history: Some(1), ..log(&[(1, 1)], 9, 9, THREE) };
+    let later = LogFacts { history: Some(2), ..log(&[(1, 5)], 50, 50, THREE) };
+    assert_eq!(
+        codes(&compared(&own, &[report(2, Ok(later.clone()))], &[], &[])),
+        ["other-history"]
+    );
+    let diverged = LogFacts { history: Some(2), has_diverged: true, ..own };
+    assert_eq!(codes(&compared(&diverged, &[report(2, Ok(later))], &[], &[])), ["other-history"]);
+}
+
 /// A member that answers must be stopped and surveyed, or given with `--lost`; if a quorum answers,
 /// there is nothing to recover. A reported member that answers makes its report worthless, and one
 /// that answers for another cluster was recovered before.

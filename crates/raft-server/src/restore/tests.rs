@@ -108,8 +108,9 @@ fn members_of_one_file_and_one_cluster_begin_alike() {
 
     // A plain start takes the place that the disk gives.
     let options = RestoreOptions::parse(&words(&directory, 1, &[]), &[]).unwrap();
-    let storage = FileStorage::open(&options.config.data_dir).unwrap();
-    let identity = MemberIdentity::known(&options.config, storage.identity()).unwrap();
+    let mut storage = FileStorage::open(&options.config.data_dir).unwrap();
+    let restored = storage.restore(GroupId::ZERO).unwrap();
+    let identity = MemberIdentity::of_disk(&options.config, storage.identity().unwrap(), &restored);
     let expected = MemberIdentity { member: one.member, cluster: one.cluster, is_founder: false };
     assert_eq!(identity, expected);
     assert_eq!(identity.cluster_id(), options.config.cluster_id(), "etcd's clients see etcd's id");

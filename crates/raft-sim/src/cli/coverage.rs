@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use raft_core::marks::{self, REGISTRY};
-use raft_sim::coverage::{Fault, Phase};
+use raft_sim::coverage::{Fault, Habit, Phase};
 use raft_sim::run;
 use serde_json::{Map, Value, json};
 
@@ -53,7 +53,8 @@ impl Coverage {
                     "marks": REGISTRY.iter().map(|mark| {
                     (mark.name.to_owned(), json!(count(mark.name)))
                 }).collect::<Map<_, _>>(),
-                "unmarked": unmarked,
+                "habits": habits(coverage),
+                    "unmarked": unmarked,
                 "missing": missing.iter().map(|(fault, phase)| {
                         json!([fault.name(), phase.name()])
                     }).collect::<Vec<_>>(),
@@ -71,6 +72,9 @@ impl Coverage {
             for (fault, phase) in &missing {
                 println!("never: {fault} in phase {phase}");
             }
+            for (habit, phase) in coverage.missing_habits() {
+                println!("never: {habit} in phase {phase}");
+            }
             for mark in REGISTRY {
                 println!("{:>12}  {:<26} {}", count(mark.name), mark.name, mark.meaning);
             }
@@ -87,6 +91,16 @@ impl Coverage {
         let passed = summary.failures.is_empty() && summary.nondeterministic.is_empty();
         if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
+}
+
+/// The counts of the habits by phase, as JSON.
+fn habits(coverage: &raft_sim::coverage::Coverage) -> Map<String, Value> {
+    let row = |habit: Habit| {
+        let cell =
+            |phase: &Phase| (phase.name().to_owned(), json!(coverage.count_habit(habit, *phase)));
+        Value::Object(Phase::ALL.iter().map(cell).collect())
+    };
+    Habit::ALL.iter().map(|habit| (habit.name().to_owned(), row(*habit))).collect()
 }
 
 /// How often the branch of a mark was taken.

@@ -49,6 +49,8 @@ struct NodeElections {
     is_active: bool,
     /// A pre-candidate of an earlier term that it has to answer at once.
     owes: Option<(NodeId, Epoch)>,
+    /// Its disk lost entries, so a leader takes its match index back.
+    has_forgotten: bool,
 }
 
 /// What a node was before a message.
@@ -82,7 +84,9 @@ impl ElectionRules {
 
     /// A process begins or ends.
     pub(crate) fn forget(&mut self, node: NodeId, now: Time) {
-        self.nodes[place(node)] = NodeElections { began: now, ..NodeElections::default() };
+        let has_forgotten = self.nodes[place(node)].has_forgotten;
+        self.nodes[place(node)] =
+            NodeElections { began: now, has_forgotten, ..NodeElections::default() };
     }
 
     /// A follower is due within the upper election timeout.
@@ -130,6 +134,11 @@ impl ElectionRules {
         let Some((to, _)) = self.nodes[place(node)].owes.take() else { return Ok(()) };
         let text = format!("{node} does not send the current term to pre-candidate {to}");
         Err(Failure::of("pre-vote (thesis §9.6)", node, text))
+    }
+
+    /// Notes whether the disk of a node has lost entries under its present incarnation.
+    pub(crate) fn may_have_forgotten(&mut self, node: NodeId, has_forgotten: bool) {
+        self.nodes[place(node)].has_forgotten |= has_forgotten;
     }
 
     /// A connection broke.
@@ -201,7 +210,9 @@ impl ElectionRules {
         let (last, votes) = (state.log().last(), state.voted_for() == Some(from));
         // A disk that waits to be added knows of no group.
         let is_blank = state.membership().is_empty() && last == EntryId::ZERO;
-        if votes == (ask.last >= last && !is_blank) {
+        // A replica that may have forgotten promises refuses more than §5.4.1 asks.
+        let may_refuse = is_blank || !state.has_voice();
+        if votes == (ask.last >= last && !is_blank) || !votes && may_refuse {
             return Ok(());
         }
         let does = if votes { "gives" } else { "refuses" };
@@ -244,8 +255,9 @@ impl ElectionRules {
     /// Within a term that a node leads, what it knows of others only grows.
     fn look_at_progress(&mut self, node: NodeId, state: &RaftState) -> Check {
         let Role::Leader(leader) = state.role() else { return Ok(()) };
+        let mut progress = leader.progress();
+        progress.retain(|(peer, _)| !self.nodes[place(*peer)].has_forgotten);
         let record = &mut self.nodes[place(node)];
-        let progress = leader.progress();
         let known = std::mem::replace(&mut record.progress, progress);
         let present = (state.current_term(), state.membership().id());
         let led = std::mem::replace(&mut record.led, present);

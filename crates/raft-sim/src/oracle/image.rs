@@ -4,9 +4,11 @@ use std::fmt;
 
 use raft_core::codec::decode_membership;
 use raft_core::{
-    Base, Entry, HardState, Incarnation, Index, Membership, PayloadKind, Persist, Restored,
-    SnapshotMeta, Term,
+    Base, Checksum, Entry, EntryId, HardState, Incarnation, Index, Membership, PayloadKind,
+    Persist, Restored, SnapshotMeta, Term,
 };
+
+use super::histories::{Histories, Prefix, chained};
 
 /// Term, vote and log on a disk.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +24,16 @@ pub(crate) struct Image {
     pub(crate) members: Vec<Membership>,
     /// The disk that made these promises.
     pub(crate) incarnation: Option<Incarnation>,
-    is_created: bool,
+    /// For each entry, a hash of the log up to it.
+    pub(super) hashes: Vec<u64>,
+    pub(super) has_commands: bool,
+    /// The floor in the note of the replica; zero without one.
+    pub(crate) floor: EntryId,
+    /// Whether the note says that the disk went back.
+    pub(super) is_set_back: bool,
+    /// The index from which on this replica is a member.
+    pub(crate) born_at: Index,
+    pub(super) is_created: bool,
 }
 
 /// The commit hint is not a promise: a disk may have an older one.
@@ -35,18 +46,22 @@ impl PartialEq for Image {
             && begins(self) == begins(other)
             && is_created(self) == is_created(other)
             && self.members.last() == other.members.last()
+            && (self.floor, self.is_set_back) == (other.floor, other.is_set_back)
             && self.log == other.log
     }
 }
 
 /// What a write changes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WriteFacts {
     hard: HardState,
     base: Option<Base>,
     first: Index,
     terms: Vec<Term>,
     pub(crate) memberships: Vec<Membership>,
+    payloads: Vec<(PayloadKind, Checksum)>,
+    /// Whether it deletes the replica, of which term and vote stay.
+    is_removal: bool,
 }
 
 impl WriteFacts {
@@ -58,7 +73,27 @@ impl WriteFacts {
             first: entries.first().map_or(Index::ZERO, |entry| entry.id.index),
             terms: entries.iter().map(|entry| entry.id.term).collect(),
             memberships: entries.iter().filter_map(membership).collect(),
+            payloads: entries.iter().map(|it| (it.payload.kind(), it.payload.checksum())).collect(),
+            is_removal: false,
         }
+    }
+
+    /// The deletion of a replica.
+    pub(crate) fn removal() -> Self {
+        Self { is_removal: true, ..Self::default() }
+    }
+
+    pub(super) const fn is_removal(&self) -> bool {
+        self.is_removal
+    }
+
+    /// The entries that two leaders do not write alike: all but no-ops.
+    pub(super) fn unique_entries(&self) -> impl Iterator<Item = (EntryId, Checksum)> {
+        let entries = (0..).zip(self.terms.iter().zip(&self.payloads));
+        entries.filter_map(|(at, (term, (kind, checksum)))| {
+            let id = EntryId::new(*term, self.first.plus(at));
+            (*kind != PayloadKind::NoOp).then_some((id, *checksum))
+        })
     }
 
     /// Whether it replaces entries of a log of this length.
@@ -85,6 +120,7 @@ impl WriteFacts {
             parts.extend(after.voted_for.map(|vote| format!("vote={vote}")));
         }
         parts.extend(self.base.as_ref().map(|base| match base {
+            Base::Created(note) if note.id() != EntryId::ZERO => format!("floor={}", note.id()),
             Base::Created(_) => "members".to_owned(),
             Base::Compacted { snapshot, upto } => {
                 format!("snapshot of {}, the log begins after {upto}", snapshot.last_included)
@@ -111,13 +147,21 @@ pub(super) fn membership(entry: &Entry) -> Option<Membership> {
 
 impl Image {
     /// `committed` are the terms of the committed log, which a snapshot represents.
-    pub(super) fn write(&mut self, facts: &WriteFacts, committed: &[Term]) {
+    pub(super) fn write(&mut self, facts: &WriteFacts, committed: &[Term], known: &Histories) {
+        if facts.is_removal {
+            let hard = HardState { commit: Index::ZERO, ..self.hard };
+            *self = Self { hard, incarnation: self.incarnation, ..Self::default() };
+            return;
+        }
         self.hard = facts.hard;
         match &facts.base {
             None => {}
-            Some(Base::Created(first)) => {
+            Some(Base::Created(created)) => {
                 self.is_created = true;
-                self.members = vec![first.clone()];
+                (self.floor, self.is_set_back) = (created.id(), created.is_set_back());
+                if self.members.is_empty() {
+                    self.members.extend(initial(created));
+                }
             }
             Some(Base::Compacted { snapshot, upto }) => {
                 (self.base, self.covered) = (upto.index, snapshot.last_included.index);
@@ -125,13 +169,26 @@ impl Image {
             Some(Base::Installed(snapshot)) => {
                 let covered = snapshot.last_included.index;
                 (self.base, self.covered) = (covered, covered);
-                self.log = committed[..place(covered).min(committed.len())].to_vec();
+                let prefix = known.snapshots.get(&snapshot.id).cloned().unwrap_or_else(|| {
+                    let terms = committed[..place(covered).min(committed.len())].to_vec();
+                    Prefix { terms, hashes: Vec::new() }
+                });
+                (self.log, self.hashes) = (prefix.terms, prefix.hashes);
                 self.members = vec![snapshot.membership.clone()];
             }
         }
         if let Some(before) = facts.first.get().checked_sub(1).filter(|_| !facts.terms.is_empty()) {
             self.log.truncate(place(Index::new(before)));
             self.log.extend_from_slice(&facts.terms);
+            self.hashes.truncate(place(Index::new(before)));
+            for (term, (kind, checksum)) in facts.terms.iter().zip(&facts.payloads) {
+                self.hashes.push(chained(
+                    self.hashes.last().copied().unwrap_or(0),
+                    *term,
+                    *checksum,
+                ));
+                self.has_commands |= *kind == PayloadKind::Command;
+            }
             self.members.retain(|brought| brought.id().index.get() <= before);
             self.members.extend(facts.memberships.iter().cloned());
         }
@@ -147,7 +204,8 @@ impl Image {
         }
         let snapshot = restored.snapshot.as_ref();
         let first = snapshot.map(|snapshot| snapshot.membership.clone());
-        let mut members: Vec<_> = first.or_else(|| restored.created.clone()).into_iter().collect();
+        let mut members: Vec<_> =
+            first.or_else(|| initial(restored.created.as_ref()?)).into_iter().collect();
         members.extend(restored.memberships.iter().cloned());
         Self {
             hard: restored.hard_state,
@@ -155,9 +213,17 @@ impl Image {
             base,
             covered: restored.covered().index,
             members,
-            incarnation: None,
+            floor: restored.floor(),
+            is_set_back: restored.created.as_ref().is_some_and(Membership::is_set_back),
             is_created: restored.created.is_some(),
+            ..Self::default()
         }
+    }
+
+    /// The last entry.
+    pub(crate) fn last(&self) -> EntryId {
+        let index = Index::new(self.log.len() as u64);
+        self.log.last().map_or(EntryId::ZERO, |term| EntryId::new(*term, index))
     }
 
     /// The membership in force.
@@ -169,6 +235,11 @@ impl Image {
     pub(crate) fn holds(&self, index: Index, term: Term) -> bool {
         self.log.get(place(index) - 1) == Some(&term)
     }
+}
+
+/// The initial membership in a `Base::Created`, which a note repeats if the replica has one.
+fn initial(created: &Membership) -> Option<Membership> {
+    (!created.is_empty()).then(|| Membership::bootstrap(created.members().clone()))
 }
 
 fn place(index: Index) -> usize {

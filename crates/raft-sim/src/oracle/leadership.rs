@@ -11,11 +11,14 @@ use super::{Check, Failure, Image, Oracle};
 impl Oracle {
     /// A leader that had time to choose its successor sends `TimeoutNow`.
     pub(crate) fn checks_successor(&self, message: &Message, state: &RaftState) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let (node, to, log) = (message.from.node, message.to, state.log());
         // The second half of a change follows automatically, even after `TimeoutNow`.
         let is_change = log.last() == state.membership().id();
         let index = if is_change { log.last().index.prev() } else { log.last().index };
-        let Some(term) = log.term_at(index) else { return Ok(()) };
+        let Some(term) = log.term_at(index).filter(|_| index.get() > 0) else { return Ok(()) };
         let last = EntryId::new(term, index);
         let is_over = |term| term > message.term;
         // A node in a later term may have truncated the entry, and ignores the message.

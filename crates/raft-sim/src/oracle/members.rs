@@ -12,14 +12,16 @@ use raft_core::{
     Change, EntryId, Incarnation, Index, Membership, NodeId, RaftState, Role, SnapshotMeta, Term,
 };
 
-use super::{Check, Failure, Image, Oracle, at};
+use super::{Check, Failure, Image, Oracle, WriteFacts, at};
 use crate::network::place;
 
 /// What a disk held before it was replaced: what it had promised counts while it is recorded.
 #[derive(Clone, Debug)]
 pub(super) struct Ghost {
-    node: NodeId,
-    image: Image,
+    pub(super) node: NodeId,
+    pub(super) image: Image,
+    /// Whether the group may have counted on it when it was lost.
+    pub(super) was_member: bool,
 }
 
 /// A node that was added to the group.
@@ -58,11 +60,23 @@ impl Oracle {
         self.images[place(node)].incarnation = Some(incarnation);
     }
 
-    /// The disk of a node is a blank one from now on.
-    pub(crate) fn wiped(&mut self, node: NodeId) {
-        let image = std::mem::take(&mut self.images[place(node)]);
-        self.ghosts.push(Ghost { node, image });
+    /// The disk of a node is a blank one from now on. The writes that were under way count as done,
+    /// because a copy of the disk may have them.
+    pub(crate) fn wiped(&mut self, node: NodeId, under_way: &[WriteFacts]) {
+        self.note_survivors();
+        self.deletes(node);
+        let mut image = std::mem::take(&mut self.images[place(node)]);
+        if self.histories.is_needed && !under_way.is_empty() {
+            under_way.iter().for_each(|facts| image.write(facts, &self.terms, &self.histories));
+            self.ghosts.push(Ghost { node, image, was_member: true });
+        }
         self.rounds.forget(node);
+    }
+
+    /// A node is about to lose the log of its replica. What it has promised still counts.
+    pub(crate) fn deletes(&mut self, node: NodeId) {
+        let was_member = self.possible().iter().any(|it| it.members().contains_key(&node));
+        self.ghosts.push(Ghost { node, image: self.images[place(node)].clone(), was_member });
     }
 
     /// A leader appended these changes.
@@ -70,7 +84,11 @@ impl Oracle {
         for change in changes {
             let Change::AddLearner { node, .. } = change else { continue };
             let lost = self.ghosts.iter().filter(|ghost| ghost.node == *node);
-            let lost = lost.filter_map(|ghost| ghost.image.incarnation).collect();
+            let present = self.images[place(*node)].incarnation;
+            let lost = lost
+                .filter_map(|ghost| ghost.image.incarnation)
+                .filter(|disk| Some(*disk) != present)
+                .collect();
             self.added.push(Added { id, node: *node, lost });
         }
     }
@@ -85,7 +103,9 @@ impl Oracle {
         let added = self.added.iter().filter(|added| is_committed(added.id));
         let mut wrong = added.filter_map(|Added { node, lost, .. }| {
             let recorded = recorded(newest, *node)?;
-            lost.contains(&recorded).then_some((node, recorded))
+            let has_returned =
+                self.disks_of(*node).filter(|it| it.incarnation == Some(recorded)).count() > 1;
+            (lost.contains(&recorded) && !has_returned).then_some((node, recorded))
         });
         let Some((node, disk)) = wrong.next() else { return Ok(()) };
         let text = format!("{node} was added after disk {disk} was gone, and {newest} records it");
@@ -148,7 +168,8 @@ impl Oracle {
         let speaks = |incarnation: Option<Incarnation>| {
             recorded.is_none() || incarnation.is_none() || incarnation == recorded
         };
-        ballots.into_iter().any(|((_, _, disk), whom)| speaks(*disk) && *whom == candidate)
+        !membership.awaits_record(voter)
+            && ballots.into_iter().any(|((_, _, disk), whom)| speaks(*disk) && *whom == candidate)
     }
 
     /// A node is in the membership that its log brought last.
@@ -196,12 +217,18 @@ impl Oracle {
             return Ok(());
         }
         let fault = |text: String| Err(Failure::of("membership", node, text));
+        let before = state.log().memberships().iter().rev().nth(1);
+        let voters = |it: &Membership| (it.voters().clone(), it.outgoing().clone());
+        let is_first = state.log().term_at(id.index.prev()) != Some(term);
+        // The first entry of a leader repeats the membership, if the group has a history.
+        if is_first && before.map(voters) == Some(voters(state.membership())) {
+            return Ok(());
+        }
         if state.log().term_at(commit) != Some(term) {
             return fault(format!(
                 "{node} changes the membership by {id} before it committed an entry of its term"
             ));
         }
-        let before = state.log().memberships().iter().rev().nth(1);
         match before.map(Membership::id) {
             Some(before) if before.index > commit => fault(format!(
                 "{node} changes the membership by {id} before the change of {before} is committed"
@@ -212,6 +239,9 @@ impl Oracle {
 
     /// A snapshot covers committed entries and contains the membership at that point.
     pub(super) fn is_sound(&self, node: NodeId, snapshot: &SnapshotMeta) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let covered = snapshot.last_included;
         let known = self.terms.get(at(covered.index).wrapping_sub(1));
         if known != Some(&covered.term) {

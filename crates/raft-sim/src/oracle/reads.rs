@@ -38,6 +38,9 @@ impl Oracle {
         index: Index,
         term: Term,
     ) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let Asked { floor, newest, .. } = self.asked.remove(&ticket).unwrap_or_default();
         if newest > term {
             let text = format!(
@@ -65,6 +68,9 @@ impl Oracle {
         since: u64,
         age_max: Duration,
     ) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         self.asked.remove(&ticket);
         let fault = |text: String| Err(Failure::of("bounded reads", node, text));
         if age > age_max {

@@ -123,6 +123,9 @@ impl Oracle {
         node: NodeId,
         state: &RaftState,
     ) -> Check {
+        if self.is_forked {
+            return Ok(());
+        }
         let (term, round) = match (self.asked.get(&ticket), state.role()) {
             (Some(asked), Role::Leader(_)) => match asked.led {
                 Some((term, round)) if term == state.current_term() => (term, round),

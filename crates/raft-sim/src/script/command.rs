@@ -6,7 +6,8 @@
 //!                           uncommitted=200 (bytes) change settings, and so do record=on
 //!                           (incarnations), snapshot-every=4 and keep=2 (entries), lease=1000
 //!                           (ppm of drift) and prefer=n2,n1; joining=2: so many nodes more that
-//!                           wait to be added
+//!                           wait to be added; founding=majority|unanimous: nodes ask before they
+//!                           found, and the log has a history
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting
@@ -38,6 +39,8 @@
 //!                           `settle` does not fetch what was offered; it arrives, or cannot be had
 //! crash n1, restart n1      loses memory and unfinished writes; starts from the disk
 //! wipe n3 [join]            loses the disk too; starts as on the first day, or waits to be added
+//! delete n3                 deletes its replica and keeps the disk, as a host of many groups does
+//! copy n3, set-back n3      copies the disk; starts anew from that copy
 //! tick n1                   time passes to the deadline of this node, and only it wakes up
 //! elapse 100ms              time passes; nodes wake at their deadlines, nothing arrives
 //! run 1s                    time passes, and everything settles whenever a node wakes
@@ -124,6 +127,9 @@ pub(super) enum Command {
     Persist(Option<NodeId>),
     Lane { node: NodeId, order: Order },
     Wipe { node: NodeId, joins: bool },
+    Delete(NodeId),
+    Copy(NodeId),
+    SetBack(NodeId),
     Crash(NodeId),
     Restart(NodeId),
     Tick(NodeId),
@@ -199,6 +205,9 @@ impl Command {
                 }
                 Self::Wipe { node, joins }
             }
+            "delete" => Self::Delete(args.node()?),
+            "copy" => Self::Copy(args.node()?),
+            "set-back" => Self::SetBack(args.node()?),
             "crash" => Self::Crash(args.node()?),
             "restart" => Self::Restart(args.node()?),
             "tick" => Self::Tick(args.node()?),

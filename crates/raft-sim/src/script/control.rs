@@ -96,6 +96,7 @@ impl World {
             | Event::SendKept { .. }
             | Event::ChunkLate { .. }
             | Event::Strike
+            | Event::Habit
             | Event::Operate
             | Event::Exchange(_)
             | Event::Mend(_)

@@ -58,6 +58,16 @@ pub(crate) fn message(message: &Message) -> String {
 /// The same with commands as these texts.
 pub(crate) fn message_with(texts: &Texts, message: &Message) -> String {
     let Message { from, to, term, body, .. } = message;
+    // Entry zero is the report of a replica. It belongs to no term, and its nonce is random.
+    match body {
+        Body::FetchEntry(ask) if ask.id.index == Index::ZERO => {
+            return format!("{} → {to} asks for a report", from.node);
+        }
+        Body::FetchEntryResponse(answer) if answer.id.index == Index::ZERO => {
+            return format!("{} → {to} reports", from.node);
+        }
+        _ => {}
+    }
     let (name, says) = (body.name(), says(texts, body));
     let gap = if says.is_empty() { "" } else { " " };
     format!("{}@{term} → {to} {name}{gap}{says}", from.node)

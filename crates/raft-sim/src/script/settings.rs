@@ -2,7 +2,7 @@
 //!
 //! Read next: `stage.rs`.
 
-use raft_core::{Limits, NodeId, SnapshotPolicy};
+use raft_core::{Founding, Limits, NodeId, SnapshotPolicy};
 
 use super::notation;
 use crate::choice::Choices;
@@ -44,7 +44,8 @@ impl Settings {
             writes_max: WRITES_MAX,
             ..mildest.swarm
         };
-        let mut settings = Self { swarm: Drawn { swarm, ..mildest }, records_disks: false };
+        let mut settings =
+            Self { swarm: Drawn { swarm, founding: None, ..mildest }, records_disks: false };
         let mut joining = 0;
         for (name, value) in words {
             if name == "joining" {
@@ -60,6 +61,11 @@ impl Settings {
         Ok(settings)
     }
 
+    /// A rule of founding needs recorded disks.
+    const fn set_founding(&mut self, founding: Founding) {
+        (self.swarm.founding, self.records_disks) = (Some(founding), true);
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let swarm = &mut self.swarm;
         let limits = &mut swarm.limits;
@@ -68,6 +74,8 @@ impl Settings {
             ("pre-vote", "off") => swarm.pre_vote = false,
             ("forwarding", "off") => swarm.forwarding = false,
             ("record", "on") => self.records_disks = true,
+            ("founding", "majority") => self.set_founding(Founding::Majority),
+            ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
             ("lease", ppm) => {
                 let ppm = ppm.parse().map_err(|_| format!("{ppm:?}: parts per million"))?;
                 swarm.lease_drift_ppm = Some(ppm);

@@ -21,10 +21,10 @@ use crate::disk::Crash;
 use crate::machine::Examination;
 use crate::network::{self, Packet};
 use crate::oracle::{Check, Failure, WriteFacts};
-use crate::seat::{DiskJob, Recovering, SnapshotJob, SnapshotWork};
+use crate::seat::{DiskJob, SnapshotJob, SnapshotWork};
 use crate::swarm::Fixed;
 use crate::workload::Registers;
-use crate::world::{GROUP, Ingredients, World};
+use crate::world::{Ingredients, World};
 
 /// What a script plays on. Empty until `cluster`.
 #[derive(Default)]
@@ -68,6 +68,7 @@ impl World {
             judge: None,
             fixed: Fixed::default(),
             events: 0,
+            groups: Some(1),
         };
         let mut world = Self::still(Choices::replay(&[]), ingredients, settings.swarm, None);
         let nodes: Vec<NodeId> = world.seats.iter().map(|seat| seat.id).collect();
@@ -127,6 +128,12 @@ impl World {
             Command::Persist(None) => self.persist_all(),
             Command::Lane { node, order } => self.order(*node, *order),
             Command::Wipe { node, joins } => self.exchange_disk(*node, *joins),
+            Command::Delete(node) => self.at(*node, |world, seat| {
+                world.delete_replica(seat);
+                Ok(())
+            }),
+            Command::Copy(node) => self.seat(*node).map(|seat| self.copy_disk(seat)),
+            Command::SetBack(node) => self.go_back(*node),
             Command::Crash(node) => self.end(*node),
             Command::Restart(node) => self.restart(*node),
             Command::Tick(node) => self.tick(*node),
@@ -172,14 +179,14 @@ impl World {
     /// Acts on a running node, and lets everything follow that needs no command.
     fn at(&mut self, node: NodeId, act: impl FnOnce(&mut Self, usize) -> Check) -> Outcome {
         self.running(node)?;
-        self.oracle.passes(self.now);
+        self.group.oracle.passes(self.now);
         let seat = self.seat(node)?;
         act(self, seat)?;
         Ok(self.go_on()?)
     }
 
     fn go_on(&mut self) -> Check {
-        while let Some((_, event)) = self.queue.pop() {
+        while let Some((_, (_, event))) = self.queue.pop() {
             self.happens(event)?;
         }
         Ok(())
@@ -209,19 +216,19 @@ impl World {
         let seat = self.seat(node)?;
         self.replace_disk(seat);
         let opened = self.open_disk(seat).map_err(|error| error.to_string())?;
-        let Recovering { mut storage, .. } = opened;
+        let mut storage = opened.host.storage;
         let disk = self.script().disks[seat];
-        self.oracle.begins(node, disk);
+        self.group.oracle.begins(node, disk);
         let entries: Vec<_> = log.iter().copied().map(notation::entry).collect();
         let mut prev = EntryId::ZERO;
         for entry in &entries {
-            self.oracle.entry(node, prev, entry)?;
+            self.group.oracle.entry(node, prev, entry)?;
             prev = entry.id;
         }
         let created = Base::Created(self.first_members());
         let persist = Persist::unnumbered(hard, Some(created), entries);
-        self.oracle.wrote(node, &WriteFacts::of(&persist))?;
-        let written = raft_storage::write(&mut storage, vec![(GROUP, persist)]);
+        self.group.oracle.wrote(node, &WriteFacts::of(&persist))?;
+        let written = raft_storage::write(&mut storage, vec![(self.group.id(), persist)]);
         written.map_err(|error| error.to_string())?;
         drop(storage);
         self.restart(node)
@@ -234,6 +241,16 @@ impl World {
         self.seats[seat].joins = joins;
         let disk = &mut self.script().disks[seat];
         *disk = Incarnation::new(disk.get() + 16);
+        self.restart(node)
+    }
+
+    /// The node starts from the copy of its disk.
+    fn go_back(&mut self, node: NodeId) -> Outcome {
+        let seat = self.seat(node)?;
+        if self.seats[seat].copy.is_none() {
+            return Err(format!("{node} has no copy: say `copy {node}` first"));
+        }
+        self.set_back(seat).map_err(|failure| failure.to_string())?;
         self.restart(node)
     }
 
@@ -602,7 +619,13 @@ impl World {
         let line = self.seats[seat].process().map_or_else(
             || format!("{node} is down"),
             |process| {
-                notation::status(&process.raft.status()) + &begins(process.raft.state().log())
+                let troubles = process.raft.troubles().into_iter().map(|trouble| {
+                    let node = trouble.node().map(|node| format!("({node})")).unwrap_or_default();
+                    [" ", trouble.name(), &node].concat()
+                });
+                notation::status(&process.raft.status())
+                    + &begins(process.raft.state().log())
+                    + &troubles.collect::<String>()
             },
         );
         self.line(line);
@@ -628,7 +651,7 @@ impl World {
     /// What a restart would find, and how many writes are not finished.
     fn tell_disk(&mut self, node: NodeId) -> Outcome {
         let seat = self.seat(node)?;
-        let image = &self.oracle.images[seat];
+        let image = &self.group.oracle.images[seat];
         let vote = image.hard.voted_for.map_or_else(|| "nobody".into(), |vote| vote.to_string());
         let ids = (1..).zip(&image.log).map(|(index, term)| EntryId::new(*term, Index::new(index)));
         let (before, log): (Vec<_>, Vec<_>) = ids.partition(|id| id.index <= image.base);

@@ -82,7 +82,7 @@ impl World {
     pub(crate) fn narrate_held_write(&mut self, seat: usize, persist: &Persist) {
         if self.is_held(seat, Lane::Disk) && !persist.is_empty() {
             let before = self.writes(seat).next_back().map(Persist::hard_state);
-            let image = &self.oracle.images[seat];
+            let image = &self.group.oracle.images[seat];
             let text = WriteFacts::of(persist).describe(image, before.unwrap_or(image.hard));
             self.narrate(seat, |_| format!("⇢ disk {text}"));
         }

@@ -82,7 +82,7 @@ impl World {
     pub(super) fn open_clients(&mut self) {
         for client in 0..usize::try_from(self.swarm.clients).unwrap_or(1) {
             let seat = self.some_seat();
-            self.clients.push(Client { seat, ..Client::default() });
+            self.group.clients.push(Client { seat, ..Client::default() });
             let at = self.some_time(self.swarm.think_ns);
             self.wake(client, at);
         }
@@ -90,12 +90,12 @@ impl World {
 
     /// A client acts at this moment, and not at any other that was planned.
     pub(super) fn wake(&mut self, client: usize, at: u64) {
-        self.clients[client].due = Some(at);
+        self.group.clients[client].due = Some(at);
         self.push(at, Event::Client { client, at });
     }
 
     fn some_seat(&self) -> usize {
-        let seats: Vec<usize> = match &self.liveness {
+        let seats: Vec<usize> = match &self.group.liveness {
             Some(liveness) if !liveness.core.is_empty() => liveness.core.clone(),
             Some(_) | None => (0..self.seats.len()).collect(),
         };
@@ -104,16 +104,16 @@ impl World {
 
     /// Whether no client waits for anything.
     pub(super) fn clients_rest(&self) -> bool {
-        self.clients.iter().all(|client| client.current.is_none())
+        self.group.clients.iter().all(|client| client.current.is_none())
     }
 
     /// A client acts: it begins an operation, or tries the present one again.
     pub(super) fn client(&mut self, client: usize, at: u64) {
-        if self.clients[client].due != Some(at) {
+        if self.group.clients[client].due != Some(at) {
             return;
         }
-        self.clients[client].due = None;
-        let acts = match &mut self.clients[client].current {
+        self.group.clients[client].due = None;
+        let acts = match &mut self.group.clients[client].current {
             // Outside of a session two attempts at once could both take effect.
             Some(current) if current.ticket.is_some() && current.tag.is_none() => false,
             Some(current) => {
@@ -133,24 +133,24 @@ impl World {
         let ticket = Ticket::new(self.tickets);
         let moves = self.choices.chance(Site::Client, 300_000);
         if moves && !self.is_probe(client) {
-            self.clients[client].seat = self.some_seat();
+            self.group.clients[client].seat = self.some_seat();
         }
         let seat = self.seat_for(client);
-        let Some(current) = &mut self.clients[client].current else { return };
+        let Some(current) = &mut self.group.clients[client].current else { return };
         current.ticket = Some(ticket);
-        self.attempts.insert(ticket, current.number);
+        self.group.attempts.insert(ticket, current.number);
         self.push(self.now + 20 * MICROS, Event::Ask { client, ticket, seat });
     }
 
     pub(super) fn is_probe(&self, client: usize) -> bool {
-        self.probe.as_ref().is_some_and(|probe| probe.client == client)
+        self.group.probe.as_ref().is_some_and(|probe| probe.client == client)
     }
 
     /// The node that this client uses now. Without forwarding, only leaders accept the writes of a
     /// probe; the leader may be a bystander.
     fn seat_for(&self, client: usize) -> usize {
-        let Some(probe) = self.probe.as_ref().filter(|probe| probe.client == client) else {
-            return self.clients[client].seat;
+        let Some(probe) = self.group.probe.as_ref().filter(|probe| probe.client == client) else {
+            return self.group.clients[client].seat;
         };
         let (seat, kind) = *probe.script.front().expect("a probe that acts has something to ask");
         if self.swarm.forwarding || kind == Kind::Read {
@@ -161,21 +161,22 @@ impl World {
     }
 
     fn begin_operation(&mut self, client: usize) -> bool {
-        self.operations += 1;
-        let request = if let Some(probe) = self.probe.as_ref().filter(|p| p.client == client) {
+        self.group.operations += 1;
+        let request = if let Some(probe) = self.group.probe.as_ref().filter(|p| p.client == client)
+        {
             let Some((_, kind)) = probe.script.front() else { return false };
-            let (command, query) = self.ingredients.workload.probe(self.operations);
+            let (command, query) = self.ingredients.workload.probe(self.group.operations);
             match kind {
                 Kind::Write => Request::Write(command),
                 Kind::Read => Request::Read(query),
             }
         } else {
-            if self.liveness.is_some() {
+            if self.group.liveness.is_some() {
                 return false;
             }
-            let number = self.operations;
+            let number = self.group.operations;
             let who = u32::try_from(client).unwrap_or(u32::MAX);
-            let last = self.clients[client].last.as_ref();
+            let last = self.group.clients[client].last.as_ref();
             self.ingredients.workload.next_after(&self.choices, who, number, last)
         };
         let (kind, input) = match request {
@@ -183,16 +184,17 @@ impl World {
             Request::Read(query) => (Kind::Read, query),
         };
         if kind == Kind::Write {
-            self.clients[client].last = Some(LastCommand { command: input.clone(), answer: None });
+            self.group.clients[client].last =
+                Some(LastCommand { command: input.clone(), answer: None });
         }
         let who = u32::try_from(client).unwrap_or(u32::MAX);
         let node = self.seats[self.seat_for(client)].id;
-        let number = self.history.invoke(self.step, who, node, kind, input.clone());
+        let number = self.group.history.invoke(self.step, who, node, kind, input.clone());
         let consistency = self.draw_consistency(client);
         let at = (usize::MAX, 0);
         let (ticket, tag, is_doubtful) = (None, None, false);
         let current = Current { number, kind, input, consistency, ticket, at, tag, is_doubtful };
-        self.clients[client].current = Some(current);
+        self.group.clients[client].current = Some(current);
         let at = self.now + self.swarm.patience_ns;
         self.push(at, Event::GiveUp { client, operation: number });
         true
@@ -217,7 +219,7 @@ impl World {
     pub(super) fn ask(&mut self, client: usize, ticket: Ticket, seat: usize) -> Check {
         let life = self.seats[seat].life;
         let payload = self.payload(client);
-        let Some(current) = &mut self.clients[client].current else { return Ok(()) };
+        let Some(current) = &mut self.group.clients[client].current else { return Ok(()) };
         if current.ticket != Some(ticket) {
             return Ok(());
         }
@@ -234,9 +236,9 @@ impl World {
             Kind::Read => self.read(seat, (consistency, input), ticket)?.is_ok(),
         };
         let node = self.seats[seat].id;
-        if self.trace.is_some() {
+        if self.group.trace.is_some() {
             let texts = self.ingredients.machines.texts();
-            let what = self.history.operations()[number].text(texts);
+            let what = self.group.history.operations()[number].text(texts);
             self.tell(|| What::Client { node, text: format!("asks: t{ticket} {what}") });
         }
         if accepted {
@@ -260,10 +262,10 @@ impl World {
         if proposed.is_ok() {
             process.open.insert(ticket);
         } else {
-            self.oracle.denied(node, ticket)?;
+            self.group.oracle.denied(node, ticket)?;
         }
         if let Ok(Proposed::Appended(id)) = proposed {
-            self.oracle.appended(id, ticket);
+            self.group.oracle.appended(id, ticket);
         }
         Ok(proposed)
     }
@@ -279,7 +281,7 @@ impl World {
         let process = self.seats[seat].process_mut().expect("it listens");
         let accepted = process.raft.read(now, consistency, ticket);
         if accepted.is_err() {
-            self.oracle.denied(node, ticket)?;
+            self.group.oracle.denied(node, ticket)?;
             return Ok(accepted);
         }
         process.open.insert(ticket);
@@ -287,13 +289,13 @@ impl World {
         if let ReadMode::Bounded { .. } = consistency {
             process.bounded.insert(ticket);
         }
-        self.oracle.asks(ticket, process.raft.state());
+        self.group.oracle.asks(ticket, process.raft.state());
         Ok(accepted)
     }
 
     /// The client whose attempt a ticket is, if it still waits for it.
     fn waits_for(&self, ticket: Ticket) -> Option<usize> {
-        self.clients.iter().position(|client| {
+        self.group.clients.iter().position(|client| {
             client.current.as_ref().is_some_and(|current| current.ticket == Some(ticket))
         })
     }
@@ -316,17 +318,17 @@ impl World {
     pub(super) fn answer(&mut self, seat: usize, answer: &Answer) -> Check {
         self.comes_back(seat, answer.ticket)?;
         let node = self.seats[seat].id;
-        if self.trace.is_some() {
+        if self.group.trace.is_some() {
             let text = self.answer_text(answer);
             self.tell(|| What::Client { node, text });
         }
         self.change_took_effect(node, answer)?;
         let Some(client) = self.waits_for(answer.ticket) else { return Ok(()) };
         let Some(bytes) = self.accept(client, answer) else { return Ok(()) };
-        let current = self.clients[client].current.take().expect("it waits");
+        let current = self.group.clients[client].current.take().expect("it waits");
         let (returned, index) = (self.step, answer.id.index);
         if current.kind == Kind::Write
-            && let Some(last) = &mut self.clients[client].last
+            && let Some(last) = &mut self.group.clients[client].last
         {
             last.answer = Some(bytes.clone());
         }
@@ -335,13 +337,15 @@ impl World {
         {
             // It is not linearizable, and stays open in the history, where it proves nothing.
             let query = current.input;
-            self.old_reads.push(OldRead { node, index, query, answer: bytes });
+            self.group.old_reads.push(OldRead { node, index, query, answer: bytes });
         } else {
-            self.history.end(current.number, End::Answered { returned, index, answer: bytes });
+            self.group
+                .history
+                .end(current.number, End::Answered { returned, index, answer: bytes });
         }
         self.feed(index.get());
         if self.is_probe(client)
-            && let Some(probe) = &mut self.probe
+            && let Some(probe) = &mut self.group.probe
         {
             probe.script.pop_front();
         }
@@ -352,7 +356,8 @@ impl World {
     fn answer_text(&self, answer: &Answer) -> String {
         let Answer { ticket, id, bytes } = answer;
         let texts = self.ingredients.machines.texts();
-        let operation = self.attempts.get(ticket).map(|number| &self.history.operations()[*number]);
+        let operation =
+            self.group.attempts.get(ticket).map(|number| &self.group.history.operations()[*number]);
         let text = match (bytes, operation.map(|operation| operation.kind)) {
             (Ok(bytes), Some(Kind::Write)) => (texts.answer)(bytes),
             (Ok(bytes), Some(Kind::Read)) => (texts.state)(bytes),
@@ -383,7 +388,7 @@ impl World {
     pub(super) fn orphaned(&mut self, tickets: Vec<Ticket>) {
         for ticket in tickets {
             let Some(client) = self.waits_for(ticket) else { continue };
-            match &mut self.clients[client].current {
+            match &mut self.group.clients[client].current {
                 // A read changes nothing: it may be repeated.
                 Some(current) if current.kind == Kind::Read => {
                     current.ticket = None;
@@ -396,7 +401,7 @@ impl World {
 
     /// A client tries again a little later.
     pub(super) fn try_again(&mut self, client: usize) {
-        if let Some(current) = &mut self.clients[client].current {
+        if let Some(current) = &mut self.group.clients[client].current {
             current.ticket = None;
         }
         let at = self.now + self.choices.between(Site::Client, 5 * MILLIS, 200 * MILLIS);
@@ -407,7 +412,7 @@ impl World {
     pub(super) fn think(&mut self, client: usize) {
         let long = self.choices.chance(Site::Client, 3_000);
         let think_ns = if long { 20 * SECONDS } else { self.swarm.think_ns };
-        let at = if self.liveness.is_some() {
+        let at = if self.group.liveness.is_some() {
             self.now + MILLIS
         } else {
             self.now + self.choices.between(Site::Client, think_ns / 8, 2 * think_ns)
@@ -417,13 +422,14 @@ impl World {
 
     /// A client waited long enough.
     pub(super) fn give_up(&mut self, client: usize, operation: usize) {
-        let Some(current) = self.clients[client].current.take_if(|c| c.number == operation) else {
+        let Some(current) = self.group.clients[client].current.take_if(|c| c.number == operation)
+        else {
             return;
         };
         match current.ticket {
             None if current.is_doubtful => {}
             // Every attempt so far was refused.
-            None => self.history.end(operation, End::NotApplied { returned: self.step }),
+            None => self.group.history.end(operation, End::NotApplied { returned: self.step }),
             Some(ticket) => self.forget(current.at, ticket),
         }
         self.think(client);
@@ -431,7 +437,7 @@ impl World {
 
     /// A client abandons an operation and continues with the next one.
     pub(super) fn abandon(&mut self, client: usize) {
-        if let Some(current) = &self.clients[client].current {
+        if let Some(current) = &self.group.clients[client].current {
             self.give_up(client, current.number);
         } else {
             self.wake(client, self.now);

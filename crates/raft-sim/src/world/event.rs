@@ -28,6 +28,7 @@ pub(crate) enum Event {
     ChunkHere { ask: Ask, chunk: Option<Chunk> },
     ChunkLate { seat: usize, life: u64, fetch: u64, asked: u64 },
     Strike,
+    Habit,
     Operate,
     Exchange(Exchange),
     Mend(Remedy),
@@ -56,6 +57,7 @@ impl Event {
             | Self::GiveUp { .. }
             | Self::SendKept { .. }
             | Self::Strike
+            | Self::Habit
             | Self::Operate
             | Self::Exchange(_)
             | Self::Mend(_)
@@ -83,6 +85,8 @@ pub(crate) struct Ask {
 pub(crate) struct Exchange {
     pub(super) seat: usize,
     pub(super) step: Step,
+    /// Whether the member deletes only its replica, and comes back with the same disk.
+    pub(super) keeps_disk: bool,
     /// How often the script tries on.
     pub(super) tries: u32,
 }

@@ -3,26 +3,25 @@
 //! The same steps as in the real host: pass in events, take messages, writes and applies, handle
 //! notices, set one timer. Between any two effects the power may fail. Read next: `process.rs`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft_core::{
-    Apply, ApplyJob, Body, EntryId, GroupId, Index, Load, Message, NodeId, Notice, Payload, Peer,
-    Persist, RaftNode, RefusalReason, RoleName, Term, Ticket, Time,
+    Apply, ApplyJob, Body, EntryId, Index, Message, NodeId, Notice, Payload, Peer, Persist,
+    RaftNode, RefusalReason, RoleName, Term, Ticket, Time, Violation,
 };
-use raft_storage::{Query, Storage, StorageError, Written, write};
+use raft_storage::{Query, Storage, Written, write};
 
 use super::World;
 use super::event::Event;
+use super::group::group_id;
 use crate::choice::Site;
 use crate::coverage::{Phase, Phases};
 use crate::oracle::members::recorded;
 use crate::oracle::{Check, Failure, WriteFacts};
 use crate::script::Lane;
-use crate::seat::{ApplicationJob, DiskJob, DiskWork, Leading, Process};
+use crate::seat::{ApplicationJob, DiskJob, DiskWork, Leading, Seat};
 use crate::trace::What;
-
-/// The one group of this version.
-pub(crate) const GROUP: GroupId = GroupId::ZERO;
 
 /// A node that still has output after so many pulls has no end of it.
 const PULLS_MAX: u32 = 10_000;
@@ -82,11 +81,12 @@ impl World {
 
     /// The oracle checks a node.
     fn look(&mut self, seat: usize) -> Check {
+        self.look_for_fork(seat)?;
         self.check_avoided_leading(seat)?;
         let seat = &self.seats[seat];
         let Some(process) = seat.process() else { return Ok(()) };
-        self.election_rules.sees(seat.id, process.raft.state(), seat.clock.at(self.now));
-        self.oracle.look(seat.id, process.raft.state())
+        self.group.election_rules.sees(seat.id, process.raft.state(), seat.clock.at(self.now));
+        self.group.oracle.look(seat.id, process.raft.state())
     }
 
     pub(super) fn pump_later(&mut self, seat: usize, life: u64) -> Check {
@@ -161,7 +161,7 @@ impl World {
         }
         let (id, disk) = (self.seats[seat].id, self.seats[seat].incarnation);
         let process = self.seats[seat].process_mut().expect("it was looked at above");
-        let was = self.election_rules.before(id, process.raft.state(), now);
+        let was = self.group.election_rules.before(id, process.raft.state(), now);
         let before = process.raft.status().role;
         process.raft.handle_timeout(now);
         let after = process.raft.status().role;
@@ -173,21 +173,45 @@ impl World {
         let known = recorded(process.raft.state().membership(), id);
         let is_stranger = known.is_some() && known != disk;
         let misses = !process.raft.state().log().holes().is_empty();
-        let declines = process.leading != Leading::Allowed;
+        let state = process.raft.state();
+        let declines = process.leading != Leading::Allowed
+            || !state.has_voice()
+            || state.membership().awaits_record(id);
+        let is_removed = process.raft.is_removed();
         if is_stalled || is_stranger || misses || declines || after == RoleName::Learner {
-            self.election_rules.waits(id, now);
+            self.group.election_rules.waits(id, now);
         }
         if after == RoleName::Leader && is_owed {
             let text = format!("{id} leads, and its disk has owed it a write for {:?}", 2 * limit);
             return Err(Failure::of("leadership", id, text));
         }
         let process = self.seats[seat].process_mut().expect("it was looked at above");
-        self.election_rules.is_due(id, was, &process.raft, now)?;
-        if before == RoleName::Follower && !matches!(after, RoleName::Follower | RoleName::Learner)
-        {
-            self.election_rules.campaigns(id, now)?;
+        if !self.group.oracle.is_forked {
+            self.group.election_rules.is_due(id, was, &process.raft, now)?;
+            if before == RoleName::Follower
+                && !matches!(after, RoleName::Follower | RoleName::Learner)
+            {
+                self.group.election_rules.campaigns(id, now)?;
+            }
+        }
+        if is_removed {
+            self.concludes_removal(seat)?;
         }
         self.touched(seat)
+    }
+
+    /// A replica has concluded that it was removed. A host of many groups deletes it then, and a
+    /// supervisor starts a server again with its data.
+    fn concludes_removal(&mut self, seat: usize) -> Check {
+        let born_at = self.group.oracle.images[seat].born_at;
+        // Without a report, version 0.1 cannot tell a failed addition from a removal.
+        if self.swarm.checks_from_the_start() {
+            self.group.oracle.was_removed(self.seats[seat].id, born_at)?;
+        }
+        if self.group_count() > 1 && self.tells_disks_apart(seat) {
+            self.delete_replica(seat);
+        }
+        Ok(())
     }
 
     pub(crate) fn unreachable(&mut self, seat: usize, life: u64, peer: NodeId) -> Check {
@@ -195,7 +219,7 @@ impl World {
             return Ok(());
         }
         let machine = &self.seats[seat];
-        self.election_rules.alarm(machine.id, machine.clock.at(self.now));
+        self.group.election_rules.alarm(machine.id, machine.clock.at(self.now));
         self.with_raft(seat, |raft, now| raft.handle_unreachable(now, peer))
     }
 
@@ -222,7 +246,7 @@ impl World {
             process.raft.handle_unsent(now, &tickets);
         } else {
             process.raft.handle_unreachable(now, to);
-            self.election_rules.alarm(message.from.node, now);
+            self.group.election_rules.alarm(message.from.node, now);
         }
     }
 
@@ -271,67 +295,99 @@ impl World {
         })?;
         let mut prev = EntryId::new(term, before);
         for entry in persist.entries() {
-            self.oracle.entry(id, prev, entry)?;
+            self.group.oracle.entry(id, prev, entry)?;
             prev = entry.id;
         }
         Ok(())
     }
 
-    /// Does the next job of the disk, if it is not busy.
+    /// Does the next job of the disk, if it is not busy. The groups take turns.
     pub(super) fn begin_disk_work(&mut self, seat: usize) {
-        let is_free = |process: &Process| process.disk_work.is_none();
-        if self.seats[seat].process().is_some_and(is_free)
-            && let Some(job) = self.next_disk_job(seat)
-        {
-            self.work_on_disk(seat, job);
+        let (before, count) = (self.group.place, self.group_count());
+        let Some(host) = self.seats[seat].host_mut().filter(|host| host.disk_work.is_none()) else {
+            return;
+        };
+        if let Some(place) = host.deletions.pop_front() {
+            self.focus(place);
+            self.delete_on_disk(seat);
+        } else {
+            let (turn, replicas) = (host.turn, &self.seats[seat].replicas);
+            let has_job = |place: &usize| {
+                replicas[*place].process.as_ref().is_some_and(|it| !it.disk_queue.is_empty())
+            };
+            let Some(place) = (1..=count).map(|next| (turn + next) % count).find(has_job) else {
+                return;
+            };
+            self.focus(place);
+            if let Some(job) = self.next_disk_job(seat) {
+                self.work_on_disk(seat, job);
+            }
         }
+        self.focus(before);
+    }
+
+    fn delete_on_disk(&mut self, seat: usize) {
+        let (id, machine) = (self.group.id(), &mut self.seats[seat]);
+        machine.disk.begin_job(self.now);
+        self.group.oracle.deletes(machine.id);
+        let host = machine.host_mut().expect("it asked for the work");
+        let result = host.storage.remove_group(id).map_err(|error| error.to_string());
+        let result =
+            result.and_then(|()| host.snapshots.remove_group(id).map_err(|it| it.to_string()));
+        self.finish_later(seat, DiskWork::Deleted { result, facts: WriteFacts::removal() });
     }
 
     /// Executes a job of the disk. Its result is known at once and delivered when its time has
     /// come.
     pub(crate) fn work_on_disk(&mut self, seat: usize, job: DiskJob) {
-        let (now, is_scripted, machine) = (self.now, self.script.is_some(), &mut self.seats[seat]);
-        let (life, disk) = (machine.life, machine.disk.clone());
-        let Some(process) = machine.process_mut() else { return };
-        disk.begin_job(now);
+        let (id, machine) = (self.group.id(), &mut self.seats[seat]);
+        machine.disk.begin_job(self.now);
+        let Some(host) = machine.host_mut() else { return };
         let work = match job {
             DiskJob::Load(load) => {
-                let result = process.storage_entries(&load);
+                let result = host.storage.entries(id, load.range(), load.bytes_max());
                 DiskWork::Loaded { load, result }
             }
             DiskJob::Write(persist) => {
+                let mut batch = vec![(self.group.place, persist)];
                 // A script finishes one write after the other.
-                let batch = if is_scripted {
-                    vec![(GROUP, persist)]
-                } else {
-                    process.waiting_writes(persist)
-                };
+                if self.script.is_none() {
+                    batch.extend(machine.waiting_writes());
+                }
                 self.write(seat, batch)
             }
             DiskJob::Snapshot(job) => self.work_on_snapshot(seat, job),
         };
-        let process = self.seats[seat].process_mut().expect("it asked for the work");
-        process.disk_work = Some(work);
-        self.push(disk.job_end().max(now), Event::DiskDone { seat, life });
+        self.finish_later(seat, work);
     }
 
-    fn write(&mut self, seat: usize, batch: Vec<(GroupId, Persist)>) -> DiskWork {
-        let facts: Vec<WriteFacts> =
-            batch.iter().map(|(_, persist)| WriteFacts::of(persist)).collect();
-        let len = self.oracle.images[seat].log.len();
-        let truncates = facts.iter().any(|facts| facts.truncates(len));
+    fn finish_later(&mut self, seat: usize, work: DiskWork) {
+        let (place, machine) = (self.group.place, &mut self.seats[seat]);
+        let (life, at) = (machine.life, machine.disk.job_end().max(self.now));
+        let host = machine.host_mut().expect("it asked for the work");
+        (host.disk_work, host.turn) = (Some((place, work)), place);
+        self.push(at, Event::DiskDone { seat, life });
+    }
+
+    fn write(&mut self, seat: usize, batch: Vec<(usize, Persist)>) -> DiskWork {
+        let facts: Vec<(usize, WriteFacts)> =
+            batch.iter().map(|(place, persist)| (*place, WriteFacts::of(persist))).collect();
+        let batch = batch.into_iter().map(|(place, persist)| (group_id(place), persist)).collect();
+        let len = self.group.oracle.images[seat].log.len();
+        let truncates =
+            facts.iter().any(|(place, facts)| *place == self.group.place && facts.truncates(len));
         let job = Phases::default().with_if(truncates, Phase::Truncating);
         self.aim_before(seat, job);
         let machine = &mut self.seats[seat];
-        let process = machine.process_mut().expect("it asked for the write");
+        let host = machine.host_mut().expect("it asked for the write");
         // As in production, the storage does what is due between two jobs; if that fails, the
         // receipts of this one may be lost with the process.
-        let result = write(&mut process.storage, batch)
-            .and_then(|written| process.storage.idle().map(|_| written));
-        if result.is_ok() {
-            // Now the log names these: the ones it named before may go.
-            for id in facts.iter().filter_map(WriteFacts::snapshot).map(|snapshot| snapshot.id) {
-                process.snapshots.retain(GROUP, id);
+        let result = write(&mut host.storage, batch)
+            .and_then(|written| host.storage.idle().map(|_| written));
+        // Now the log names these: the ones it named before may go.
+        for (place, facts) in facts.iter().filter(|_| result.is_ok()) {
+            if let Some(snapshot) = facts.snapshot() {
+                host.snapshots.retain(group_id(*place), snapshot.id);
             }
         }
         let begins = machine.disk.job_begins();
@@ -340,70 +396,97 @@ impl World {
     }
 
     pub(super) fn disk_done(&mut self, seat: usize, life: u64) -> Check {
-        if self.seats[seat].life != life {
+        let machine = &mut self.seats[seat];
+        let (id, is_present) = (machine.id, machine.life == life);
+        let host = machine.host_mut().filter(|_| is_present);
+        let Some((place, work)) = host.and_then(|host| host.disk_work.take()) else {
             return Ok(());
+        };
+        self.focus(place);
+        match work {
+            DiskWork::Snapshot(work) => self.snapshot_work_done(seat, work)?,
+            DiskWork::Wrote { result: Ok(written), facts, .. } => {
+                self.wrote(seat, written, &facts)?
+            }
+            DiskWork::Loaded { load, result: Ok(entries) } => {
+                self.group.oracle.loaded(id, &entries)?;
+                self.with_raft(seat, |raft, now| {
+                    raft.handle_loaded(now, load.into_loaded(entries))
+                })?;
+            }
+            DiskWork::Deleted { result: Ok(()), facts } => {
+                self.group.oracle.wrote(id, &facts)?;
+                self.replica_deleted(seat)?;
+            }
+            DiskWork::Wrote { result: Err(error), facts, .. } => {
+                for (place, facts) in facts {
+                    self.seats[seat].replicas[place].under_way.push(facts);
+                }
+                return self.halt(seat, &error.to_string());
+            }
+            DiskWork::Deleted { result: Err(error), facts } => {
+                self.seats[seat].under_way.push(facts);
+                return self.halt(seat, &error);
+            }
+            DiskWork::Loaded { result: Err(error), .. } => {
+                return self.halt(seat, &error.to_string());
+            }
         }
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
-        match process.disk_work.take() {
-            Some(DiskWork::Snapshot(work)) => {
-                self.snapshot_work_done(seat, work)?;
-                self.touched(seat)
-            }
-            Some(DiskWork::Wrote { result: Ok(written), facts, .. }) => {
-                process.writes -= written.len();
-                process.written_since.drain(..written.len());
-                self.wrote(seat, written, &facts)
-            }
-            Some(DiskWork::Loaded { load, result: Ok(entries) }) => {
-                let id = self.seats[seat].id;
-                self.oracle.loaded(id, &entries)?;
-                self.with_raft(seat, |raft, now| raft.handle_loaded(now, load.into_loaded(entries)))
-            }
-            Some(DiskWork::Wrote { result: Err(error), facts, .. }) => {
-                self.seats[seat].under_way.extend(facts);
-                self.halt(seat, &error.to_string())
-            }
-            Some(DiskWork::Loaded { result: Err(error), .. }) => {
-                self.halt(seat, &error.to_string())
-            }
-            None => Ok(()),
-        }
+        self.touched(seat)?;
+        self.begin_disk_work(seat);
+        Ok(())
     }
 
     /// Writes are durable: the oracle records them, promises leave, receipts go in.
-    fn wrote(&mut self, seat: usize, written: Vec<Written>, facts: &[WriteFacts]) -> Check {
-        let id = self.seats[seat].id;
+    fn wrote(
+        &mut self,
+        seat: usize,
+        written: Vec<Written>,
+        facts: &[(usize, WriteFacts)],
+    ) -> Check {
+        let (id, life, first) = (self.seats[seat].id, self.seats[seat].life, self.group.place);
         let unsynced = self.seats[seat].disk.pending_log();
         if unsynced > 0 {
             let text = format!("{id} has a receipt while {unsynced} pieces of its WAL are pending");
             return Err(Failure::of("durability", id, text));
         }
-        for facts in facts {
+        for (place, facts) in facts {
+            self.focus(*place);
             self.tell_write(seat, facts);
-            self.oracle.wrote(id, facts)?;
+            self.group.oracle.wrote(id, facts)?;
+            if let Some(process) = self.seats[seat].process_mut() {
+                process.writes -= 1;
+                process.written_since.pop_front();
+            }
         }
-        let life = self.seats[seat].life;
-        for Written { persisted, promises, .. } in written {
+        for Written { group, persisted, promises } in written {
+            self.focus((0..self.group_count()).find(|it| group_id(*it) == group).unwrap_or(first));
             if !self.send(seat, promises)? || self.effect(seat) {
                 return Ok(());
             }
             let now = self.seats[seat].clock.at(self.now);
-            let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+            let Some(process) = self.seats[seat].process_mut() else { continue };
             process.raft.handle_persisted(now, persisted);
             self.look(seat)?;
             if self.seats[seat].life != life {
                 return Ok(());
             }
         }
-        self.touched(seat)
+        let others: BTreeSet<usize> = facts.iter().map(|(place, _)| *place).collect();
+        for place in others.into_iter().filter(|place| *place != first) {
+            self.focus(place);
+            self.touched(seat)?;
+        }
+        self.focus(first);
+        Ok(())
     }
 
     /// Records what a write changes on the disk, if anything.
     fn tell_write(&mut self, seat: usize, facts: &WriteFacts) {
-        if self.trace.is_none() && self.script.is_none() {
+        if self.group.trace.is_none() && self.script.is_none() {
             return;
         }
-        let (node, image) = (self.seats[seat].id, &self.oracle.images[seat]);
+        let (node, image) = (self.seats[seat].id, &self.group.oracle.images[seat]);
         let text = facts.describe(image, image.hard);
         if !text.is_empty() {
             self.narrate(seat, |_| format!("⇒ disk {text}"));
@@ -414,6 +497,7 @@ impl World {
     // The application lane.
 
     fn pull_application(&mut self, seat: usize) -> Result<bool, Failure> {
+        let group = self.group.id();
         let mut is_busy = false;
         while let Some(process) = self.seats[seat].process_mut()
             && let Some(job) = process.raft.take_apply()
@@ -423,7 +507,7 @@ impl World {
                 ApplyJob::Apply(apply) => ApplicationJob::Apply(apply),
                 ApplyJob::Capture(capture) => ApplicationJob::Capture(capture),
                 ApplyJob::Restore(restore) => {
-                    let source = process.snapshots.open_source(GROUP, restore.snapshot().id);
+                    let source = process.snapshots.open_source(group, restore.snapshot().id);
                     ApplicationJob::Restore(restore, source)
                 }
             });
@@ -488,7 +572,7 @@ impl World {
     fn apply(&mut self, seat: usize, apply: Apply) -> Check {
         let id = self.seats[seat].id;
         for entry in apply.entries() {
-            self.oracle.applies(id, entry)?;
+            self.group.oracle.applies(id, entry)?;
         }
         self.narrate_apply(seat, &apply);
         let now = self.seats[seat].clock.at(self.now);
@@ -499,12 +583,14 @@ impl World {
             .map_err(|halt| Failure::of("state machine", id, halt.to_string()))?;
         process.raft.handle_applied(now, applied);
         let (last, digest) = (process.applier.applied().index, process.applier.digest());
-        if let Some((oracle, text)) = self.examiner.complaint() {
+        if let Some((oracle, text)) =
+            self.group.examiner.complaint().filter(|_| !self.group.oracle.is_forked)
+        {
             return Err(Failure::of(oracle, id, format!("on {id} {text}")));
         }
         if let Some(digest) = digest {
             self.feed(digest);
-            self.oracle.digest(id, last, digest)?;
+            self.group.oracle.digest(id, last, digest)?;
         }
         self.tell(|| What::Applied { node: id, upto: last });
         for answer in answers {
@@ -548,13 +634,16 @@ impl World {
             Notice::ReadReady { ticket, index, age } => self.may_read(seat, ticket, (index, age)),
             Notice::ReadFailed { ticket, error: _ } => self.refused(seat, ticket),
             Notice::Refused { ticket, .. } => {
-                self.oracle.denied(node, ticket)?;
+                self.group.oracle.denied(node, ticket)?;
                 self.refused(seat, ticket)
             }
             Notice::Dropped { ticket } => self.dropped(seat, ticket),
             // The oracle compares memberships with what brought them.
-            Notice::MembershipChanged { .. }
-            | Notice::MembershipCommitted { .. }
+            Notice::MembershipChanged { ref membership } => {
+                self.hinder(seat, membership);
+                Ok(())
+            }
+            Notice::MembershipCommitted { .. }
             | Notice::RosterChanged
             | Notice::DiskStalled
             | Notice::EntryRepaired { .. }
@@ -566,7 +655,12 @@ impl World {
             }
             Notice::PeerRefused { peer, reason } => self.refuses(seat, peer, reason),
             // What a script made by hand may be a lie.
-            Notice::Violation(_) if self.script.is_some() => Ok(()),
+            Notice::Violation(_) if self.script.is_some() || self.group.oracle.is_forked => Ok(()),
+            Notice::Violation(Violation::AcknowledgedLost { from, .. })
+                if self.group.oracle.has_forgotten(from) =>
+            {
+                Ok(())
+            }
             Notice::Violation(ref violation) => {
                 let text = format!("{node} accuses an honest peer: {violation:?}");
                 Err(Failure::of("violation", node, text))
@@ -580,8 +674,8 @@ impl World {
         let Some(process) = self.seats[seat].process() else { return Ok(()) };
         let present = process.raft.state().membership();
         let is_other = reason == RefusalReason::ForeignIncarnation
-            && self.oracle.may_refuse(node, present, (peer.node, peer.incarnation));
-        if is_other {
+            && self.group.oracle.may_refuse(node, present, (peer.node, peer.incarnation));
+        if is_other || self.group.oracle.is_forked {
             return Ok(());
         }
         let text = format!("{node} refuses {peer}, whose disk is the recorded one: {reason:?}");
@@ -591,7 +685,7 @@ impl World {
     /// A new leader exists: no other node may answer reads alone (thesis §6.4.1).
     fn leads_alone(&self, seat: usize, term: Term) -> Check {
         let others = self.seats.iter().filter(|other| other.id != self.seats[seat].id);
-        for other in others {
+        for other in others.filter(|_| !self.group.oracle.is_forked) {
             let Some(process) = other.process() else { continue };
             let (state, now) = (process.raft.state(), other.clock.at(self.now));
             if state.current_term() < term && state.lease_until().is_some_and(|until| now < until) {
@@ -621,23 +715,23 @@ impl World {
         process.application_queue.push_back(ApplicationJob::Read { index, ticket, query });
         if !is_bounded && self.swarm.lease_drift_ppm.is_none() {
             let process = self.seats[seat].process().expect("it was looked at above");
-            self.oracle.is_confirmed(ticket, node, process.raft.state())?;
+            self.group.oracle.is_confirmed(ticket, node, process.raft.state())?;
         }
         // An index that a round confirmed in the meantime is as new as the request, not older.
-        let is_new = match self.oracle.may_read((node, ticket), index, term) {
+        let is_new = match self.group.oracle.may_read((node, ticket), index, term) {
             Err(failure) if !is_bounded => return Err(failure),
             judged => judged.is_ok() && age == Duration::ZERO,
         };
         // A clock that was set back shows a moment twice: no age may be as old as that.
         if is_bounded && !is_new {
             let age_max = Duration::from_nanos(bound);
-            self.oracle.may_read_old((node, ticket), (index, age), from, age_max)?;
+            self.group.oracle.may_read_old((node, ticket), (index, age), from, age_max)?;
         }
         self.begin_application(seat)
     }
 
     fn tell_commit(&mut self, seat: usize) {
-        if self.trace.is_none() {
+        if self.group.trace.is_none() {
             return;
         }
         let machine = &mut self.seats[seat];
@@ -658,17 +752,18 @@ fn nanos(duration: Duration) -> u64 {
 /// Loads that may wait for a disk: one for each follower and one to apply.
 const LOADS_MAX: usize = 64;
 
-impl Process {
-    fn storage_entries(&mut self, load: &Load) -> Result<Vec<raft_core::Entry>, StorageError> {
-        self.storage.entries(GROUP, load.range(), load.bytes_max())
-    }
-
-    /// This write and all that wait behind it, up to the next load: one batch, one sync.
-    fn waiting_writes(&mut self, first: Persist) -> Vec<(GroupId, Persist)> {
-        let mut batch = vec![(GROUP, first)];
-        while let Some(DiskJob::Write(_)) = self.disk_queue.front() {
-            if let Some(DiskJob::Write(persist)) = self.disk_queue.pop_front() {
-                batch.push((GROUP, persist));
+impl Seat {
+    /// The writes of all groups that wait, each up to its next load: one batch, one sync.
+    fn waiting_writes(&mut self) -> Vec<(usize, Persist)> {
+        let mut batch = Vec::new();
+        for (place, replica) in self.replicas.iter_mut().enumerate() {
+            let Some(queue) = replica.process.as_mut().map(|it| &mut it.disk_queue) else {
+                continue;
+            };
+            while let Some(DiskJob::Write(_)) = queue.front() {
+                if let Some(DiskJob::Write(persist)) = queue.pop_front() {
+                    batch.push((place, persist));
+                }
             }
         }
         batch

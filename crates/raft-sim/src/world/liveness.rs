@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raft_core::{Membership, NodeId, ProgressMode, Promotion, RaftState, Role, Term};
+use raft_core::{
+    EntryId, Founding, Membership, NodeId, ProgressMode, Promotion, RaftState, Role, Term,
+};
 
 use super::World;
 use super::clients::{Client, Probe};
@@ -31,6 +33,27 @@ pub(crate) struct Liveness {
     quiet: Option<usize>,
     /// The machines outside the core that run and reach all others.
     bystanders: Vec<usize>,
+    /// Whether no group can work, so that all machines were started again.
+    is_started_over: bool,
+}
+
+/// What a group needs in order to work.
+struct Needs {
+    /// The machines whose disks count.
+    able: Vec<usize>,
+    /// Every membership that is or may yet be in force.
+    possible: Vec<Membership>,
+    /// So many initial members all have to answer, because the group is not founded yet.
+    founders: u64,
+}
+
+impl Needs {
+    fn is_met_by(&self, machines: &[usize]) -> bool {
+        let works =
+            |node: NodeId| machines.contains(&place(node)) && self.able.contains(&place(node));
+        self.possible.iter().all(|membership| is_quorum(membership, works))
+            && (1..=self.founders).filter_map(NodeId::new).all(works)
+    }
 }
 
 /// Within so many of the longest election timeouts the core must be at rest, having served.
@@ -76,53 +99,88 @@ fn promoted<'a>(
 
 impl World {
     pub(super) fn begin_liveness(&mut self) {
-        let core = self.draw_core();
-        let idle = 4 * self.swarm.idle_heartbeat_ns().unwrap_or_default();
-        let bound = TIMEOUTS * self.election_max_ns() + idle + self.swarm.patience_ns + GRACE_NS;
-        let ids: Vec<NodeId> = core.iter().map(|seat| self.seats[*seat].id).collect();
-        self.tell(|| What::Part { text: format!("liveness: {ids:?} must serve and come to rest") });
-        let (since, deadline) = (self.now, self.now + bound);
-        self.liveness = Some(Liveness {
-            core: core.clone(),
-            since,
-            deadline,
-            quiet: None,
-            bystanders: Vec::new(),
-        });
+        let mut needs = Vec::new();
+        self.each_group(|world| needs.push(world.needs()));
+        let core = self.draw_core(&needs);
         self.heal_world();
+        let mut bystanders = Vec::new();
         for seat in 0..self.seats.len() {
             if core.is_empty() {
                 self.start_over(seat);
             } else if core.contains(&seat) {
                 self.wake_up(seat);
-            } else {
-                self.freeze(seat);
+                bystanders.push(seat);
+            } else if self.freeze(seat) == Frozen::Bystander {
+                bystanders.push(seat);
             }
         }
-        self.push(self.now + self.swarm.election_ns, Event::Checkup);
+        let idle = 4 * self.swarm.idle_heartbeat_ns().unwrap_or_default();
+        let bound = TIMEOUTS * self.election_max_ns() + idle + self.swarm.patience_ns + GRACE_NS;
+        self.each_group(|world| {
+            let able = needs[world.group.place].as_ref().map_or(&[][..], |needs| &needs.able);
+            let (own, others) =
+                bystanders.iter().partition(|it| core.contains(it) && able.contains(it));
+            let (own, bystanders): (Vec<usize>, _) = (own, others);
+            let ids: Vec<NodeId> = own.iter().map(|seat| world.seats[*seat].id).collect();
+            world.tell(|| What::Part {
+                text: format!("liveness: {ids:?} must serve and come to rest"),
+            });
+            let (since, deadline, is_started_over) =
+                (world.now, world.now + bound, core.is_empty());
+            world.group.liveness = Some(Liveness {
+                core: own,
+                since,
+                deadline,
+                quiet: None,
+                bystanders,
+                is_started_over,
+            });
+            world.push(world.now + world.swarm.election_ns, Event::Checkup);
+        });
     }
 
-    /// Some machines with disks that count: a quorum of every membership that is or may yet be in
-    /// force, or more. Empty if there is none.
-    fn draw_core(&self) -> Vec<usize> {
-        let possible = self.possible();
-        let disks = self.all_disks();
-        let is_member = |node| possible.iter().any(|group| group.members().contains_key(&node));
-        let able = disks.iter().filter(|disk| is_member(disk.node));
-        let able = able.filter(|disk| possible.iter().all(|group| self.atlas.counts(group, disk)));
-        let mut core: Vec<usize> = able.map(|disk| place(disk.node)).collect();
-        let is_enough = |core: &[usize]| {
-            let works = |node: NodeId| core.contains(&place(node));
-            possible.iter().all(|group| is_quorum(group, works))
+    /// What the group in focus needs in order to work; `None` if too few of its disks count.
+    fn needs(&self) -> Option<Needs> {
+        let (oracle, possible) = (&self.group.oracle, self.possible());
+        let is_new = !oracle.has_been_led() && self.swarm.founding.is_some();
+        let counts = |disk: &&Disk<'_>| {
+            let (seat, image) = (place(disk.node), &oracle.images[place(disk.node)]);
+            let is_member = possible.iter().any(|it| it.members().contains_key(&disk.node));
+            // A replica that began empty votes only once its log has reached its floor. Where disks
+            // are recorded, the group must not need it before.
+            let is_admitted = !image.log.is_empty() && image.last() >= image.floor
+                || !self.seats[seat].joins
+                    && (is_new || self.founding_of(seat).is_none() && !self.swarm.upgrades);
+            let is_counted = |it: &Membership| {
+                self.atlas.counts(it, disk)
+                    && (is_admitted || recorded(it, disk.node).is_some() || !it.is_voter(disk.node))
+            };
+            is_member && possible.iter().all(is_counted) && !oracle.is_recovering(disk.node)
         };
-        if !is_enough(&core) {
-            return Vec::new();
+        let disks = self.disks_of(&self.group);
+        let able: Vec<usize> = disks.iter().filter(counts).map(|disk| place(disk.node)).collect();
+        // A member cannot know that a silent one is empty, or that what it once held is gone.
+        let must_ask_all = self.swarm.founding == Some(Founding::Unanimous)
+            || self.swarm.upgrades
+            || oracle.has_lost_a_disk();
+        let founders = if is_new && must_ask_all { self.swarm.nodes } else { 0 };
+        let needs = Needs { able, possible, founders };
+        (!oracle.is_forked && needs.is_met_by(&needs.able)).then_some(needs)
+    }
+
+    /// Some machines that are enough for every group that can work. All machines run if a group has
+    /// forked, so that each side can find out.
+    fn draw_core(&self, needs: &[Option<Needs>]) -> Vec<usize> {
+        if self.groups().any(|group| group.oracle.is_forked) {
+            return (0..self.seats.len()).collect();
         }
-        let spare = self.choices.choose(Site::Core, core.len() as u64);
+        let is_able = |seat: &usize| needs.iter().flatten().any(|it| it.able.contains(seat));
+        let mut core: Vec<usize> = (0..self.seats.len()).filter(is_able).collect();
+        let spare = self.choices.choose(Site::Core, core.len().max(1) as u64);
         for _ in 0..spare {
             let out = self.choices.choose(Site::Core, core.len() as u64);
             let out = core.remove(usize::try_from(out).expect("a small number"));
-            if !is_enough(&core) {
+            if !needs.iter().flatten().all(|needs| needs.is_met_by(&core)) {
                 core.push(out);
             }
         }
@@ -134,8 +192,8 @@ impl World {
     /// processes, those being written when a process ended, and those that follow by automatic
     /// promotion, because a leader may still promote learners until it notices the missing nodes.
     fn possible(&self) -> Vec<Membership> {
-        let mut possible = self.oracle.possible();
-        let newest = self.oracle.membership().id();
+        let mut possible = self.group.oracle.possible();
+        let newest = self.group.oracle.membership().id();
         let held = self.seats.iter().filter_map(|seat| seat.process());
         let held = held.flat_map(|process| process.raft.state().log().memberships());
         let under_way = self.seats.iter().flat_map(|seat| &seat.under_way);
@@ -146,9 +204,12 @@ impl World {
             }
         }
         let promoted = possible.iter().flat_map(|membership| {
-            let plans = membership.promotions().iter();
-            let each = plans.clone().map(|plan| promoted(membership, [plan]));
-            each.chain([promoted(membership, plans)]).collect::<Vec<_>>()
+            // The leader promotes those learners together that have caught up: any of them.
+            let plans = membership.promotions().iter().enumerate();
+            let chosen = |set: u32| plans.clone().filter(move |(at, _)| set >> at & 1 == 1);
+            let sets = 1..1 << membership.promotions().len();
+            sets.map(|set| promoted(membership, chosen(set).map(|(_, plan)| plan)))
+                .collect::<Vec<_>>()
         });
         let promoted: Vec<Membership> = promoted.flatten().collect();
         possible.extend(promoted);
@@ -157,8 +218,8 @@ impl World {
 
     /// The machines of the core that belong to the group now.
     fn members(&self) -> Vec<usize> {
-        let core = self.liveness.as_ref().map(|liveness| liveness.core.clone());
-        let group = self.oracle.membership().members();
+        let core = self.group.liveness.as_ref().map(|liveness| liveness.core.clone());
+        let group = self.group.oracle.membership().members();
         let mut members = core.unwrap_or_default();
         members.retain(|seat| group.contains_key(&self.seats[*seat].id));
         members
@@ -174,7 +235,7 @@ impl World {
         self.network.heal(self.now);
         for seat in 0..self.seats.len() {
             self.seats[seat].disk.heal();
-            self.avoid_leading(seat, false);
+            self.each_group(|world| world.avoid_leading(seat, false));
             self.seats[seat].effects_left = None;
             self.seats[seat].clock.set_rate(self.now, crate::clock::TRUE_RATE);
         }
@@ -186,11 +247,8 @@ impl World {
         self.push(self.now, Event::Resume { seat });
         let machine = &mut self.seats[seat];
         machine.is_out = false;
-        if let Some(process) = machine.process_mut() {
-            process.timer = None;
-        }
         let life = machine.life;
-        self.set_timer(seat);
+        self.clock_changed(seat);
         self.push(self.now, Event::Start { seat, life });
     }
 
@@ -204,7 +262,7 @@ impl World {
         }
     }
 
-    fn freeze(&mut self, seat: usize) {
+    fn freeze(&mut self, seat: usize) -> Frozen {
         use Frozen::{Bystander, CutOff, Dead, Deaf, Mute};
         let id = self.seats[seat].id;
         // A node that lost entries has to get them back from the core.
@@ -230,11 +288,9 @@ impl World {
         } else {
             self.wake_up(seat);
         }
-        if let Some(liveness) = self.liveness.as_mut().filter(|_| how == Bystander) {
-            liveness.bystanders.push(seat);
-        }
         let machine = &mut self.seats[seat];
         machine.is_out |= self.atlas.is_damaged(id) && machine.is_down();
+        how
     }
 
     /// The seat of a leader in the core.
@@ -243,7 +299,7 @@ impl World {
             let state = self.seats[**seat].process().map(|process| process.raft.state());
             state.is_some_and(|state| matches!(state.role(), Role::Leader(_)))
         };
-        let liveness = self.liveness.as_ref()?;
+        let liveness = self.group.liveness.as_ref()?;
         let leaders = liveness.core.iter().filter(leads);
         leaders.max_by_key(|seat| self.term(**seat)).copied()
     }
@@ -255,14 +311,17 @@ impl World {
 
     /// Looks whether the core is at rest.
     pub(super) fn checkup(&mut self) -> Check {
-        let Some(liveness) = &self.liveness else { return Ok(()) };
+        let Some(liveness) = &self.group.liveness else { return Ok(()) };
         let (deadline, since) = (liveness.deadline, liveness.since);
+        if self.group.oracle.is_forked {
+            return self.checkup_after_fork(since, deadline);
+        }
         if liveness.core.is_empty() {
-            return self.silence(since);
+            return self.silence(since, liveness.is_started_over);
         }
         let unmet = self.unmet();
         let Some(unmet) = unmet else {
-            self.is_finished = true;
+            self.group.is_finished = true;
             return Ok(());
         };
         if self.now > deadline {
@@ -272,13 +331,36 @@ impl World {
         Ok(())
     }
 
+    /// After a fork no service is demanded, but a leader that lacks committed entries and the
+    /// replica that has them must both say so.
+    fn checkup_after_fork(&mut self, since: u64, deadline: u64) -> Check {
+        let unreported = self.unreported_fork();
+        if let Some(text) = unreported.as_ref().filter(|_| self.now > deadline && self.all_run()) {
+            return Err(Failure::new("one history", text.clone()));
+        }
+        let is_settled = self.now > since + 8 * self.election_max_ns() && unreported.is_none();
+        self.group.is_finished = is_settled || self.now > deadline;
+        if !self.group.is_finished {
+            self.push(self.now + self.swarm.election_ns, Event::Checkup);
+        }
+        Ok(())
+    }
+
+    /// Whether no machine was frozen. A group may fork only after the others were.
+    fn all_run(&self) -> bool {
+        let running = |it: &Liveness| {
+            it.is_started_over || it.core.len() + it.bystanders.len() == self.seats.len()
+        };
+        self.group.liveness.as_ref().is_some_and(running)
+    }
+
     /// Too few undamaged disks: no service is demanded. A halted node must name what it is missing,
     /// and while too few nodes take part nothing may be committed.
-    fn silence(&mut self, since: u64) -> Check {
+    fn silence(&mut self, since: u64, is_started_over: bool) -> Check {
         let half = 10 * self.election_max_ns() + self.swarm.patience_ns;
-        let committed = self.oracle.committed();
+        let committed = self.group.oracle.committed();
         if self.now >= since + half
-            && let Some(liveness) = &mut self.liveness
+            && let Some(liveness) = &mut self.group.liveness
         {
             liveness.quiet.get_or_insert(committed);
         }
@@ -288,24 +370,27 @@ impl World {
         }
         let mute = self.seats.iter().find(|seat| {
             let says = seat.halted.as_ref().is_some_and(|text| !text.is_empty());
-            seat.is_down() && self.atlas.is_damaged(seat.id) && !says
+            is_started_over && seat.is_down() && self.atlas.is_damaged(seat.id) && !says
         });
         if let Some(seat) = mute {
             let text = format!("{} halted without naming what it is missing", seat.id);
             return Err(Failure::of("damage", seat.id, text));
         }
-        let disks = self.all_disks();
-        let newest = self.oracle.membership();
+        let disks = self.disks_of(&self.group);
+        let newest = self.group.oracle.membership();
         let takes_part = |node: NodeId| {
             let counts = |disk: &&Disk<'_>| disk.node == node && self.atlas.counts(newest, disk);
             self.seats[place(node)].process().is_some() && disks.iter().any(|disk| counts(&disk))
         };
-        let quiet = self.liveness.as_ref().and_then(|liveness| liveness.quiet);
-        if !is_quorum(newest, takes_part) && quiet.is_some_and(|quiet| quiet < committed) {
+        let quiet = self.group.liveness.as_ref().and_then(|liveness| liveness.quiet);
+        if is_started_over
+            && !is_quorum(newest, takes_part)
+            && quiet.is_some_and(|quiet| quiet < committed)
+        {
             let text = format!("no quorum of {newest} takes part, and entries are committed");
             return Err(Failure::new("damage", text));
         }
-        self.is_finished = true;
+        self.group.is_finished = true;
         Ok(())
     }
 
@@ -323,26 +408,29 @@ impl World {
         if self.core_leader().is_none() && !self.is_led(&core) {
             return Some("no leader".into());
         }
-        let Some(probe) = &self.probe else {
+        let Some(probe) = &self.group.probe else {
             let asks = core.iter().flat_map(|seat| [(*seat, Kind::Write), (*seat, Kind::Read)]);
             let script: VecDeque<(usize, Kind)> = asks.collect();
-            let client = self.clients.len();
-            self.clients.push(Client::default());
-            self.probe = Some(Probe { client, script });
+            let client = self.group.clients.len();
+            self.group.clients.push(Client::default());
+            self.group.probe = Some(Probe { client, script });
             self.wake(client, self.now);
             return Some("new operations".into());
         };
         if let Some((seat, kind)) = probe.script.front() {
             return Some(format!("a new {kind:?} at {}", self.seats[*seat].id));
         }
-        self.unsettled(&core).or_else(|| self.unrest(&core)).or_else(|| self.unrepaired())
+        self.unsettled(&core)
+            .or_else(|| self.unrest(&core))
+            .or_else(|| self.unrepaired())
+            .or_else(|| self.unaware_of_removal(&core))
     }
 
     /// A member outside the core that reaches it receives a copy of every damaged entry: the core
     /// holds those that are committed, and replaces the others.
     fn unrepaired(&self) -> Option<String> {
-        let group = self.oracle.membership();
-        let liveness = self.liveness.as_ref()?;
+        let group = self.group.oracle.membership();
+        let liveness = self.group.liveness.as_ref()?;
         let around = liveness.bystanders.iter().chain(&liveness.core);
         let mut missing = around.filter_map(|seat| {
             let machine = &self.seats[*seat];
@@ -355,10 +443,30 @@ impl World {
         missing.next()
     }
 
+    /// A removed replica that runs and knows a member of the core finds out that it was removed.
+    fn unaware_of_removal(&self, core: &[usize]) -> Option<String> {
+        let liveness =
+            self.group.liveness.as_ref().filter(|_| self.swarm.checks_from_the_start())?;
+        let group = self.group.oracle.membership();
+        liveness.bystanders.iter().find_map(|seat| {
+            let (node, raft) = (self.seats[*seat].id, &self.seats[*seat].process()?.raft);
+            let own = raft.state().membership();
+            let is_unaware = own.members().contains_key(&node)
+                && !group.members().contains_key(&node)
+                && own.id() != EntryId::ZERO
+                && own.id() < group.id()
+                && raft.state().log().holes().is_empty()
+                && core.iter().any(|peer| own.members().contains_key(&self.seats[*peer].id))
+                && raft.state().has_voice()
+                && !raft.is_removed();
+            is_unaware.then(|| format!("{node} does not find out that it was removed"))
+        })
+    }
+
     /// The last client skips nodes that were removed in the meantime.
     fn skip_who_left(&mut self) {
         let members = self.members();
-        let Some(probe) = &mut self.probe else { return };
+        let Some(probe) = &mut self.group.probe else { return };
         let (client, before) = (probe.client, probe.script.len());
         probe.script.retain(|(seat, _)| members.contains(seat));
         if probe.script.len() < before {
@@ -368,7 +476,7 @@ impl World {
 
     /// What of a membership change has not come to its end.
     fn unsettled(&self, core: &[usize]) -> Option<String> {
-        let group = self.oracle.membership();
+        let group = self.group.oracle.membership();
         if group.is_joint() {
             return Some(format!("the group is still between two memberships: {group}"));
         }
@@ -437,12 +545,12 @@ impl World {
 
     /// The time is up: a bug. Worse, if a committed entry is on no disk of the core.
     fn not_live(&mut self, unmet: &str) -> Check {
-        let Some(liveness) = &self.liveness else { return Ok(()) };
-        let canonical = self.oracle.canonical_terms();
+        let Some(liveness) = &self.group.liveness else { return Ok(()) };
+        let canonical = self.group.oracle.canonical_terms();
         let logs = liveness
             .core
             .iter()
-            .map(|seat| (self.seats[*seat].id, &self.oracle.images[*seat].log[..]));
+            .map(|seat| (self.seats[*seat].id, &self.group.oracle.images[*seat].log[..]));
         let logs: Vec<(NodeId, &[Term])> = logs.collect();
         // A core is a quorum of undamaged disks, and whatever is committed was durable on a quorum.
         if let Some(index) = Atlas::missing(canonical, &logs) {

@@ -58,7 +58,7 @@ impl World {
 
     /// The operator does something, and plans the next.
     pub(super) fn operate(&mut self) -> Check {
-        if self.liveness.is_some() {
+        if self.group.liveness.is_some() {
             return Ok(());
         }
         let at = self.some_time(self.swarm.operator_ns);
@@ -135,9 +135,9 @@ impl World {
 
     /// The same, as a fault that was aimed at this node.
     pub(crate) fn change_at(&mut self, seat: usize) -> Result<bool, Failure> {
-        let before = self.requested_changes.last().map(|requested| requested.ticket);
+        let before = self.group.requested_changes.last().map(|requested| requested.ticket);
         self.change(seat)?;
-        Ok(self.requested_changes.last().map(|requested| requested.ticket) != before)
+        Ok(self.group.requested_changes.last().map(|requested| requested.ticket) != before)
     }
 
     /// Takes a wiped member back, with the disk that it has now.
@@ -161,22 +161,37 @@ impl World {
     fn begin_exchange(&mut self, seat: usize) -> Check {
         let Some(process) = self.seats[seat].process() else { return Ok(()) };
         let present = process.raft.state().membership().clone();
-        let fits = |node: &NodeId| {
-            let out = &self.seats[place(*node)];
-            place(*node) != seat && !out.is_out && !out.is_swapped && self.may_be_exchanged(*node)
-        };
-        let members: Vec<NodeId> = present.members().keys().copied().filter(fits).collect();
+        let members: Vec<NodeId> = present.members().keys().copied().collect();
         if members.is_empty() {
-            return self.change(seat);
+            return Ok(());
         }
+        // A disk has the replicas of all groups, so only one of them is exchanged there.
         let node = *self.choices.pick(Site::Operator, &members);
+        if self.exchange(node, self.group_count() > 1)? { Ok(()) } else { self.change(seat) }
+    }
+
+    /// Asks to remove a member, and plans to add it again: with another disk, or as another replica
+    /// on the same one. `false` if the request is refused.
+    pub(super) fn exchange(&mut self, node: NodeId, keeps_disk: bool) -> Result<bool, Failure> {
+        let (asked, seat) = (self.asked_by_operator(), place(node));
+        let is_there = !self.seats[seat].is_out && !self.seats[seat].is_swapped;
+        let process = self.seats[asked].process().filter(|_| is_there && self.may_lose_disk(seat));
+        let Some(present) = process.map(|it| it.raft.state().membership().clone()) else {
+            return Ok(false);
+        };
         let before = self.tickets;
-        self.ask_for(seat, &present, vec![Change::Remove { node }])?;
-        if self.requested_changes.last().is_some_and(|requested| requested.ticket.get() > before) {
-            let exchange = Exchange { seat: place(node), step: Step::Wipe, tries: EXCHANGE_TRIES };
-            self.exchange_soon(exchange);
+        self.ask_for(asked, &present, vec![Change::Remove { node }])?;
+        let is_begun =
+            self.group.requested_changes.last().is_some_and(|it| it.ticket.get() > before);
+        if is_begun {
+            self.exchange_soon(Exchange {
+                seat,
+                step: Step::Wipe,
+                keeps_disk,
+                tries: EXCHANGE_TRIES,
+            });
         }
-        Ok(())
+        Ok(is_begun)
     }
 
     fn exchange_soon(&mut self, exchange: Exchange) {
@@ -190,13 +205,20 @@ impl World {
     pub(super) fn go_on_exchanging(&mut self, exchange: Exchange) -> Check {
         let node = self.seats[exchange.seat].id;
         let is_member = |group: &Membership| group.members().contains_key(&node);
-        if self.liveness.is_some() {
+        if self.group.liveness.is_some() {
             return Ok(());
         }
         if exchange.step == Step::Wipe {
             let mut next = exchange;
-            if self.oracle.possible().iter().all(|group| !is_member(group)) {
-                self.throw_disk_away(exchange.seat);
+            if self.group.oracle.possible().iter().all(|group| !is_member(group)) {
+                if exchange.keeps_disk {
+                    self.delete_replica(exchange.seat);
+                } else if !self.seats[exchange.seat].is_swapped {
+                    // Some start the empty disk with the flags that the machine always had.
+                    let joins = node.get() > self.swarm.nodes
+                        || self.choices.chance(Site::Members, 700_000);
+                    self.wipe_disk(exchange.seat, joins);
+                }
                 next = Exchange { step: Step::Add, tries: EXCHANGE_TRIES, ..exchange };
             }
             self.exchange_soon(next);
@@ -244,10 +266,11 @@ impl World {
         self.tell(|| What::Client { node, text });
         if outcome.is_ok() {
             self.coverage.hit(Fault::Change, phases);
-            if self.requested_changes.len() == REQUESTED_CHANGES_MAX {
-                self.requested_changes.remove(0);
+            if self.group.requested_changes.len() == REQUESTED_CHANGES_MAX {
+                self.group.requested_changes.remove(0);
             }
-            self.requested_changes
+            self.group
+                .requested_changes
                 .push(RequestedChange { ticket, changes: request.changes.clone() });
             self.add_machines(&request.changes);
         }
@@ -265,7 +288,7 @@ impl World {
         let process = self.seats[seat].process_mut().expect("it listens");
         let id = process.raft.change_membership(now, request, ticket)?;
         process.open.insert(ticket);
-        self.oracle.adds(id, &request.changes);
+        self.group.oracle.adds(id, &request.changes);
         Ok(id)
     }
 
@@ -286,8 +309,7 @@ impl World {
         let learners: Vec<NodeId> = present.learners().collect();
         let fits = |seat: &&crate::seat::Seat| {
             let is_free = !present.members().contains_key(&seat.id) && !seat.is_out;
-            // An id belongs to one disk for ever, but where a member is readmitted.
-            is_free && !self.was_replaced(seat.id) && !self.atlas.is_damaged(seat.id)
+            is_free && !self.atlas.is_damaged(seat.id)
         };
         let free: Vec<NodeId> = self.seats.iter().filter(fits).map(|seat| seat.id).collect();
         let pick = |nodes: &[NodeId]| {
@@ -308,11 +330,6 @@ impl World {
             _ => pick(&members)
                 .map(|node| Change::UpdateAddress { node, address: "elsewhere".into() }),
         }
-    }
-
-    /// Whether another disk once had this id.
-    pub(crate) fn was_replaced(&self, node: NodeId) -> bool {
-        self.seats[place(node)].was_replaced
     }
 
     // Leadership.
@@ -365,13 +382,19 @@ impl World {
 
     /// A change is answered: it came about.
     pub(super) fn change_took_effect(&mut self, node: NodeId, answer: &Answer) -> Check {
-        let Some(at) =
-            self.requested_changes.iter().position(|requested| requested.ticket == answer.ticket)
+        let Some(at) = self
+            .group
+            .requested_changes
+            .iter()
+            .position(|requested| requested.ticket == answer.ticket)
         else {
             return Ok(());
         };
-        let requested = self.requested_changes.remove(at);
-        let committed = self.oracle.membership_at(answer.id.index);
+        let requested = self.group.requested_changes.remove(at);
+        if self.group.oracle.is_forked {
+            return Ok(());
+        }
+        let committed = self.group.oracle.membership_at(answer.id.index);
         let is_so = |change: &Change| {
             let node = change.node();
             let member = committed.members().get(&node);

@@ -7,22 +7,26 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{ClusterId, Incarnation, NodeId, RaftConfig, RaftNode, SnapshotMeta, Time};
+use raft_core::{
+    ClusterId, Founding, Incarnation, NodeId, RaftConfig, RaftNode, Restored, SnapshotMeta, Time,
+};
 use raft_storage::disk::Environment;
-use raft_storage::{Applier, FileStorage, IdentifyError, SnapshotManager, Storage, identify};
+use raft_storage::{
+    Applier, FileStorage, IdentifyError, SnapshotManager, Storage, StorageError, identify,
+};
 
 use super::World;
 use super::event::Event;
-use super::lanes::GROUP;
+use super::group::group_id;
 use crate::choice::Site;
 use crate::coverage::{Fault, Phase, Phases};
 use crate::disk::Crash;
 use crate::oracle::{Check, Failure};
-use crate::seat::{DiskWork, Leading, Process, Recovering, Stage};
-use crate::trace::ProcessState;
+use crate::seat::{Host, Leading, Process, Recovering, Stage};
+use crate::trace::{ProcessState, What};
 
 /// The cluster of every world.
-const CLUSTER: ClusterId = ClusterId::new(0xc1u128);
+pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1u128);
 
 /// Where every machine keeps its log.
 const ROOT: &str = "/data";
@@ -86,19 +90,31 @@ impl World {
         }
     }
 
-    pub(crate) fn open_disk(&mut self, seat: usize) -> Result<Recovering, Trouble> {
+    pub(super) fn open_storage(&mut self, seat: usize) -> Result<FileStorage, StorageError> {
         let environment = self.environment(seat);
         let disk = Arc::new(self.seats[seat].disk.handle());
-        let storage = FileStorage::open_with(disk, environment, ROOT, self.swarm.files);
-        let mut storage = storage.map_err(IdentifyError::Storage)?;
+        FileStorage::open_with(disk, environment, ROOT, self.swarm.files)
+    }
+
+    pub(crate) fn open_disk(&mut self, seat: usize) -> Result<Recovering, Trouble> {
+        let mut storage = self.open_storage(seat).map_err(IdentifyError::Storage)?;
         let incarnation = self.new_incarnation(seat);
         let node = self.seats[seat].id;
         identify(&mut storage, CLUSTER, node, incarnation)?;
-        let restored = storage.restore(GROUP).map_err(IdentifyError::Storage)?;
+        let restored = (0..self.group_count()).map(|place| storage.restore(group_id(place)));
+        let restored: Vec<Restored> =
+            restored.collect::<Result<_, _>>().map_err(IdentifyError::Storage)?;
         let snapshots = storage.snapshots().map_err(Trouble::snapshot)?;
         let snapshots = Arc::new(snapshots.with_compression(self.swarm.compression(seat)));
-        let applier = self.recovered_machine(node, &snapshots, restored.snapshot.as_ref())?;
-        Ok(Recovering { storage, restored, snapshots, applier })
+        let mut groups = Vec::new();
+        for (place, restored) in restored.into_iter().enumerate() {
+            self.focus(place);
+            let applier = self.recovered_machine(node, &snapshots, restored.snapshot.as_ref())?;
+            groups.push((restored, applier));
+        }
+        let host =
+            Host { storage, snapshots, disk_work: None, deletions: VecDeque::new(), turn: 0 };
+        Ok(Recovering { host, groups })
     }
 
     /// A state machine that is what the newest snapshot of the log holds.
@@ -109,17 +125,18 @@ impl World {
         newest: Option<&SnapshotMeta>,
     ) -> Result<Applier, Trouble> {
         let machine = |snapshot| {
-            let machine = self.examiner.machine(node, ROUND_TRIP_PERIOD, snapshot);
+            let machine = self.group.examiner.machine(node, ROUND_TRIP_PERIOD, snapshot);
             machine.map_err(Trouble::snapshot)
         };
         let Some(meta) = newest else { return machine(None) };
-        let mut source = snapshots.open_source(GROUP, meta.id).map_err(Trouble::snapshot)?;
-        snapshots.retain(GROUP, meta.id);
+        let mut source =
+            snapshots.open_source(self.group.id(), meta.id).map_err(Trouble::snapshot)?;
+        snapshots.retain(self.group.id(), meta.id);
         machine(Some((meta, &mut *source)))
     }
 
     /// What a blank disk is called: scripts number them.
-    fn new_incarnation(&mut self, seat: usize) -> Incarnation {
+    pub(super) fn new_incarnation(&mut self, seat: usize) -> Incarnation {
         let numbered = self.script.as_ref().map(|script| script.disks[seat]);
         numbered.unwrap_or_else(|| {
             Incarnation::new(u128::from(self.entropy()) << 64 | u128::from(self.entropy()))
@@ -183,18 +200,43 @@ impl World {
             let text = format!("{node} started from the disk of another node");
             return Err(Failure::of("identity", node, text));
         }
-        let Recovering { storage, restored, snapshots, applier } = *recovering;
+        let Recovering { host, groups } = *recovering;
+        machine.incarnation = host.storage.identity().map(|identity| identity.peer.incarnation);
+        machine.disk.believed(self.now);
+        machine.is_initialized = true;
+        machine.halted = None;
+        machine.stage = Stage::Up(Box::new(host));
+        machine.is_upgraded |= self.swarm.upgrades && self.choices.chance(Site::Members, 400_000);
+        let mut groups = groups.into_iter();
+        self.try_each_group(|world| {
+            let (restored, applier) = groups.next().expect("each group was read");
+            world.start_replica(seat, restored, applier)
+        })?;
+        self.tell_process(seat, ProcessState::Up, "takes part");
+        // What was sent to the process before may reach this one.
+        let knows_late = self.swarm.faults.contains(&Fault::Late) && self.group.liveness.is_none();
+        if knows_late && self.choices.chance(Site::Keep, 400_000) {
+            let at = self.now + self.choices.spread(Site::Nemesis, MILLIS, 500 * MILLIS);
+            self.push(at, Event::SendKept { to: Some(node) });
+        }
+        self.strike_what_was_found(seat)?;
+        self.try_each_group(|world| world.touched(seat))
+    }
+
+    /// The replica of the group in focus takes part, with what its disk gave.
+    fn start_replica(&mut self, seat: usize, restored: Restored, applier: Applier) -> Check {
+        let machine = &mut self.seats[seat];
         let under_way = std::mem::take(&mut machine.under_way);
-        let incarnation =
-            storage.identity().map_or(Incarnation::new(0), |identity| identity.peer.incarnation);
-        machine.incarnation = Some(incarnation);
-        let joins = machine.joins;
-        self.oracle.begins(node, incarnation);
-        self.oracle.recovered(node, &restored, &under_way)?;
+        let (node, joins, incarnation) =
+            (machine.id, machine.joins, machine.incarnation.unwrap_or_default());
+        let snapshots = Arc::clone(&machine.host().expect("its process runs").snapshots);
+        self.group.oracle.begins(node, incarnation);
+        self.group.oracle.recovered(node, &restored, &under_way)?;
+        let ballot = (restored.hard_state.term, restored.hard_state.voted_for);
         let covered = restored.covered().index;
-        self.oracle.restores(node, covered);
+        self.group.oracle.restores(node, covered);
         if let Some(digest) = applier.digest().filter(|_| covered > raft_core::Index::ZERO) {
-            self.oracle.restored_state(node, covered, digest)?;
+            self.group.oracle.restored_state(node, covered, digest)?;
         }
         let config = self.config(seat, joins);
         let now = self.seats[seat].clock.at(self.now);
@@ -203,13 +245,13 @@ impl World {
         })?;
         let process = Process {
             raft,
-            storage,
+            ballot,
+            has_founded: false,
             applier,
             snapshots,
             fetch: None,
             is_capturing: false,
             disk_queue: VecDeque::new(),
-            disk_work: None,
             writes: 0,
             written_since: VecDeque::new(),
             application_queue: VecDeque::new(),
@@ -224,29 +266,51 @@ impl World {
             bounded: BTreeSet::new(),
         };
         let machine = &mut self.seats[seat];
-        machine.disk.believed(self.now);
-        machine.is_initialized = true;
-        machine.halted = None;
         machine.told_commit = raft_core::Index::ZERO;
         machine.role = process.raft.status().role;
-        machine.stage = Stage::Up(Box::new(process));
-        self.election_rules.forget(node, now);
-        self.tell_process(seat, ProcessState::Up, "takes part");
-        // What was sent to the process before may reach this one.
-        let knows_late = self.swarm.faults.contains(&Fault::Late) && self.liveness.is_none();
-        if knows_late && self.choices.chance(Site::Keep, 400_000) {
-            let at = self.now + self.choices.spread(Site::Nemesis, MILLIS, 500 * MILLIS);
-            self.push(at, Event::SendKept { to: Some(node) });
+        machine.process = Some(Box::new(process));
+        self.group.election_rules.forget(node, now);
+        self.group.election_rules.may_have_forgotten(node, self.group.oracle.has_forgotten(node));
+        Ok(())
+    }
+
+    /// The replica of the group in focus stops, and its data is deleted, as a host of many groups
+    /// does it. It then starts again and waits to be added.
+    pub(crate) fn delete_replica(&mut self, seat: usize) {
+        if self.seats[seat].process().is_none() {
+            return;
         }
-        self.strike_what_was_found(seat)?;
-        self.touched(seat)
+        let (node, place) = (self.seats[seat].id, self.group.place);
+        self.stop_replica(seat);
+        self.departures += 1;
+        self.seats[seat].joins = true;
+        self.tell(|| What::Client { node, text: "deletes its replica".to_owned() });
+        self.seats[seat].host_mut().expect("its process runs").deletions.push_back(place);
+        self.begin_disk_work(seat);
+    }
+
+    /// The deletion of a replica is durable.
+    pub(super) fn replica_deleted(&mut self, seat: usize) -> Check {
+        let (node, id) = (self.seats[seat].id, self.group.id());
+        let host = self.seats[seat].host_mut().expect("its process runs");
+        let (restored, snapshots) = (host.storage.restore(id), Arc::clone(&host.snapshots));
+        let failed =
+            |error: String| Failure::of("recovery", node, format!("{node} cannot return: {error}"));
+        let restored = restored.map_err(|error| failed(error.to_string()))?;
+        let applier = self.recovered_machine(node, &snapshots, None);
+        self.start_replica(seat, restored, applier.map_err(|error| failed(error.to_string()))?)
     }
 
     fn config(&mut self, seat: usize, joins: bool) -> RaftConfig {
         let (node, boot) = (self.seats[seat].id.get(), self.seats[seat].boot);
+        let founding = self.founding_of(seat);
+        let founds = |config: RaftConfig| match founding {
+            Some(founding) => config.with_founding(founding),
+            None => config,
+        };
         if let Some(script) = &self.script {
             // Every process draws other numbers, and every run the same.
-            let config = self.swarm.config(node, joins, node * 1_000 + boot);
+            let config = founds(self.swarm.config(node, joins, node * 1_000 + boot));
             let records = script.records_disks;
             return if records {
                 config
@@ -255,11 +319,16 @@ impl World {
             };
         }
         let seed = self.entropy();
-        let config = self.swarm.config(node, joins, seed);
+        let config = founds(self.swarm.config(node, joins, seed));
         match self.adaptive_ns {
             Some(max) => config.with_adaptive_election_timeout(Duration::from_nanos(max)),
             None => config,
         }
+    }
+
+    /// The rule of founding on a machine; `None` while it behaves as version 0.1.
+    pub(super) fn founding_of(&self, seat: usize) -> Option<Founding> {
+        self.swarm.founding.filter(|_| !self.swarm.upgrades || self.seats[seat].is_upgraded)
     }
 
     /// A process ends without warning.
@@ -270,12 +339,13 @@ impl World {
         machine.boot += u64::from(crash == Crash::Power);
         if let Some(backlog) = machine.backlog.take() {
             machine.clock.thaw(self.now);
-            for event in backlog {
+            for (_, event) in backlog {
                 if let Event::Arrive(packet) = event {
                     self.network.arrived(&packet);
                 }
             }
         }
+        self.crashes += 1;
         self.end_process(seat);
         self.tell_process(seat, ProcessState::Down, why);
     }
@@ -285,19 +355,27 @@ impl World {
         let machine = &mut self.seats[seat];
         machine.life += 1;
         machine.effects_left = None;
+        self.stop_replicas(seat);
+        self.seats[seat].stage = Stage::Down;
+    }
+
+    /// All replicas of a machine stop. The disk may or may not finish what it is writing.
+    fn stop_replicas(&mut self, seat: usize) {
+        self.each_group(|world| {
+            let machine = &mut world.seats[seat];
+            let written: Vec<_> = machine.being_written().into_iter().cloned().collect();
+            machine.under_way.extend(written);
+            world.stop_replica(seat);
+        });
+    }
+
+    fn stop_replica(&mut self, seat: usize) {
+        let machine = &mut self.seats[seat];
         machine.is_transferring = false;
-        let id = machine.id;
-        let stage = std::mem::replace(&mut machine.stage, Stage::Down);
-        if let Stage::Up(process) = stage {
-            if let Some(DiskWork::Wrote { facts, .. }) = &process.disk_work {
-                machine.under_way.extend(facts.iter().cloned());
-            }
-            self.oracle.ended(id);
-            self.election_rules.forget(id, Time::ZERO);
-            let open = process.open.iter().copied().collect();
-            drop(process);
-            self.orphaned(open);
-        }
+        let (id, Some(process)) = (machine.id, machine.process.take()) else { return };
+        self.group.oracle.ended(id);
+        self.group.election_rules.forget(id, Time::ZERO);
+        self.orphaned(process.open.iter().copied().collect());
     }
 
     /// A process ends because its disk failed. That needs a cause.
@@ -338,16 +416,11 @@ impl World {
     pub(crate) fn stop(&mut self, seat: usize) -> bool {
         let job = Phases::default().with(Phase::Stopping);
         self.aim_before(seat, job);
+        self.stop_replicas(seat);
         let machine = &mut self.seats[seat];
-        let (storage, open) = match std::mem::replace(&mut machine.stage, Stage::Stopping) {
-            Stage::Up(process) => {
-                if let Some(DiskWork::Wrote { facts, .. }) = &process.disk_work {
-                    machine.under_way.extend(facts.iter().cloned());
-                }
-                let open = process.open.iter().copied().collect();
-                (process.storage, open)
-            }
-            Stage::Recovering(recovering) => (recovering.storage, Vec::new()),
+        let storage = match std::mem::replace(&mut machine.stage, Stage::Stopping) {
+            Stage::Up(host) => host.storage,
+            Stage::Recovering(recovering) => recovering.host.storage,
             stage @ (Stage::Down | Stage::Stopping) => {
                 machine.stage = stage;
                 return false;
@@ -357,14 +430,11 @@ impl World {
         machine.disk.begin_job(at);
         machine.life += 1;
         machine.effects_left = None;
-        let (id, life) = (machine.id, machine.life);
+        let life = machine.life;
         // Dropping closes; an error is of no consequence, as in production.
         drop(storage);
         let done = machine.disk.job_end().max(self.now);
         self.count_job(seat, job);
-        self.oracle.ended(id);
-        self.election_rules.forget(id, Time::ZERO);
-        self.orphaned(open);
         self.tell_process(seat, ProcessState::Down, "was asked to stop and closes its disk");
         self.push(done, Event::Stopped { seat, life });
         true
@@ -401,18 +471,16 @@ impl World {
         let machine = &mut self.seats[seat];
         let Some(backlog) = machine.backlog.take() else { return };
         machine.clock.thaw(self.now);
-        if let Some(process) = machine.process_mut() {
-            process.timer = None;
-        }
         let state = match &machine.stage {
             Stage::Up(_) => ProcessState::Up,
             Stage::Recovering(_) => ProcessState::Recovering,
             Stage::Down | Stage::Stopping => ProcessState::Down,
         };
         self.tell_process(seat, state, "resumed");
-        for event in backlog {
+        for (group, event) in backlog {
+            self.focus(group);
             self.push(self.now, event);
         }
-        self.set_timer(seat);
+        self.clock_changed(seat);
     }
 }

@@ -96,7 +96,7 @@ impl World {
         if self.now < 2 * self.settled_ns() {
             return Ok(());
         }
-        self.is_finished = true;
+        self.group.is_finished = true;
         let mut processes = self.seats.iter().filter_map(|seat| seat.process());
         let leads = processes.any(|process| {
             let state = process.raft.state();

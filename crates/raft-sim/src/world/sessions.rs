@@ -25,7 +25,7 @@ impl World {
     /// What a client proposes for its write.
     pub(super) fn payload(&mut self, client: usize) -> Payload {
         let limits = self.swarm.sessions.filter(|_| self.has_sessions(client));
-        let client = &mut self.clients[client];
+        let client = &mut self.group.clients[client];
         let Some(current) = &mut client.current else { return Payload::no_op() };
         let command = current.input.clone();
         let Some(limits) = limits.filter(|_| current.kind == Kind::Write) else {
@@ -44,7 +44,7 @@ impl World {
 
     /// Some do not wait for the end of an attempt before the next.
     pub(super) fn grow_impatient(&mut self, client: usize) {
-        let is_safe = self.clients[client].current.as_ref().is_some_and(|c| c.tag.is_some());
+        let is_safe = self.group.clients[client].current.as_ref().is_some_and(|c| c.tag.is_some());
         if is_safe && self.choices.chance(Site::Session, 200_000) {
             let at = self.now + self.choices.spread(Site::Session, MILLIS, 2_000 * MILLIS);
             self.wake(client, at);
@@ -54,7 +54,7 @@ impl World {
     /// The outcome of an attempt is unknown: with a session the client may try again.
     pub(super) fn doubt(&mut self, client: usize) {
         let has_sessions = self.has_sessions(client);
-        match &mut self.clients[client].current {
+        match &mut self.group.clients[client].current {
             Some(current) if has_sessions => {
                 // A session may be wished for twice: the first is silent until it makes room.
                 current.is_doubtful |= current.tag.is_some();
@@ -70,7 +70,7 @@ impl World {
     /// The answer to the operation of a client, if this is one.
     pub(super) fn accept(&mut self, client: usize, answer: &Answer) -> Option<Bytes> {
         let has_sessions = self.has_sessions(client);
-        let asker = &mut self.clients[client];
+        let asker = &mut self.group.clients[client];
         let current = asker.current.as_mut()?;
         match &answer.bytes {
             Ok(_) if has_sessions && current.kind == Kind::Write && current.tag.is_none() => {

@@ -13,7 +13,6 @@ use raft_core::{
 
 use super::World;
 use super::event::{Ask, Event};
-use super::lanes::GROUP;
 use crate::network::place;
 use crate::oracle::{Check, Failure};
 use crate::script::Lane;
@@ -33,19 +32,21 @@ impl World {
 
     /// A job of the disk for snapshots. Its result is delivered when its time has come.
     pub(super) fn work_on_snapshot(&mut self, seat: usize, job: SnapshotJob) -> DiskWork {
+        let (node, group) = (self.seats[seat].id, self.group.id());
         let process = self.seats[seat].process_mut().expect("it asked for the work");
         let manager = Arc::clone(&process.snapshots);
         DiskWork::Snapshot(match job {
             SnapshotJob::Build(capture, mut source) => {
-                match manager.build(GROUP, &capture, &mut *source) {
+                match manager.build(group, &capture, &mut *source) {
                     Ok(snapshot) => {
+                        self.group.oracle.captured(node, &snapshot);
                         SnapshotWork::Captured(Box::new(capture.into_captured(snapshot)))
                     }
                     Err(_) => SnapshotWork::Captured(Box::new(capture.into_failed())),
                 }
             }
             SnapshotJob::Receive(fetch) => {
-                SnapshotWork::Opened(Box::new(manager.receive(GROUP, fetch.snapshot())), fetch)
+                SnapshotWork::Opened(Box::new(manager.receive(group, fetch.snapshot())), fetch)
             }
             SnapshotJob::Accept(chunk) => {
                 let receiver = process.fetch.as_mut().map(|fetching| &mut fetching.receiver);
@@ -64,7 +65,7 @@ impl World {
                 SnapshotWork::Fetched(fetched.map(Box::new))
             }
             SnapshotJob::Serve(ask) => {
-                SnapshotWork::Served(manager.chunk(GROUP, ask.id, ask.chunk), ask)
+                SnapshotWork::Served(manager.chunk(group, ask.id, ask.chunk), ask)
             }
         })
     }
@@ -224,9 +225,9 @@ impl World {
         process.raft.handle_applied(now, applied);
         let (covered, digest) = (last.index, process.applier.digest());
         self.narrate(seat, |_| format!("becomes the snapshot of {last}"));
-        self.oracle.restores(node, covered);
+        self.group.oracle.restores(node, covered);
         if let Some(digest) = digest {
-            self.oracle.restored_state(node, covered, digest)?;
+            self.group.oracle.restored_state(node, covered, digest)?;
         }
         for answer in answers {
             self.answer(seat, &answer)?;

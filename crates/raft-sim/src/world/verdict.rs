@@ -42,16 +42,22 @@ impl World {
     /// The order of the log explains every answer; and so does some order that an independent
     /// search finds.
     pub(super) fn judge_clients(&self) -> Check {
-        let log =
-            self.oracle.log(self.swarm.sessions, |ticket| self.attempts.get(&ticket).copied());
+        // Its clients were judged up to the fork.
+        if self.group.oracle.is_forked {
+            return Ok(());
+        }
+        let log = self
+            .group
+            .oracle
+            .log(self.swarm.sessions, |ticket| self.group.attempts.get(&ticket).copied());
         let mut machine = self.ingredients.machines.plain();
         let texts = self.ingredients.machines.texts();
-        witness_with(texts, &self.history, &log, &mut *machine)
+        witness_with(texts, &self.group.history, &log, &mut *machine)
             .map_err(|text| Failure::new("linearizability", text))?;
         self.judge_old_reads()?;
         match &self.ingredients.judge {
             Some(judge) => {
-                let judged = judge.judge(&self.history, texts);
+                let judged = judge.judge(&self.group.history, texts);
                 judged.map_err(|text| Failure::new("linearizability (search)", text))
             }
             None => Ok(()),
@@ -60,10 +66,10 @@ impl World {
 
     /// Reads that may be old were answered from a state that there was.
     fn judge_old_reads(&self) -> Check {
-        let mut reads: Vec<_> = self.old_reads.iter().collect();
+        let mut reads: Vec<_> = self.group.old_reads.iter().collect();
         reads.sort_by_key(|read| read.index);
         let mut machine = self.ingredients.machines.plain();
-        let log = self.oracle.log(self.swarm.sessions, |_| None);
+        let log = self.group.oracle.log(self.swarm.sessions, |_| None);
         let mut entries = log.iter().peekable();
         for read in reads {
             while let Some(entry) = entries.next_if(|entry| entry.id.index <= read.index) {

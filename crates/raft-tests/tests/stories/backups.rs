@@ -9,7 +9,7 @@ use raft_server::backup::BACKUPS_MAX;
 use raft_tests::{Cluster, Failure, History, Load, Outcome, Settings, eventually, run};
 
 /// Saves a backup through a member, as a file that is verified.
-async fn save(cluster: &Cluster, member: usize, name: &str) -> (String, Header) {
+pub(crate) async fn save(cluster: &Cluster, member: usize, name: &str) -> (String, Header) {
     let bytes = cluster.client(member).backup().await.unwrap();
     let (header, _) = verify(&bytes[..]).unwrap();
     assert_eq!(bytes.len() as u64, header.file_bytes());
@@ -19,7 +19,7 @@ async fn save(cluster: &Cluster, member: usize, name: &str) -> (String, Header) 
 }
 
 /// Restores a file for a member with the flags that it will be started with; gives what it said.
-async fn restore(cluster: &Cluster, member: usize, file: &str) -> String {
+pub(crate) async fn restore(cluster: &Cluster, member: usize, file: &str) -> String {
     let words = [&["restore".to_owned(), file.to_owned()], &cluster.arguments(member)[..]].concat();
     let output = run(&words, &[]).await;
     let said = [output.stdout, output.stderr].concat();
@@ -102,11 +102,25 @@ async fn a_restored_cluster_serves_a_prefix_with_all_that_was_acknowledged() {
     during.check(&client).await;
 }
 
-/// A member of the old cluster, with its old directory and the very flags of the new one, is
-/// refused by the restored members without harm; so is one that was not restored and starts with an
-/// empty directory. Restored, it belongs to them.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_were_not_restored_cannot_join() {
+async fn a_member_of_the_old_cluster_is_refused_until_it_is_restored() {
+    third_member_comes_late(Directory::Restored).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_initial_member_joins_the_restored_cluster() {
+    third_member_comes_late(Directory::Empty).await;
+}
+
+#[derive(PartialEq, Eq)]
+enum Directory {
+    Restored,
+    Empty,
+}
+
+/// A member of the old cluster, with its old directory and the very flags of the new one, is
+/// refused by the restored members without harm. With a new directory, it belongs to them.
+async fn third_member_comes_late(third: Directory) {
     let mut cluster = Cluster::of(3).await;
     for number in 0..20 {
         cluster.client(number % 3).write(&format!("k{number}"), "old").await.unwrap();
@@ -116,12 +130,10 @@ async fn members_that_were_not_restored_cannot_join() {
     let late = cluster.client(1).write("late", "old").await.unwrap();
     assert_eq!(u64::try_from(late).unwrap(), header.revision + 1);
     cluster.kill_all().await;
-    let directory = |member: usize, name: &str| {
-        let path = cluster.dir().join(format!("{name}-{member}"));
+    let restored = [0, 1, 2].map(|member| {
+        let path = cluster.dir().join(format!("restored-{member}"));
         vec![format!("--data-dir={}", path.display())]
-    };
-    let restored = [0, 1, 2].map(|member| directory(member, "restored"));
-    let empty = directory(2, "empty");
+    });
     for member in [0, 1] {
         cluster.set_flags(member, &restored[member]);
         restore(&cluster, member, &file).await;
@@ -130,26 +142,27 @@ async fn members_that_were_not_restored_cannot_join() {
     cluster.ready(0).await;
     cluster.ready(1).await;
 
-    for flags in [&[][..], &empty] {
-        cluster.set_flags(2, flags);
-        let (said, heard) = (cluster.log(2).len(), cluster.log(0).len());
-        cluster.launch(2);
-        cluster.log(2).wait_for(said, "belongs to cluster").await;
-        cluster.log(0).wait_for(heard, "belongs to cluster").await;
-        for member in [0, 1] {
-            let client = cluster.client(member);
-            client.write("k0", "new").await.unwrap();
-            assert_eq!(client.read("late").await.unwrap(), None, "what the old ones know later");
-        }
-        assert!(cluster.client(2).write("k0", "stray").await.is_err());
-        cluster.kill(2).await;
+    let (said, heard) = (cluster.log(2).len(), cluster.log(0).len());
+    cluster.launch(2);
+    cluster.log(2).wait_for(said, "belongs to cluster").await;
+    cluster.log(0).wait_for(heard, "belongs to cluster").await;
+    for member in [0, 1] {
+        let client = cluster.client(member);
+        client.write("k0", "new").await.unwrap();
+        assert_eq!(client.read("late").await.unwrap(), None, "what the old ones know later");
     }
+    assert!(cluster.client(2).write("k0", "stray").await.is_err());
+    cluster.kill(2).await;
+
     cluster.set_flags(2, &restored[2]);
-    restore(&cluster, 2, &file).await;
+    if third == Directory::Restored {
+        restore(&cluster, 2, &file).await;
+    }
     cluster.restart(2).await;
     let client = cluster.client(2);
     assert_eq!(client.read("k0").await.unwrap().as_deref(), Some("new"));
     assert_eq!(client.read("k19").await.unwrap().as_deref(), Some("old"));
+    assert_eq!(client.read("late").await.unwrap(), None);
     eventually("it has what was written without it", || async {
         let local = client.read_local("k0").await?;
         let is_there = local.as_deref() == Some("new");

@@ -38,7 +38,7 @@ fn a_member_starts_with_the_settings_of_the_service() {
         .filter_map(|line| line.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.trim_matches('"').to_owned()))
         .collect();
-    assert_eq!(variables.len(), 8);
+    assert_eq!(variables.len(), 9);
     let environment: Vec<(String, String)> = variables.into_iter().collect();
     let config = Config::parse(&[], &environment).unwrap();
     assert_eq!(config.data_dir.to_str(), Some("/var/lib/raftd/n1"));

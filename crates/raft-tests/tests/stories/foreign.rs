@@ -3,39 +3,49 @@
 
 use raft_tests::{Cluster, Load, Settings, eventually, run};
 
-/// A data directory belongs to one member of one cluster. Started as a member of another cluster,
-/// or as one of several others, it is refused, and both are named.
+/// A data directory belongs to one member. Started as another member of its cluster, it is refused,
+/// and both are named.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_of_another_member_or_cluster_is_refused() {
-    let mut cluster = Cluster::of(1).await;
+async fn the_disk_of_another_member_is_refused() {
+    let mut cluster = Cluster::of(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
-    let answer = cluster.client(0).read_all("k", false).await.unwrap();
-    let header = answer.header.unwrap();
-    assert_eq!(cluster.stop(0).await.code(), Some(0));
+    cluster.kill(0).await;
+    cluster.kill(1).await;
 
-    let other_cluster = "--initial-cluster-token=another".to_owned();
-    let url = format!("http://127.0.0.1:{}", cluster.ports().peer(1));
-    let other_member = [
-        format!("--initial-advertise-peer-urls={url}"),
-        format!("--initial-cluster=n1={url},n2={}", cluster.peer_url(0)),
-    ];
-    for flags in [&[other_cluster][..], &other_member[..]] {
-        let arguments = [&cluster.arguments(0)[..], flags].concat();
+    let disk = format!("--data-dir={}", cluster.data_dir(0).display());
+    for token in ["stories", "another"] {
+        let flags = [disk.clone(), format!("--initial-cluster-token={token}")];
+        let arguments = [&cluster.arguments(1)[..], &flags].concat();
         let config = raft_server::config::Config::parse(&arguments, &[]).unwrap();
         let output = run(&arguments, &[]).await;
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.contains("this disk belongs to"), "{said}");
-        for id in [header.cluster_id, config.cluster_id()] {
+        for id in [cluster.cluster_id(0), config.cluster_id()] {
             assert!(said.contains(&format!("{id:x}")), "{id:x} is not named: {said}");
         }
-        for id in [header.member_id, config.member_id().get()] {
+        for id in [cluster.member_id(0), config.member_id().get()] {
             let named = said.contains(&format!("{id:x}")) || said.contains(&format!("{id}"));
             assert!(named, "member {id:x} is not named: {said}");
         }
     }
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
+}
+
+/// The `--initial-…` flags count only for an empty directory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_keeps_its_ids_and_data_under_another_token() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    let before = (cluster.cluster_id(0), cluster.member_id(0));
+    assert_eq!(cluster.stop(0).await.code(), Some(0));
+    cluster.set_flags(0, &["--initial-cluster-token=another".to_owned()]);
+    cluster.restart(0).await;
+    let answer = cluster.client(0).read_all("k", false).await.unwrap();
+    let header = answer.header.unwrap();
+    assert_eq!((header.cluster_id, header.member_id), before);
+    assert_eq!(answer.kvs.len(), 1);
 }
 
 /// At the address of the third member of one cluster stands a member of another. Each refuses the

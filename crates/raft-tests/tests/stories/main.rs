@@ -21,6 +21,7 @@ mod examples;
 mod files;
 mod flags;
 mod foreign;
+mod identity;
 mod json;
 mod kv;
 mod kv_errors;

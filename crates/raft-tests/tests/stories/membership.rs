@@ -251,7 +251,7 @@ async fn a_member_that_finds_no_cluster_asks_on() {
 }
 
 /// A member moves while it is down: its peer URL is updated, and it comes back there under its old
-/// id, with its data directory and receives later writes.
+/// id, with its data directory and still with `--initial-cluster-state=new`, and gets later writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_url_is_updated() {
     let mut cluster = Cluster::of(3).await;
@@ -269,17 +269,11 @@ async fn a_peer_url_is_updated() {
 
     let others = others.map(|other| format!("{}={}", cluster.name(other), cluster.peer_url(other)));
     let name = cluster.name(place);
-    let mut flags = vec![
+    let flags = [
         format!("--listen-peer-urls={url}"),
         format!("--initial-advertise-peer-urls={url}"),
         format!("--initial-cluster={name}={url},{}", others.join(",")),
     ];
-    cluster.set_flags(place, &flags);
-    let refused = raft_tests::run(&cluster.arguments(place), &[]).await;
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(said.contains("add --initial-cluster-state=existing"), "{said}");
-
-    flags.push("--initial-cluster-state=existing".to_owned());
     cluster.set_flags(place, &flags);
     cluster.restart(place).await;
     let moved = cluster.client(place);

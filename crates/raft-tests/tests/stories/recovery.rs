@@ -35,7 +35,7 @@ async fn survey(cluster: &Cluster, member: usize) -> String {
 const FORGET: &str = "--unsafe-forget-lost-members";
 
 /// Goes on with what a member has; gives its new directory.
-async fn go_on(cluster: &mut Cluster, member: usize, words: &[String]) -> PathBuf {
+pub(crate) async fn go_on(cluster: &mut Cluster, member: usize, words: &[String]) -> PathBuf {
     let to = cluster.dir().join(format!("recovered-{member}"));
     let to_flag = format!("--to={}", to.display());
     let words = [&[data_dir(cluster, member), to_flag, FORGET.to_owned()], words].concat();

@@ -85,7 +85,7 @@ impl Leader {
         if common.is_changing() {
             return Err(ChangeError::InProgress { id: present.id() });
         }
-        if request.expected.is_some_and(|expected| expected != present.id()) {
+        if request.expected.is_some_and(|expected| !present.is_unchanged_since(expected)) {
             return Err(ChangeError::Stale { current: present.id() });
         }
         let target = present.changed(&request.changes, |node| self.observed(node))?;
@@ -105,8 +105,9 @@ impl Leader {
     }
 
     fn is_in_contact(&self, common: &ServerState, node: NodeId) -> bool {
-        node == common.me.node
-            || self.progress.get(&node).is_some_and(|progress| progress.is_recently_active(common))
+        let counts =
+            |progress: &Progress| progress.is_recently_active(common) && progress.counts(common);
+        node == common.me.node || self.progress.get(&node).is_some_and(counts)
     }
 
     fn check_contact(&self, common: &ServerState, target: &Membership) -> Result<(), ChangeError> {
@@ -114,7 +115,8 @@ impl Leader {
             return Ok(());
         }
         let voters = target.voters().iter();
-        let in_contact = voters.filter(|node| self.is_in_contact(common, **node)).count();
+        let recorded = voters.filter(|node| !target.awaits_record(**node));
+        let in_contact = recorded.filter(|node| self.is_in_contact(common, **node)).count();
         let needed = quorum::majority(target.voters().len());
         if in_contact < needed {
             // Right after an election it is unknown which voters will answer.
@@ -153,7 +155,9 @@ impl Leader {
         ticket: Option<Ticket>,
     ) -> EntryId {
         let before = common.membership.clone();
-        let id = self.append(common, Payload::membership(next), ticket);
+        let mut next = next.clone();
+        next.restates = None;
+        let id = self.append(common, Payload::membership(&next), ticket);
         common.adopt_membership(out);
         let has_new_disk = |(node, member): (&NodeId, &Member)| {
             let is_new = match before.members().get(node) {
@@ -221,30 +225,60 @@ impl Leader {
             progress.update_catch_up_round(common);
         }
         let waits = self.changes.retry_at.is_some_and(|at| common.now < at);
-        // The target of a transfer has all entries. With one more, the other voters would refuse
-        // it.
-        let is_leaving = self.transfer.is_some();
-        if waits || is_leaving || common.is_changing() || common.commit_index() < self.term_start {
-            return;
-        }
-        if common.config.record_incarnations && self.record(common, out) {
+        if !self.may_change(common)
+            || common.config.record_incarnations && self.record(common, out)
+            || waits
+        {
             return;
         }
         self.promote(common, out);
     }
 
+    /// Whether the leader may begin a change of its own.
+    fn may_change(&self, common: &ServerState) -> bool {
+        // The target of a transfer has all entries. With one more, the other voters would refuse
+        // it.
+        self.transfer.is_none() && !common.is_changing() && common.commit_index() >= self.term_start
+    }
+
+    /// A voter that was not there when the group was founded has acknowledged entries. The group
+    /// has no spare voter until it is recorded, so that does not wait for a heartbeat.
+    pub(super) fn record_late_founder(
+        &mut self,
+        common: &mut ServerState,
+        out: &mut Outbox,
+        node: NodeId,
+    ) {
+        let membership = &common.membership;
+        if membership.awaits_record(node) && membership.is_voter(node) && self.may_change(common) {
+            self.record(common, out);
+        }
+    }
+
     /// Records the observed incarnations of voters: from now on messages of another disk under the
-    /// same id are refused.
+    /// same id are refused. Gives a group of version 0.1 its history once all members can read it.
     fn record(&mut self, common: &mut ServerState, out: &mut Outbox) -> bool {
         let mut next = common.membership.clone();
         for node in common.membership.voters() {
             let observed = if *node == common.me.node {
                 Some(common.me.incarnation)
             } else {
-                self.observed(*node)
+                // A replica votes only once it has been admitted, which its entries prove.
+                let has_entries = |it: &Progress| it.match_index() > Index::ZERO;
+                let is_admitted =
+                    !common.compares() || self.progress.get(node).is_some_and(has_entries);
+                self.observed(*node).filter(|_| is_admitted)
             };
             let member = next.members.get_mut(node).expect("a voter is a member");
             member.incarnation = member.incarnation.or(observed);
+        }
+        let knows_all = next.voters().iter().all(|node| next.recorded(*node).is_some());
+        if next.history.is_none()
+            && knows_all
+            && common.accepts_history()
+            && common.all_accept_history(out)
+        {
+            next.history = Some(common.new_history());
         }
         let is_news = next != common.membership;
         if is_news {

@@ -12,6 +12,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use crate::identity::report::Readmission;
 use crate::log::Cached;
 use crate::server_state::ServerState;
 use crate::{
@@ -60,6 +61,10 @@ pub(crate) struct Progress {
     round_offered: Round,
     /// The last entry of the snapshot that was offered, while one is being installed.
     offered: Index,
+    /// Whether the follower has not been sent the leader's report yet.
+    is_new: bool,
+    /// Set if the disk of the follower went back.
+    pub(super) readmission: Option<Readmission>,
 }
 
 /// What was out at a heartbeat, to see at the next whether it arrived.
@@ -139,6 +144,8 @@ impl Progress {
             watch: None,
             round_offered: Round::ZERO,
             offered: Index::ZERO,
+            is_new: true,
+            readmission: None,
         }
     }
 
@@ -295,7 +302,7 @@ impl Progress {
         if self.loading {
             return Step::Wait;
         }
-        let last = log.last().index;
+        let last = log.released();
         // A probe counts as well: a follower that never answers is not sent the whole log.
         let entries = self.next_index.since(self.match_index.next());
         let fits = self.in_flight_bytes < context.inflight_bytes_max
@@ -430,9 +437,10 @@ impl Progress {
     /// Whether this answer shows, for the first time, that the follower no longer has what it had
     /// acknowledged: it rejects a request that was sent after the acknowledgement had arrived.
     pub(crate) fn has_lost(&mut self, round: Round, rejected: Index) -> bool {
-        let loses = rejected <= self.match_index && round > self.matched_in && !self.lost;
-        self.lost |= loses;
-        loses
+        let loses = rejected <= self.match_index && round > self.matched_in;
+        // A machine that went back with its memory still has its session, and asks for no report.
+        self.is_new |= loses;
+        loses && !core::mem::replace(&mut self.lost, true)
     }
 
     /// `match_index` grew while this was the leader's newest round.
@@ -521,6 +529,27 @@ impl Progress {
         };
         self.accepted = self.accepted.min(rejected.prev()).max(self.match_index);
         self.probe_from(from.index.max(self.match_index).next());
+    }
+
+    /// Whether the session is new; `true` only once.
+    pub(super) fn take_is_new(&mut self) -> bool {
+        core::mem::take(&mut self.is_new)
+    }
+
+    /// The follower dropped what was out, because it had not compared the logs yet.
+    pub(super) fn send_again(&mut self) {
+        match self.mode {
+            // The next probe shows where the logs match.
+            ProgressMode::Probe => {
+                self.paused = false;
+                self.forget_in_flight();
+            }
+            ProgressMode::Replicate => {
+                self.accepted = self.match_index;
+                self.probe_from(self.match_index.next());
+            }
+            ProgressMode::Snapshot => {}
+        }
     }
 
     /// The connection broke: what was out may be lost.

@@ -23,7 +23,7 @@ async function look() {
   const answer = await fetch("/console/state", { headers, signal: AbortSignal.timeout(PATIENCE) });
   const state = await answer.json();
   if (answer.status === 401 || answer.status === 403) return askWho();
-  if (!answer.ok) throw new Error(state.error);
+  if (!answer.ok) throw Object.assign(new Error(state.error), { trouble: state.trouble });
   at("sign-in").hidden = true;
   at("cluster").hidden = false;
   latest = understood(state);
@@ -39,7 +39,7 @@ function understood(state) {
     const view = state.views[member.id];
     const error = (view?.error ?? "not asked yet").replace(/ \(os error \d+\)$/, "");
     return { ...member, name: member.name || member.id.slice(0, 6), view: view?.role ? view : null,
-      error: error[0].toLowerCase() + error.slice(1) };
+      trouble: view?.trouble, error: error[0].toLowerCase() + error.slice(1) };
   });
   members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const reached = members.filter((member) => member.view);
@@ -64,9 +64,9 @@ function understood(state) {
 
 function draw() {
   const now = heardAt;
-  const { head, trouble, wait, means } = situation(latest);
+  const { head, trouble, reported, wait, means } = situation(latest);
   tell(at("headline"), head, { trouble, wait });
-  tell(at("situation"), means);
+  tell(at("situation"), means, { reported });
   at("cluster").dataset.phase = latest.leader ? "led" : "leaderless";
   document.title = `${head} raftd`;
   drawRate(now);
@@ -133,7 +133,9 @@ function lost(error) {
   const place = at("lost");
   const since = heardAt ? `since ${clock(heardAt)}; the page shows that time` : "";
   const served = latest?.members.find((member) => member.id === latest.from)?.name ?? "This member";
-  place.textContent = `${served} does not answer ${since}. Retrying. `;
+  place.textContent = error.trouble ? `${served} serves nothing${since && ` ${since}`}. It reports: ${error.trouble}. `
+    : `${served} does not answer ${since}. Retrying. `;
+  place.dataset.trouble = error.trouble ?? "";
   place.title = String(error);
   const others = latest?.members.filter((member) => member.id !== latest.from && member.client_urls.length) ?? [];
   for (const other of others) {
@@ -152,7 +154,7 @@ for (;;) {
     at("lost").hidden = true;
     at("cluster").classList.remove("old");
   } catch (error) {
-    if (at("lost").hidden || !heardAt) lost(error);
+    if (at("lost").hidden || !heardAt || at("lost").dataset.trouble !== (error.trouble ?? "")) lost(error);
   }
   await new Promise((wake) => setTimeout(wake, PAUSE));
 }

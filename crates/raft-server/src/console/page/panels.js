@@ -78,7 +78,7 @@ export function drawSnapshots(cluster) {
     line.append(made("b", name));
     lines.push(line);
     if (!view) {
-      line.append(made("span", "not reached", "empty"));
+      line.append(made("span", member.trouble ? "serves nothing" : "not reached", "empty"));
       continue;
     }
     if (member.fetch) {

@@ -85,7 +85,8 @@ function draw(row, member, leader) {
   const view = member.view;
   row.dataset.role = view?.role ?? "gone";
   row.querySelector("h3").textContent = member.name;
-  const role = view ? `${view.role}, term ${count(view.term)}` : `not reached: ${member.error}`;
+  const role = view ? `${view.role}, term ${count(view.term)}`
+    : member.trouble ? "serves nothing" : `not reached: ${member.error}`;
   row.querySelector(".member p").textContent = role;
   drawFlight(row, member, leader);
   // The last known state of an unreachable member stays, without colour.

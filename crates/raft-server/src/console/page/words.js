@@ -34,7 +34,8 @@ const verb = (names, one, many) => `${list(names)} ${names.length === 1 ? one : 
 export function situation(cluster) {
   const { members, leader, quorums } = cluster;
   const named = (wanted) => members.filter(wanted).map((member) => member.name);
-  const gone = named((member) => !member.view);
+  const gone = named((member) => !member.view && !member.trouble);
+  const out = named((member) => member.trouble);
   const late = named((member) => member.isBehind);
   const others = named((member) => member.view && member !== leader && !member.isBehind);
   const asking = named((member) => member.view?.role.endsWith("candidate"));
@@ -42,10 +43,14 @@ export function situation(cluster) {
     .map((has) => named((member) => member.view && has(member.view)));
   const trouble = [
     gone.length && `${list(gone)} cannot be reached.`,
+    out.length && `${verb(out, "serves", "serve")} nothing.`,
     full.length && `The store of ${list(full)} is full.`,
     noRoom.length && `The disk of ${list(noRoom)} is nearly full.`,
     wrong.length && `The data of ${list(wrong)} is not that of the others.`,
   ].filter(Boolean).join(" ");
+  // Members word their troubles themselves, each with its remedy.
+  const reported = members
+    .flatMap(({ name, view, trouble }) => (trouble ? [trouble] : view?.troubles ?? []).map((sentence) => `${name} reports: ${sentence}.`)).join("\n");
   const wait = late.length ? `${verb(late, "is", "are")} catching up.` : "";
   let head = "No leader.";
   if (leader) {
@@ -62,7 +67,7 @@ export function situation(cluster) {
     : full.length ? "Only reads and deletions are possible: delete keys and compact the history, or raise the quota."
     : spare === 0 ? "No further member may fail."
       : `${spelled(spare)} more may fail.`;
-  return { head, trouble, wait, means: `Term ${count(cluster.term)}. ${means}` };
+  return { head, trouble, reported, wait, means: `Term ${count(cluster.term)}. ${means}` };
 }
 
 const WHY = {

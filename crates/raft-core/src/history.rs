@@ -1,0 +1,127 @@
+//! `History`: which log a group continues, and which leaders wrote it.
+//!
+//! Raft compares logs by index and term. That is enough only while no disk forgets: a group that is
+//! founded twice, or whose disks go back to older copies, uses the same terms again. So the first
+//! leader draws an id for the whole log, and each leader draws a number for its own entries.
+//!
+//! Read next: `identity.rs`, where replicas compare their histories.
+
+use alloc::vec::Vec;
+
+use crate::{EntryId, HistoryId, Index};
+
+/// The identity of a log. Every membership carries it, so it is in the log and in each snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct History {
+    pub(crate) id: HistoryId,
+    pub(crate) since: EntryId,
+    pub(crate) began_at: u64,
+    /// The newest leaderships, ascending.
+    pub(crate) leaderships: Vec<Leadership>,
+}
+
+/// The entries of one leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Leadership {
+    pub(crate) first: EntryId,
+    /// A random number, which differs if a term is used twice.
+    pub(crate) nonce: u32,
+}
+
+impl History {
+    /// A history remembers so many leaders. A replica that missed more is compared only by the
+    /// entries that the leader still has.
+    pub const LEADERSHIPS_MAX: usize = 32;
+
+    /// The random id of the log, or the checksum of the backup that it begins with.
+    pub const fn id(&self) -> HistoryId {
+        self.id
+    }
+
+    /// The entry that introduced the id. It is the first one, unless the group is older than ids.
+    pub const fn since(&self) -> EntryId {
+        self.since
+    }
+
+    /// When the id was drawn, in seconds since 1970. Zero if that is unknown, as for a backup.
+    pub const fn began_at(&self) -> u64 {
+        self.began_at
+    }
+
+    /// The history after one more leader has begun.
+    pub(crate) fn continued_by(&self, leadership: Leadership) -> Self {
+        let forgotten = (self.leaderships.len() + 1).saturating_sub(Self::LEADERSHIPS_MAX);
+        let kept = self.leaderships[forgotten..].iter().copied();
+        Self { leaderships: kept.chain([leadership]).collect(), ..*self }
+    }
+
+    /// The id without the leaders.
+    pub(crate) const fn name_only(&self) -> Self {
+        Self { leaderships: Vec::new(), ..*self }
+    }
+
+    /// Whether a leader began with this entry.
+    pub(crate) fn has_leadership(&self, first: EntryId) -> bool {
+        self.leaderships.iter().any(|leadership| leadership.first == first)
+    }
+
+    /// Whether this history and `other` cannot be one log, given that `other` would have to hold
+    /// the entry `committed`.
+    pub(crate) fn contradicts(&self, other: &Self, committed: EntryId) -> bool {
+        let is_used_twice = |ours: &Leadership| {
+            let same_term = |theirs: &&Leadership| theirs.first.term == ours.first.term;
+            other.leaderships.iter().find(same_term).is_some_and(|theirs| theirs != ours)
+        };
+        self.leaderships.iter().any(is_used_twice) || other.lacks(committed)
+    }
+
+    /// Whether the log of this history certainly has another entry in the place of this one.
+    pub(crate) fn lacks(&self, entry: EntryId) -> bool {
+        let mut firsts = self.leaderships.iter().map(|leadership| leadership.first);
+        match firsts.clone().rfind(|first| first.index <= entry.index) {
+            Some(first) => first.term != entry.term,
+            // Terms never fall, so a later entry cannot have an earlier term.
+            None => entry.index > Index::ZERO && firsts.any(|first| first.term < entry.term),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Term;
+
+    fn id(index: u64, term: u64) -> EntryId {
+        EntryId::new(Term::new(term), Index::new(index))
+    }
+
+    fn history(leaders: &[(u64, u64, u32)]) -> History {
+        let (since, leaderships) = (id(1, 1), Vec::new());
+        let begun = History { id: HistoryId::new(7), since, began_at: 0, leaderships };
+        leaders.iter().fold(begun, |history, (index, term, nonce)| {
+            history.continued_by(Leadership { first: id(*index, *term), nonce: *nonce })
+        })
+    }
+
+    #[test]
+    fn a_leader_may_replace_entries_only_above_the_committed_one() {
+        let (ours, theirs) = (history(&[(1, 1, 5)]), history(&[(1, 1, 5), (9, 2, 6)]));
+        assert!(!ours.contradicts(&theirs, id(8, 1)));
+        assert!(ours.contradicts(&theirs, id(9, 1)));
+    }
+
+    #[test]
+    fn a_term_that_was_used_twice_is_a_contradiction_although_all_entry_ids_match() {
+        let [ours, theirs] = [6, 7].map(|nonce| history(&[(1, 1, 5), (9, 2, nonce)]));
+        assert!(ours.contradicts(&theirs, id(3, 1)));
+    }
+
+    #[test]
+    fn a_history_forgets_the_oldest_leaders_and_accuses_no_entry_of_theirs() {
+        let leaders: Vec<_> = (1..=40).map(|term| (10 * term, term, 1)).collect();
+        let (ours, theirs) = (history(&leaders[..2]), history(&leaders));
+        assert_eq!(theirs.leaderships.len(), History::LEADERSHIPS_MAX);
+        assert!(!ours.contradicts(&theirs, id(25, 2)));
+        assert!(ours.contradicts(&theirs, id(25, 12)), "their entry 90 is of term 9");
+    }
+}

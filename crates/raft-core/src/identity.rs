@@ -1,0 +1,514 @@
+//! Who a replica is: whether it founds its group or joins it, whose log it may take, and whether it
+//! was removed. `docs/DESIGN.md` has each rule with its reason.
+//!
+//! Raft assumes that no node forgets and that a group has one log. Replicas check both by asking
+//! each other for a [`Report`]:
+//!
+//! * `founding.rs`: an empty initial member asks before it begins a log.
+//! * `leader.rs`: a follower compares its log with that of a leader before it takes entries.
+//! * `removal.rs`: a replica finds out that it was removed.
+//! * `trouble.rs`: what the operator has to know.
+//!
+//! What a replica must remember about itself is its *note*: a [`Base::Created`] whose id is the
+//! floor of the replica.
+//!
+//! [`Base::Created`]: crate::Base::Created
+
+mod founding;
+mod leader;
+mod removal;
+pub(crate) mod report;
+mod trouble;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+
+pub use self::founding::Founding;
+pub use self::trouble::{Extent, Trouble};
+
+use self::founding::Founder;
+use self::removal::Removal;
+use self::report::{Offer, Report};
+use crate::membership::Standing;
+use crate::outbox::Outbox;
+use crate::server_state::ServerState;
+use crate::{
+    Body, EntryId, Epoch, FetchEntry, History, Incarnation, Index, Membership, Message, NodeId,
+    Peer, Restored, SnapshotMeta, Term, Time,
+};
+
+/// What a replica knows about itself and its peers, beyond Figure 2.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    /// The replica votes as if its log reached this entry, and does not campaign before it does. It
+    /// is zero for a founder.
+    floor: EntryId,
+    standing: Standing,
+    /// The history that admitted this replica, whose log may not reach that far yet.
+    admitted_by: Option<Arc<History>>,
+    /// Whether the disk has a term but nothing else: this node was in the group before.
+    has_returned: bool,
+    /// The note has changed, and no write has taken it yet.
+    is_note_due: bool,
+    /// Questions carry this random number, so that their answers are known to be newer than this
+    /// process.
+    nonce: Term,
+    session: Option<Session>,
+    /// The entry whose commit readmits this replica after its disk went back.
+    readmitted_by: Option<EntryId>,
+    known: BTreeMap<NodeId, Known>,
+    asked_at: BTreeMap<NodeId, Time>,
+    /// Peers that showed data without a report, as earlier versions and refused handshakes do.
+    showed_data: BTreeSet<NodeId>,
+    /// When this replica last asked all of its peers.
+    inquired_at: Option<Time>,
+    /// When this replica asks the peers with other data again, which may have been mended.
+    recheck_at: Option<Time>,
+    founder: Founder,
+    removal: Removal,
+}
+
+/// A leader whose log this replica has compared with its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Session {
+    leader: Peer,
+    term: Term,
+    /// A leader of an earlier version names none.
+    epoch: Option<Epoch>,
+}
+
+/// The last report of a peer.
+#[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+struct Known {
+    incarnation: Incarnation,
+    heard_at: Time,
+    term: Term,
+    extent: Extent,
+    /// Whether the peer answered a question of this process, and has not lost its connection since.
+    is_current: bool,
+    /// Whether the peer reads memberships with a history, and wants them.
+    accepts_history: bool,
+    /// Whether the peer is an initial member that had nothing from a leader after this process began.
+    may_found: bool,
+    /// The disk that the peer's membership records for this node.
+    records: Option<Incarnation>,
+    /// Whether the peer's membership makes this node a voter.
+    counts_on_me: bool,
+    is_foreign: bool,
+    has_diverged: bool,
+    lacks_quorum: bool,
+}
+
+impl Known {
+    const fn has_other_data(&self) -> bool {
+        self.is_foreign || self.has_diverged
+    }
+}
+
+/// A peer with other data is asked again after so many election timeouts.
+const RECHECK_TIMEOUTS: u32 = 2;
+
+/// Reports of nodes outside the membership are forgotten beyond this number of peers.
+const KNOWN_MAX: usize = 128;
+
+impl Replica {
+    pub(crate) fn new(restored: &Restored, nonce: u64, now: Time) -> Self {
+        let note = restored.created.as_ref();
+        let is_empty = note.is_none() && restored.last == EntryId::ZERO;
+        Self {
+            floor: restored.floor(),
+            standing: note.map_or(Standing::Sound, |note| note.standing),
+            admitted_by: note.and_then(|note| note.history.clone()),
+            has_returned: is_empty && restored.hard_state.term > Term::ZERO,
+            is_note_due: false,
+            nonce: Term::new(nonce | 1),
+            session: None,
+            readmitted_by: None,
+            known: BTreeMap::new(),
+            asked_at: BTreeMap::new(),
+            showed_data: BTreeSet::new(),
+            inquired_at: None,
+            recheck_at: None,
+            founder: Founder::new(now),
+            removal: Removal::default(),
+        }
+    }
+
+    pub(crate) const fn is_note_due(&self) -> bool {
+        self.is_note_due
+    }
+
+    /// Whether this replica holds committed entries that its group has lost.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.standing == Standing::Diverged
+    }
+
+    pub(crate) fn is_set_back(&self) -> bool {
+        self.standing == Standing::SetBack
+    }
+
+    /// The peer may come back as another version.
+    pub(crate) fn on_unreachable(&mut self, peer: NodeId, now: Time) {
+        if let Some(known) = self.known.get_mut(&peer) {
+            known.is_current = false;
+        }
+        // The loss of a leader begins a usual election, which needs no questions.
+        if self.session.is_some_and(|session| session.leader.node == peer) {
+            self.inquired_at.get_or_insert(now);
+        }
+    }
+
+    /// A leader refused the disk of this node, so the group exists.
+    pub(crate) fn on_refused(&mut self, by: NodeId) {
+        self.showed_data.insert(by);
+    }
+
+    fn of(&self, peer: Peer) -> Option<&Known> {
+        self.known.get(&peer.node).filter(|known| known.incarnation == peer.incarnation)
+    }
+}
+
+impl ServerState {
+    /// Whether this replica compares histories. Otherwise it behaves as version 0.1 did.
+    pub(crate) fn compares(&self) -> bool {
+        self.config.founding.is_some() || self.history().is_some()
+    }
+
+    /// Whether this node, as a leader, gives its group a history.
+    pub(crate) fn accepts_history(&self) -> bool {
+        let config = &self.config;
+        config.founding.is_some() && config.record_incarnations && !config.allows_downgrade
+    }
+
+    fn history(&self) -> Option<&Arc<History>> {
+        self.membership.history.as_ref().or(self.replica.admitted_by.as_ref())
+    }
+
+    /// Whether the history of this replica is committed. Before that, a leader may replace it.
+    fn is_bound(&self) -> bool {
+        let is_committed = |history: &Arc<History>| history.since.index <= self.commit_index();
+        self.replica.admitted_by.is_some() || self.history().is_some_and(is_committed)
+    }
+
+    /// Whether this replica has no entry, and no leader has admitted it.
+    fn is_empty(&self) -> bool {
+        self.log.last() == EntryId::ZERO && self.replica.floor == EntryId::ZERO
+    }
+
+    /// The entry that the first leader finds in the log: that of a backup, or none.
+    fn origin(&self) -> EntryId {
+        let restored = self.membership.history().filter(|_| self.membership.id() == EntryId::ZERO);
+        restored.map_or(EntryId::ZERO, History::since)
+    }
+
+    /// Whether this replica has nothing from any leader: it is empty, or was just restored.
+    fn is_unled(&self) -> bool {
+        self.log.last() == self.origin() && self.replica.floor == EntryId::ZERO
+    }
+
+    /// The last entry that is known to be committed.
+    pub(crate) fn committed(&self) -> EntryId {
+        let index = self.commit_index();
+        EntryId::new(self.log.term_at(index).unwrap_or_default(), index)
+    }
+
+    /// Whether this replica knows all that it once promised, and may therefore campaign.
+    pub(crate) fn has_voice(&self) -> bool {
+        self.replica.standing == Standing::Sound
+            && self.log.last() >= self.replica.floor
+            && (!self.is_unled() || self.may_found())
+    }
+
+    /// Whether this replica may vote for a candidate whose log ends with `last`, as far as its own
+    /// past is concerned.
+    pub(crate) fn may_vote(&self, candidate: NodeId, last: EntryId) -> bool {
+        let is_counted_on = || {
+            let known = self.replica.known.get(&candidate);
+            known.is_some_and(|it| it.counts_on_me && it.records == Some(self.me.incarnation))
+        };
+        self.replica.standing == Standing::Sound
+            && last >= self.replica.floor
+            && (!self.is_unled() || self.may_found() || is_counted_on())
+    }
+
+    /// Whether a message may reach the protocol. If its sender is not known well enough, this
+    /// replica drops the message and asks; Raft sends everything again.
+    pub(crate) fn screen(&mut self, out: &mut Outbox, message: &Message) -> bool {
+        let Message { from, term, epoch, body, .. } = message;
+        let is_trusted = match body {
+            _ if self.replica.has_diverged() => false,
+            Body::AppendEntries(_) | Body::InstallSnapshot(_) if *term >= self.term() => {
+                self.follows(*from, (*term, *epoch), body)
+            }
+            // A follower answers only a leader that it has compared itself with.
+            Body::AppendEntriesResponse(_) | Body::InstallSnapshotResponse(_)
+                if *term <= self.term() =>
+            {
+                true
+            }
+            _ => self.is_of_our_history(*from),
+        };
+        self.note_signs_of_data(message);
+        if self.replica.recheck_at.is_some_and(|at| self.now >= at) {
+            self.recheck(out);
+        }
+        if !is_trusted {
+            mark!("sender-unknown");
+            out.dropped("history not compared");
+            self.ask_for_report(out, from.node);
+        }
+        is_trusted
+    }
+
+    /// A follower hears from no other follower by itself, so its alarm would outlast the remedy.
+    #[cold]
+    fn recheck(&mut self, out: &mut Outbox) {
+        let mut peers = self.peers();
+        peers.retain(|peer| self.replica.known.get(peer).is_some_and(Known::has_other_data));
+        let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
+        self.replica.recheck_at = (!peers.is_empty()).then_some(next);
+        peers.into_iter().for_each(|peer| self.ask_for_report(out, peer));
+    }
+
+    fn is_of_our_history(&self, peer: Peer) -> bool {
+        let is_recorded = || self.membership.recorded(peer.node) == Some(peer.incarnation);
+        match self.replica.of(peer) {
+            Some(known) => !known.is_foreign,
+            None => !self.compares() || is_recorded(),
+        }
+    }
+
+    /// Asks a peer for its report and sends it ours, at most twice in a heartbeat interval.
+    pub(crate) fn ask_for_report(&mut self, out: &mut Outbox, to: NodeId) {
+        let (now, pause) = (self.now, self.config.heartbeat_interval / 2);
+        self.replica.asked_at.retain(|_, at| now.since(*at) < pause);
+        if self.replica.asked_at.contains_key(&to) {
+            return;
+        }
+        self.replica.asked_at.insert(to, now);
+        self.send_report(out, to, Term::ZERO, None);
+        let question = FetchEntry { id: EntryId::new(self.replica.nonce, Index::ZERO) };
+        self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(question));
+    }
+
+    /// Asks all peers, because this replica has heard no leader for a while. They may know why.
+    pub(crate) fn inquire(&mut self, out: &mut Outbox) {
+        let patience = self.config.election_timeout_max;
+        // One timeout after a leader was heard is a usual election, which needs no questions.
+        let since = self.replica.inquired_at.max(self.heard_leader);
+        if self.compares() && since.is_none_or(|since| self.now.since(since) >= patience) {
+            self.replica.inquired_at = Some(self.now);
+            self.peers().into_iter().for_each(|peer| self.ask_for_report(out, peer));
+        }
+    }
+
+    /// Sends the report of this replica, as the answer to the question with this nonce or, with
+    /// zero, unasked. A leader adds its offer to the receiver.
+    pub(crate) fn send_report(
+        &self,
+        out: &mut Outbox,
+        to: NodeId,
+        nonce: Term,
+        offer: Option<(Epoch, Offer)>,
+    ) {
+        let settled = self.log.membership_at(self.commit_index()).filter(|it| !it.is_empty());
+        let mut membership = self.membership.clone();
+        membership.history = self.history().cloned();
+        let report = Report {
+            term: self.term(),
+            committed: self.committed(),
+            last: self.log.last(),
+            membership,
+            standing: self.replica.standing,
+            nonce: self.replica.nonce,
+            is_bound: self.is_bound(),
+            accepts_history: self.accepts_history(),
+            may_found: self.is_unled() && !self.membership.is_empty(),
+            lacks_quorum: self.lost_voters().is_some(),
+            takes_you_for_foreign: self.replica.known.get(&to).is_some_and(|it| it.is_foreign),
+            lists_you: settled.map(|settled| settled.members().contains_key(&to)),
+            offer: offer.map(|(_, offer)| offer),
+        };
+        let epoch = offer.map_or(Epoch::ZERO, |(epoch, _)| epoch);
+        self.send_termless(out, to, epoch, report.into_body(nonce));
+    }
+
+    /// Questions and reports have term zero, so that they depose no leader of another history or an
+    /// earlier version.
+    fn send_termless(&self, out: &mut Outbox, to: NodeId, epoch: Epoch, body: Body) {
+        out.message(Message { from: self.me, to, term: Term::ZERO, epoch, body });
+    }
+
+    /// Notes the report of a peer. Returns whether the peer is a leader that this replica follows
+    /// from now on.
+    pub(crate) fn on_report(
+        &mut self,
+        out: &mut Outbox,
+        (from, epoch): (Peer, Epoch),
+        nonce: Term,
+        report: &Report,
+    ) -> bool {
+        let is_answer = nonce == self.replica.nonce;
+        let leads = report.offer.is_some() && report.term >= self.term();
+        let may_take = self.may_take(report);
+        let is_foreign = !may_take && (leads || !self.may_give(report));
+        mark!("other-history", is_foreign);
+        let before = self.replica.of(from);
+        let was_founder = before.is_some_and(|known| known.may_found);
+        let known = Known {
+            incarnation: from.incarnation,
+            heard_at: self.now,
+            term: report.term,
+            extent: Extent::new(report.membership.history(), report.committed, report.last),
+            is_current: is_answer || before.is_some_and(|known| known.is_current),
+            accepts_history: report.accepts_history,
+            may_found: report.may_found && (is_answer || was_founder),
+            records: report.membership.recorded(self.me.node),
+            counts_on_me: report.membership.is_voter(self.me.node),
+            // A replica without a history would take any, so the other one has to tell it.
+            is_foreign: is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()),
+            has_diverged: report.standing == Standing::Diverged,
+            lacks_quorum: report.lacks_quorum,
+        };
+        self.remember(from.node, known);
+        if self.is_unled() && !self.replica.known[&from.node].is_current {
+            self.ask_for_report(out, from.node);
+        }
+        if !may_take || self.replica.has_diverged() {
+            return false;
+        }
+        let is_contradicted = self.is_contradicted_by(&report.membership);
+        if !is_contradicted {
+            self.note_listing(report);
+        } else if leads || self.is_overtaken_by(report) {
+            self.diverge(out, from.node);
+        }
+        leads && !is_contradicted && self.consider_leader(out, (from, epoch), is_answer, report)
+    }
+
+    /// A peer of version 0.1 has answered a question: it has no entry zero.
+    pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Term) {
+        if nonce != self.replica.nonce {
+            return;
+        }
+        let known = Known {
+            incarnation: from.incarnation,
+            heard_at: self.now,
+            term,
+            extent: Extent::default(),
+            is_current: true,
+            accepts_history: false,
+            may_found: term == Term::ZERO,
+            records: None,
+            counts_on_me: false,
+            is_foreign: false,
+            has_diverged: false,
+            lacks_quorum: false,
+        };
+        self.remember(from.node, known);
+        if term > Term::ZERO {
+            self.replica.showed_data.insert(from.node);
+        }
+        // Every leader after a committed history has that history, so this peer is none.
+        if !self.is_bound() && term >= self.term() {
+            self.replica.session = Some(Session { leader: from, term, epoch: None });
+        }
+    }
+
+    fn remember(&mut self, node: NodeId, known: Known) {
+        let (replica, members) = (&mut self.replica, self.membership.members());
+        // A log never becomes empty again, so such a report was overtaken.
+        let is_late = replica.known.get(&node).is_some_and(|before| {
+            let is_same_disk = before.incarnation == known.incarnation;
+            is_same_disk && before.extent.has_entries() && !known.extent.has_entries()
+        });
+        if replica.known.len() >= KNOWN_MAX {
+            replica.known.retain(|node, _| members.contains_key(node));
+        }
+        replica.showed_data.remove(&node);
+        if known.has_other_data() {
+            replica.recheck_at.get_or_insert(self.now);
+        }
+        let before = replica.known.insert(node, known);
+        if let (true, Some(before), Some(now)) = (is_late, before, replica.known.get_mut(&node)) {
+            (now.extent, now.may_found) = (before.extent, false);
+        }
+    }
+
+    /// Whether this replica may replace its log by that of the reporter.
+    fn may_take(&self, report: &Report) -> bool {
+        let is_new_here = |theirs: &History| {
+            theirs.since.index > self.commit_index() && !self.log.holds(theirs.since)
+        };
+        report.is_of(self.history())
+            || !self.is_bound() && report.membership.history().is_none_or(is_new_here)
+    }
+
+    /// Whether the reporter may replace its log by that of this replica.
+    fn may_give(&self, report: &Report) -> bool {
+        let is_new_there = |ours: &Arc<History>| ours.since.index > report.committed.index;
+        !report.is_bound && self.history().is_none_or(is_new_there)
+    }
+
+    /// Whether a log with this membership continues our history in another way than ours does.
+    pub(crate) fn is_contradicted_by(&self, theirs: &Membership) -> bool {
+        match (self.membership.history(), theirs.history()) {
+            (Some(ours), Some(theirs)) if ours.id == theirs.id => {
+                ours.contradicts(theirs, self.committed())
+            }
+            (Some(_) | None, Some(_) | None) => false,
+        }
+    }
+
+    /// Whether the reporter has committed entries of a later term in the place of ours. A leader makes
+    /// no offer to a replica that was replaced while it was down, so that one learns of the loss here.
+    fn is_overtaken_by(&self, report: &Report) -> bool {
+        let ours = self.committed();
+        report.committed.term > ours.term
+            && report.membership.history().is_some_and(|theirs| theirs.lacks(ours))
+    }
+
+    /// Whether a fetched snapshot continues the log of this replica. The replica may have followed
+    /// another leader since the offer.
+    pub(crate) fn may_install(&self, snapshot: &SnapshotMeta) -> bool {
+        let is_ahead = snapshot.last_included.index >= self.commit_index();
+        let is_other = |theirs: &History| self.history().is_some_and(|ours| ours.id != theirs.id);
+        let is_foreign = self.is_bound() && snapshot.membership.history().is_some_and(is_other);
+        let is_contradicted = is_ahead && self.is_contradicted_by(&snapshot.membership);
+        !(is_foreign || is_contradicted || self.replica.has_diverged())
+    }
+
+    /// The note of this replica, if it has to be written.
+    pub(crate) fn take_note(&mut self) -> Option<Membership> {
+        // Version 0.1 cannot replay a log with a note.
+        let is_held_back = self.config.allows_downgrade && self.history().is_none();
+        if !core::mem::take(&mut self.replica.is_note_due) || is_held_back {
+            return None;
+        }
+        // The note takes the place of the initial membership on the disk.
+        let initial = self.log.memberships().first().filter(|first| first.id() == EntryId::ZERO);
+        let members = initial.map(|initial| initial.members.clone()).unwrap_or_default();
+        let mut note = Membership::bootstrap(members).brought_by(self.replica.floor);
+        note.history.clone_from(&self.replica.admitted_by);
+        note.standing = self.replica.standing;
+        Some(note)
+    }
+
+    /// Whether every member has said that it reads memberships with a history. The leader asks
+    /// those that it does not know.
+    pub(crate) fn all_accept_history(&mut self, out: &mut Outbox) -> bool {
+        let mut all_accept = true;
+        for peer in self.peers() {
+            let recorded = self.membership.recorded(peer);
+            let known = self.replica.known.get(&peer).filter(|known| {
+                known.is_current && recorded.is_none_or(|disk| disk == known.incarnation)
+            });
+            all_accept &= known.is_some_and(|known| known.accepts_history && !known.is_foreign);
+            if known.is_none() && !self.unreachable.contains(&peer) {
+                self.ask_for_report(out, peer);
+            }
+        }
+        all_accept
+    }
+}

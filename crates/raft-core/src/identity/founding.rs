@@ -1,0 +1,189 @@
+//! Whether an empty initial member begins a log, or joins the one that exists.
+//!
+//! A start script cannot tell the first start from the one after a lost disk, so the member asks
+//! the others. The decision is not stored: a member asks again at each start while it has no entry,
+//! and a crash in the middle leaves nobody waiting.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::Known;
+use crate::history::Leadership;
+use crate::outbox::Outbox;
+use crate::server_state::ServerState;
+use crate::{
+    Body, EntryId, History, HistoryId, Index, Membership, Message, NodeId, PreVote, RequestVote,
+    Term, Time,
+};
+
+/// When the initial members of a group begin its log. With either rule, a member that hears of data
+/// on another one joins instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Founding {
+    /// When all of them have answered that they are empty, or a majority has and the others were
+    /// silent for two election timeouts. If a majority loses its disks while the others are down,
+    /// it begins a second, empty history.
+    Majority,
+    /// Only when all of them have answered that they are empty. No second history begins as long as
+    /// one of their disks survives, whether it can be reached or not.
+    Unanimous,
+}
+
+/// The progress of an empty initial member.
+#[derive(Debug)]
+pub(super) struct Founder {
+    pub(super) started_at: Time,
+    ask_at: Time,
+    has_decided: bool,
+}
+
+impl Founder {
+    pub(super) const fn new(now: Time) -> Self {
+        Self { started_at: now, ask_at: now, has_decided: false }
+    }
+}
+
+impl ServerState {
+    /// Whether this replica is an empty or restored initial member that asks before it founds.
+    pub(super) fn is_founder(&self) -> bool {
+        self.is_unled() && self.config.founding.is_some() && !self.membership.is_empty()
+    }
+
+    /// Whether this empty replica may elect the first leader of its group.
+    pub(super) fn may_found(&self) -> bool {
+        let has_committed = |known: &Known| known.extent.committed > self.origin();
+        self.config.founding.is_none()
+            || self.replica.founder.has_decided && !self.replica.known.values().any(has_committed)
+    }
+
+    /// When a founder asks its peers again.
+    pub(crate) fn founding_at(&self) -> Option<Time> {
+        (self.is_founder() && !self.may_found()).then_some(self.replica.founder.ask_at)
+    }
+
+    /// Asks the initial members, less often the longer it takes.
+    pub(crate) fn ask_founders(&mut self, out: &mut Outbox) {
+        if self.founding_at().is_none_or(|at| self.now < at) {
+            return;
+        }
+        let (config, founder) = (&self.config, &mut self.replica.founder);
+        let pause = self.now.since(founder.started_at) / 2;
+        let pause = pause.clamp(config.heartbeat_interval, config.election_timeout_min);
+        founder.ask_at = self.now.after(pause);
+        self.peers().into_iter().for_each(|peer| self.ask_for_report(out, peer));
+    }
+
+    /// The initial members that have not answered that they are empty.
+    pub(super) fn missing_founders(&self) -> Vec<NodeId> {
+        let is_empty = |known: &Known| known.may_found || self.is_founded_with_me(known);
+        let mut peers = self.peers();
+        peers.retain(|peer| !self.replica.known.get(peer).is_some_and(is_empty));
+        peers
+    }
+
+    /// Whether the first leader counts on this disk, and is not known to have committed anything.
+    fn is_founded_with_me(&self, known: &Known) -> bool {
+        known.extent.committed <= self.origin() && known.records == Some(self.me.incarnation)
+    }
+
+    /// The peer with the longest log, if any has one that was begun without this disk.
+    pub(super) fn holder_of_data(&self) -> Option<NodeId> {
+        let known = self.replica.known.iter();
+        let holders =
+            known.filter(|(_, it)| it.extent.last > self.origin() && !self.is_founded_with_me(it));
+        let best = holders.max_by_key(|(_, known)| known.extent.last).map(|(node, _)| *node);
+        best.or_else(|| self.replica.showed_data.first().copied())
+    }
+
+    /// Decides to found if the answers allow it. Returns a term in which an earlier disk of this
+    /// node may have voted, and this one must not.
+    pub(crate) fn decide_founding(&mut self) -> Option<Term> {
+        if !self.is_founder() || self.replica.founder.has_decided {
+            return None;
+        }
+        let missing = self.missing_founders();
+        let waited = self.now.since(self.replica.founder.started_at);
+        let majority_may = self.config.founding == Some(Founding::Majority)
+            && waited >= 2 * self.config.election_timeout_max
+            && self.membership.has_quorum(|node| !missing.contains(&node));
+        if self.holder_of_data().is_some() || !(missing.is_empty() || majority_may) {
+            return None;
+        }
+        mark!("founded-without-all", !missing.is_empty());
+        self.replica.founder.has_decided = true;
+        let newest = self.replica.known.values().map(|known| known.term).max();
+        newest.filter(|term| *term > Term::ZERO && *term >= self.term())
+    }
+
+    /// A peer of version 0.1 sends no report, but its requests show whether it has entries.
+    pub(super) fn note_signs_of_data(&mut self, message: &Message) {
+        if !self.is_empty() {
+            return;
+        }
+        let (replica, from) = (&mut self.replica, message.from.node);
+        let (Body::PreVote(PreVote { last }) | Body::RequestVote(RequestVote { last, .. })) =
+            message.body
+        else {
+            return;
+        };
+        match replica.known.get_mut(&from) {
+            Some(known) if known.accepts_history || known.extent.has_entries() => {}
+            Some(known) if last == EntryId::ZERO && known.is_current => {
+                known.may_found = true;
+                replica.showed_data.remove(&from);
+            }
+            Some(_) | None if last != EntryId::ZERO => _ = replica.showed_data.insert(from),
+            Some(_) | None => {}
+        }
+    }
+
+    /// The membership that a new leader appends in the place of a no-op, if its group has a history
+    /// or gets one now.
+    pub(crate) fn first_membership(&mut self) -> Option<Membership> {
+        let is_first_leader = self.log.last() == EntryId::ZERO
+            && self.accepts_history()
+            && self.replica.known.values().all(|known| known.accepts_history);
+        let mut next = self.membership.clone();
+        next.history = Some(match self.membership.history.clone() {
+            Some(history) => Arc::new(history.continued_by(self.next_leadership())),
+            None if is_first_leader => self.new_history(),
+            None => return None,
+        });
+        if self.membership.id() != EntryId::ZERO {
+            next.restates = Some(self.membership.last_change());
+            return Some(next);
+        }
+        // The initial membership knows no disks. From this entry on only recorded ones count.
+        let history = self.membership.history().map(History::id);
+        for (node, member) in &mut next.members {
+            let known = self.replica.known.get(node).filter(|known| match history {
+                Some(_) => known.extent.history == history,
+                None => known.may_found || known.extent.is_uncommitted(),
+            });
+            let own = (*node == self.me.node).then_some(self.me.incarnation);
+            member.incarnation = own.or_else(|| known.map(|known| known.incarnation));
+        }
+        Some(next)
+    }
+
+    /// A history that begins with the next entry.
+    pub(crate) fn new_history(&mut self) -> Arc<History> {
+        mark!("history-begun");
+        let random = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
+        let leadership = self.next_leadership();
+        let seconds = |zero: u64| zero + self.now.since(Time::ZERO).as_secs();
+        Arc::new(History {
+            id: HistoryId::new(random ^ self.me.incarnation.get()),
+            since: leadership.first,
+            began_at: self.config.unix_seconds_at_zero.map_or(0, seconds),
+            leaderships: Vec::from([leadership]),
+        })
+    }
+
+    fn next_leadership(&mut self) -> Leadership {
+        let first = EntryId::new(self.term(), Index::next(self.log.last().index));
+        let nonce = u32::try_from(self.rng.next_u64() >> 32).unwrap_or_default();
+        Leadership { first, nonce }
+    }
+}

@@ -1,0 +1,151 @@
+//! A follower compares its log with that of a leader before it takes entries from it.
+//!
+//! The leader sends its report at the start of each replication session, so this costs no round
+//! trip unless the report is lost. The comparison has one of four results: the follower is
+//! admitted, continues, finds that its disk went back, or finds that the group lost entries.
+
+use alloc::sync::Arc;
+
+use super::Session;
+use super::report::Report;
+use crate::membership::Standing;
+use crate::outbox::Outbox;
+use crate::server_state::ServerState;
+use crate::{Body, EntryId, Epoch, Index, NodeId, Peer, Term};
+
+impl ServerState {
+    /// Whether this replica takes entries and snapshots of this replication session.
+    pub(super) fn follows(
+        &mut self,
+        from: Peer,
+        (term, epoch): (Term, Epoch),
+        body: &Body,
+    ) -> bool {
+        let session = self.replica.session.filter(|it| (it.leader, it.term) == (from, term));
+        if session.is_some_and(|session| session.epoch == Some(epoch)) {
+            return true;
+        }
+        let is_earlier_version = session.is_some_and(|session| session.epoch.is_none());
+        let must_ask = self.compares() || self.replica.has_returned && self.is_empty();
+        if !is_earlier_version && must_ask {
+            return false;
+        }
+        // Without a report, the commit index is the best that the leader says about its log.
+        let committed = match body {
+            Body::AppendEntries(request) => request.leader_commit,
+            Body::InstallSnapshot(offer) => offer.snapshot.last_included.index,
+            _ => Index::ZERO,
+        };
+        let is_unasked_founder = !self.compares() && !self.membership.is_empty();
+        if self.is_empty() && !is_unasked_founder && committed > Index::ZERO {
+            self.raise_floor(EntryId::new(term, committed));
+        }
+        // Such a leader cannot readmit, so a replica whose disk went back has no vote under it.
+        true
+    }
+
+    /// Decides about the report of a leader whose history agrees with ours. Returns whether this
+    /// replica follows it.
+    pub(super) fn consider_leader(
+        &mut self,
+        out: &mut Outbox,
+        (leader, epoch): (Peer, Epoch),
+        is_answer: bool,
+        report: &Report,
+    ) -> bool {
+        let offer = report.offer.unwrap_or_default();
+        let recorded = report.membership.recorded(self.me.node);
+        let is_listed = report.membership.members().contains_key(&self.me.node);
+        // A learner that has missed a change may have been removed and added again meanwhile.
+        let may_return = is_listed
+            && !report.membership.is_voter(self.me.node)
+            && report.membership.history().is_some()
+            && self.log.last() < report.membership.last_change();
+        let awaits_admission =
+            (self.is_empty() || may_return) && !(is_listed && report.lists_you == Some(true));
+        if awaits_admission || recorded.is_some_and(|disk| disk != self.me.incarnation) {
+            return false;
+        }
+        let has_lost = self.has_lost(offer.acknowledged, report.term);
+        // A replica that has forgotten entries needs a log end that is newer than they are.
+        let has_forgotten = has_lost || self.is_empty() && self.replica.has_returned;
+        if has_forgotten && !is_answer {
+            self.ask_for_report(out, leader.node);
+            return false;
+        }
+        let floor = if has_forgotten { report.last } else { report.committed };
+        if self.is_empty() && floor != EntryId::ZERO {
+            mark!("replica-admitted");
+            let history = report.membership.history().filter(|_| report.is_bound);
+            self.replica.admitted_by = history.map(|history| Arc::new(history.name_only()));
+            self.raise_floor(floor);
+        }
+        if may_return && floor > self.log.last().max(self.replica.floor) {
+            self.raise_floor(floor);
+        }
+        if has_lost {
+            mark!("disk-went-back");
+            self.replica.standing = Standing::SetBack;
+            self.raise_floor(floor);
+        }
+        if self.replica.is_set_back() {
+            let ours = offer.readmission.filter(|it| it.nonce == self.replica.nonce && !has_lost);
+            self.replica.readmitted_by = ours.map(|readmission| readmission.entry);
+            if ours.is_none() {
+                self.replica.session = None;
+                self.send_report(out, leader.node, Term::ZERO, None);
+                return false;
+            }
+        }
+        let session = Session { leader, term: report.term, epoch: Some(epoch) };
+        // The leader has no other way to know a disk that it has not recorded, or our version.
+        if self.replica.session.replace(session) != Some(session)
+            && (recorded.is_none() || report.membership.history().is_none())
+        {
+            self.send_report(out, leader.node, Term::ZERO, None);
+        }
+        true
+    }
+
+    /// Whether this disk lacks an entry that it acknowledged to the leader of this term.
+    fn has_lost(&self, acknowledged: EntryId, term: Term) -> bool {
+        let is_comparable =
+            acknowledged.term > Term::ZERO && acknowledged.index > self.log.base().index;
+        acknowledged.index > Index::ZERO
+            && (self.term() < term
+                || self.log.last().index < acknowledged.index
+                || is_comparable && !self.log.holds(acknowledged))
+    }
+
+    fn raise_floor(&mut self, floor: EntryId) {
+        self.replica.floor = self.replica.floor.max(floor);
+        self.replica.is_note_due = true;
+    }
+
+    /// A replica whose disk went back votes again once it has the entry that readmits it, and the
+    /// other voters have committed that entry.
+    pub(crate) fn end_readmission(&mut self) {
+        let is_committed = |entry: &mut EntryId| entry.index <= self.commit_index();
+        let mut awaited = self.replica.readmitted_by;
+        if let Some(entry) = awaited.take_if(is_committed).filter(|_| self.replica.is_set_back()) {
+            self.replica.readmitted_by = None;
+            // Another leader may have replaced the entry.
+            let session = self.replica.session;
+            if session.is_some_and(|it| it.term == entry.term && it.term == self.term()) {
+                mark!("readmitted-after-going-back");
+                self.replica.standing = Standing::Sound;
+                self.raise_floor(entry);
+            }
+        }
+    }
+
+    /// The leader lacks entries that are committed here. This replica keeps them and takes no part
+    /// any more, because it may have their only copy.
+    pub(crate) fn diverge(&mut self, out: &mut Outbox, leader: NodeId) {
+        mark!("committed-entries-lost");
+        self.replica.standing = Standing::Diverged;
+        self.replica.session = None;
+        self.raise_floor(self.log.last());
+        self.send_report(out, leader, Term::ZERO, None);
+    }
+}

@@ -1,0 +1,72 @@
+//! Whether a replica was removed from its group.
+//!
+//! A log has memberships from before a replica was added, so the lack of its name proves nothing by
+//! itself. A replica is removed if the group, at a committed entry, does not list it, and that entry
+//! is later than all evidence that it is listed.
+
+use super::report::Report;
+use crate::server_state::ServerState;
+use crate::{EntryId, Membership, Time};
+
+/// What peers have reported about the membership of this replica.
+#[derive(Debug, Default)]
+pub(super) struct Removal {
+    /// The newest membership of a peer that lists this replica.
+    listed_at: EntryId,
+    /// The newest committed entry at which a peer does not list it.
+    unlisted_at: EntryId,
+    /// Since when the evidence says that it was removed.
+    since: Option<Time>,
+    is_final: bool,
+}
+
+/// A replica waits for so many election timeouts, in which it may hear that it was added again.
+const GRACE_TIMEOUTS: u32 = 3;
+
+impl ServerState {
+    /// Notes what a peer of the same history says about the membership of this replica.
+    pub(super) fn note_listing(&mut self, report: &Report) {
+        let removal = &mut self.replica.removal;
+        if report.membership.members().contains_key(&self.me.node) {
+            removal.listed_at = removal.listed_at.max(report.membership.id());
+        } else if report.lists_you == Some(false) {
+            removal.unlisted_at = removal.unlisted_at.max(report.committed);
+        }
+        self.review_removal();
+    }
+
+    /// Weighs the evidence again, after it has changed.
+    pub(crate) fn review_removal(&mut self) {
+        let lists_me = |membership: &&Membership| membership.members().contains_key(&self.me.node);
+        let listing = self.log.memberships().iter().rfind(lists_me).map(Membership::id);
+        let settled = self.log.membership_at(self.commit_index());
+        let excluding = settled.filter(|settled| !lists_me(settled)).map(Membership::id);
+        let removal = &self.replica.removal;
+        let listed_at = removal.listed_at.max(self.replica.floor).max(listing.unwrap_or_default());
+        let unlisted_at = removal.unlisted_at.max(excluding.unwrap_or_default());
+        let is_unlisted =
+            unlisted_at > listed_at && !self.is_empty() && !self.replica.has_diverged();
+        let removal = &mut self.replica.removal;
+        removal.since = is_unlisted.then(|| removal.since.unwrap_or(self.now));
+        removal.is_final &= is_unlisted;
+    }
+
+    /// An election timeout has passed without a leader. A leader that still sends entries may have
+    /// added this replica again, so only now does a removal become final.
+    pub(crate) fn conclude_removal(&mut self) {
+        self.review_removal();
+        let (removal, grace) =
+            (&mut self.replica.removal, GRACE_TIMEOUTS * self.config.election_timeout_max);
+        removal.is_final = removal.since.is_some_and(|since| self.now.since(since) >= grace);
+        mark!("removal-concluded", removal.is_final);
+    }
+
+    /// Whether the evidence says that this replica was removed, which may not be final yet.
+    pub(crate) const fn seems_removed(&self) -> bool {
+        self.replica.removal.since.is_some()
+    }
+
+    pub(crate) const fn is_removed(&self) -> bool {
+        self.replica.removal.is_final
+    }
+}

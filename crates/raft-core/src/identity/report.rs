@@ -1,0 +1,139 @@
+//! `Report`: what a replica says about itself.
+//!
+//! A report is *entry zero* of a log: a replica asks for it with a `FetchEntry` of index zero,
+//! whose term is a nonce. So every transport carries it, and version 0.1 answers that it has no
+//! such entry. `docs/WIRE_FORMAT.md` has the bytes.
+
+use alloc::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::codec::{CodecError, Reader, put_id, put_membership, put_varint};
+use crate::codec::{take_id, take_membership};
+use crate::membership::Standing;
+use crate::{Body, EntryId, FetchEntryResponse, Found, History, Index, Membership, Payload, Term};
+
+/// What a replica says about itself to one peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(crate) struct Report {
+    pub(crate) term: Term,
+    pub(crate) committed: EntryId,
+    pub(crate) last: EntryId,
+    /// The newest membership, with the history of the sender.
+    pub(crate) membership: Membership,
+    pub(crate) standing: Standing,
+    /// The random number of the sender's process.
+    pub(crate) nonce: Term,
+    /// Whether that history is committed.
+    pub(crate) is_bound: bool,
+    pub(crate) accepts_history: bool,
+    /// Whether the sender is an empty initial member.
+    pub(crate) may_found: bool,
+    /// Whether so many voters of the sender came back empty that the others are no quorum.
+    pub(crate) lacks_quorum: bool,
+    pub(crate) takes_you_for_foreign: bool,
+    /// Whether the committed membership has the receiver; `None` if the sender knows none.
+    pub(crate) lists_you: Option<bool>,
+    /// Only a leader makes one, to a node that it sends entries to.
+    pub(crate) offer: Option<Offer>,
+}
+
+/// What a leader knows of the follower that it reports to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Offer {
+    /// The last entry that the follower acknowledged. Its term is zero if it has left the log.
+    pub(crate) acknowledged: EntryId,
+    pub(crate) readmission: Option<Readmission>,
+}
+
+/// The leader does not count a follower whose disk went back until the others commit an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Readmission {
+    /// The process of the follower that said so.
+    pub(crate) nonce: Term,
+    pub(crate) entry: EntryId,
+}
+
+const VERSION: u8 = 1;
+
+impl Report {
+    /// Whether the sender has this history, or both have none.
+    pub(super) fn is_of(&self, history: Option<&Arc<History>>) -> bool {
+        self.membership.history().map(History::id) == history.map(|history| history.id)
+    }
+
+    /// The message that answers the question with this nonce.
+    pub(super) fn into_body(self, nonce: Term) -> Body {
+        let found = Found::Entry(Payload::command(self.encode()));
+        Body::FetchEntryResponse(FetchEntryResponse { id: EntryId::new(nonce, Index::ZERO), found })
+    }
+
+    fn encode(&self) -> Bytes {
+        let flags = [
+            self.is_bound,
+            self.accepts_history,
+            self.may_found,
+            self.lacks_quorum,
+            self.takes_you_for_foreign,
+            self.lists_you == Some(true),
+            self.lists_you == Some(false),
+            self.offer.is_some(),
+            self.standing == Standing::SetBack,
+            self.standing == Standing::Diverged,
+        ];
+        let mut out = BytesMut::new();
+        out.put_u8(VERSION);
+        put_varint(&mut out, flags.iter().rfold(0, |bits, flag| bits << 1 | u64::from(*flag)));
+        put_varint(&mut out, self.term.get());
+        put_varint(&mut out, self.nonce.get());
+        put_id(&mut out, self.committed);
+        put_id(&mut out, self.last);
+        put_membership(&self.membership, &mut out);
+        if let Some(offer) = self.offer {
+            put_id(&mut out, offer.acknowledged);
+            put_varint(&mut out, offer.readmission.map_or(0, |it| it.nonce.get()));
+            put_id(&mut out, offer.readmission.map_or(EntryId::ZERO, |it| it.entry));
+        }
+        out.freeze()
+    }
+
+    /// Decodes a report. Later versions may add flags and append fields, which are ignored.
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(bytes);
+        let version = reader.byte("report version")?;
+        if version != VERSION {
+            return Err(CodecError::Version { found: version, known: VERSION });
+        }
+        let flags = reader.varint("report flags")?;
+        let flag = |bit: u32| flags >> bit & 1 == 1;
+        let term = Term::new(reader.varint("report term")?);
+        // A replica adopts this term, and has to be able to count on from it.
+        if term.get() > u64::MAX / 2 {
+            return Err(CodecError::Invalid("report term", term.get()));
+        }
+        Ok(Self {
+            term,
+            nonce: Term::new(reader.varint("report nonce")?),
+            committed: take_id(&mut reader)?,
+            last: take_id(&mut reader)?,
+            membership: take_membership(&mut reader)?,
+            offer: flag(7).then(|| take_offer(&mut reader)).transpose()?,
+            standing: Standing::of(flag(8), flag(9)),
+            is_bound: flag(0),
+            accepts_history: flag(1),
+            may_found: flag(2),
+            lacks_quorum: flag(3),
+            takes_you_for_foreign: flag(4),
+            lists_you: (flag(5) || flag(6)).then(|| flag(5)),
+        })
+    }
+}
+
+fn take_offer(reader: &mut Reader) -> Result<Offer, CodecError> {
+    let acknowledged = take_id(reader)?;
+    let nonce = Term::new(reader.varint("readmission nonce")?);
+    let entry = take_id(reader)?;
+    let readmission = (entry != EntryId::ZERO).then_some(Readmission { nonce, entry });
+    Ok(Offer { acknowledged, readmission })
+}

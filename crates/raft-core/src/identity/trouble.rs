@@ -1,0 +1,279 @@
+//! `Trouble`: the states of a replica that an operator has to know of.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::Known;
+use crate::server_state::ServerState;
+use crate::{EntryId, History, HistoryId, NodeId};
+
+/// Why a replica, or one of its peers, takes no part in the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Trouble {
+    /// This replica is empty, and cannot tell yet whether its group is new.
+    WaitingForFounders {
+        /// The initial members that have not answered that they are empty.
+        missing: Vec<NodeId>,
+    },
+    /// This replica is empty, its group has data, and no leader has admitted it.
+    NotAdmitted {
+        /// A member that has data.
+        holder: NodeId,
+    },
+    /// So many voters came back with empty disks that the others are no quorum.
+    MajorityEmpty {
+        /// The members that are known to be empty.
+        empty: Vec<NodeId>,
+        /// The member with the most complete log, of those that answer.
+        survivor: NodeId,
+        /// The last entry of that log.
+        last: EntryId,
+    },
+    /// A peer continues another log under the name of this group. Neither takes anything from the
+    /// other.
+    TwoHistories {
+        /// The peer.
+        peer: NodeId,
+        /// The log of this replica.
+        ours: Extent,
+        /// The log of the peer.
+        theirs: Extent,
+    },
+    /// A disk lacks entries that it acknowledged. Its replica has no vote until the other voters
+    /// have readmitted it, which they do by themselves.
+    SetBack {
+        /// This replica or, at the leader, a follower.
+        node: NodeId,
+    },
+    /// The group has lost entries that are committed, or may be. The replica that still has them
+    /// keeps them and takes no part any more.
+    LostWrites {
+        /// This replica, or a peer.
+        holder: NodeId,
+        /// The last entry of its log.
+        last: EntryId,
+    },
+    /// The group does not list this replica any more.
+    Removed,
+}
+
+/// Which log a replica has, and how much of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Extent {
+    /// The id of its history; `None` for a log of version 0.1.
+    pub history: Option<HistoryId>,
+    /// When that history began, in seconds since 1970; zero if that is unknown.
+    pub began_at: u64,
+    /// The last entry that is known to be committed.
+    pub committed: EntryId,
+    /// The last entry.
+    pub last: EntryId,
+}
+
+impl Extent {
+    pub(super) fn new(history: Option<&History>, committed: EntryId, last: EntryId) -> Self {
+        let began_at = history.map_or(0, History::began_at);
+        Self { history: history.map(History::id), began_at, committed, last }
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        self.last != EntryId::ZERO
+    }
+
+    /// Whether the log is that of a first leader, which may have failed.
+    pub(super) fn is_uncommitted(&self) -> bool {
+        self.has_entries() && self.committed == EntryId::ZERO
+    }
+}
+
+/// `history 1f3a with 120 entries`, and when it began if that is known.
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.history {
+            Some(id) => write!(f, "history {id}")?,
+            None => f.write_str("a history without an id")?,
+        }
+        write!(f, " with {} entries", self.last.index)?;
+        if self.began_at > 0 {
+            write!(f, ", begun at Unix time {}", self.began_at)?;
+        }
+        Ok(())
+    }
+}
+
+impl Trouble {
+    /// The names of all kinds.
+    pub const NAMES: &[&str] = &[
+        "waiting_for_founders",
+        "not_admitted",
+        "majority_empty",
+        "two_histories",
+        "set_back",
+        "lost_writes",
+        "removed",
+    ];
+
+    /// The replica that the trouble names, which is this one for `None`.
+    pub const fn node(&self) -> Option<NodeId> {
+        match self {
+            Self::TwoHistories { peer: node, .. }
+            | Self::SetBack { node }
+            | Self::LostWrites { holder: node, .. } => Some(*node),
+            Self::WaitingForFounders { .. }
+            | Self::NotAdmitted { .. }
+            | Self::MajorityEmpty { .. }
+            | Self::Removed => None,
+        }
+    }
+
+    /// The name of its kind, for metrics and logs.
+    pub const fn name(&self) -> &'static str {
+        Self::NAMES[match self {
+            Self::WaitingForFounders { .. } => 0,
+            Self::NotAdmitted { .. } => 1,
+            Self::MajorityEmpty { .. } => 2,
+            Self::TwoHistories { .. } => 3,
+            Self::SetBack { .. } => 4,
+            Self::LostWrites { .. } => 5,
+            Self::Removed => 6,
+        }]
+    }
+}
+
+/// The cause and the remedy, for users of the library.
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::WaitingForFounders { missing } => write!(
+                f,
+                "this node is empty and waits for the initial members {}, which may have \
+                 data: start them",
+                listed(missing)
+            ),
+            Self::NotAdmitted { holder } => write!(
+                f,
+                "this node is empty, but {holder} has data of the group: if this node lost its \
+                 disk, readmit it at another member; otherwise it joins once the group has a leader"
+            ),
+            Self::MajorityEmpty { empty, survivor, last } => write!(
+                f,
+                "{} came back with empty disks, and the others are no quorum: keep the disk \
+                 of {survivor}, which has the entries up to {last}, and bring the lost disks back \
+                 or call force_new_cluster there",
+                listed(empty)
+            ),
+            Self::TwoHistories { peer, ours, theirs } => write!(
+                f,
+                "there are two groups under one name: this node has {ours}; {peer} has {theirs}; \
+                 keep both disks until you have chosen the group that continues"
+            ),
+            Self::SetBack { node } => write!(
+                f,
+                "the disk of {node} went back to an older state, so it has no vote: the other \
+                 voters readmit it as soon as they are a quorum; if too few of them are left, call \
+                 force_new_cluster on the node with the most complete log"
+            ),
+            Self::LostWrites { holder, last } => write!(
+                f,
+                "a disk went back to an older state, and the group lacks entries that may have been \
+                 acknowledged: {holder} keeps its entries up to {last} and takes no part; keep its \
+                 disk until you have chosen the log that continues"
+            ),
+            Self::Removed => f.write_str("this node was removed from its group"),
+        }
+    }
+}
+
+/// `n1, n2`.
+fn listed(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// A peer that the membership does not count on is forgotten after so many election timeouts.
+const SILENT_TIMEOUTS: u32 = 10;
+
+impl ServerState {
+    /// The troubles of this replica and of the peers that it has heard from.
+    pub(crate) fn troubles(&self, has_leader: bool) -> Vec<Trouble> {
+        let me = self.me.node;
+        let own = if self.replica.has_diverged() {
+            Some(Trouble::LostWrites { holder: me, last: self.log.last() })
+        } else if self.replica.is_set_back() {
+            Some(Trouble::SetBack { node: me })
+        } else if self.seems_removed() {
+            Some(Trouble::Removed)
+        } else if has_leader {
+            None
+        } else {
+            self.empty_majority().or_else(|| self.waiting())
+        };
+        let known = self.replica.known.iter().filter(|(node, known)| self.matters(**node, known));
+        let of_peers = known.filter_map(|(peer, known)| {
+            let (peer, theirs) = (*peer, known.extent);
+            if known.is_foreign {
+                let history = self.history().map(|history| &**history);
+                let ours = Extent::new(history, self.committed(), self.log.last());
+                return Some(Trouble::TwoHistories { peer, ours, theirs });
+            }
+            known.has_diverged.then_some(Trouble::LostWrites { holder: peer, last: theirs.last })
+        });
+        own.into_iter().chain(of_peers).collect()
+    }
+
+    /// Whether a report still describes a member, or is recent.
+    fn matters(&self, node: NodeId, known: &Known) -> bool {
+        let is_member = self.membership.members().get(&node).is_some_and(|member| {
+            member.incarnation.is_none_or(|recorded| recorded == known.incarnation)
+        });
+        is_member
+            || self.now.since(known.heard_at) < SILENT_TIMEOUTS * self.config.election_timeout_max
+    }
+
+    /// Why an empty initial member does not found. It says so once an election would have begun.
+    fn waiting(&self) -> Option<Trouble> {
+        let waited = self.now.since(self.replica.founder.started_at);
+        if !self.is_founder() || self.may_found() || waited < self.config.election_timeout_max {
+            return None;
+        }
+        Some(match self.holder_of_data() {
+            Some(holder) => Trouble::NotAdmitted { holder },
+            None => Trouble::WaitingForFounders { missing: self.missing_founders() },
+        })
+    }
+
+    /// The voters that came back empty, if the others are no quorum without them.
+    pub(super) fn lost_voters(&self) -> Option<Vec<NodeId>> {
+        if self.commit_index() <= self.origin().index || self.membership.is_empty() {
+            return None;
+        }
+        let is_lost = |(node, known): &(&NodeId, &Known)| {
+            let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
+            let is_empty =
+                (known.extent == Extent::default() || known.may_found) && known.accepts_history;
+            is_empty && !is_recorded && self.membership.is_voter(**node)
+        };
+        let lost: Vec<NodeId> =
+            self.replica.known.iter().filter(is_lost).map(|(node, _)| *node).collect();
+        (!lost.is_empty() && !self.membership.has_quorum(|node| !lost.contains(&node)))
+            .then_some(lost)
+    }
+
+    fn empty_majority(&self) -> Option<Trouble> {
+        let known = || self.replica.known.iter().filter(|(_, known)| !known.is_foreign);
+        let empty = if self.is_unled() {
+            known().find(|(_, known)| known.lacks_quorum)?;
+            let peers = known().filter(|(_, known)| known.extent.last <= self.origin());
+            let mut empty: Vec<_> = peers.map(|(node, _)| *node).chain([self.me.node]).collect();
+            empty.sort_unstable();
+            empty
+        } else {
+            self.lost_voters()?
+        };
+        let logs = known().map(|(node, known)| (known.extent.last, *node));
+        let (last, survivor) = logs.chain([(self.log.last(), self.me.node)]).max()?;
+        Some(Trouble::MajorityEmpty { empty, survivor, last })
+    }
+}

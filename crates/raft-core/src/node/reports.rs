@@ -1,0 +1,81 @@
+//! Questions for entry zero, and the reports that answer them (`identity.rs`). They belong to no
+//! term, and come also from disks that the protocol refuses.
+
+use super::RaftNode;
+use crate::identity::report::Report;
+use crate::role::Role;
+use crate::role::transition::Transition;
+use crate::{Body, Epoch, Found, Index, Message, Peer, RoleCause, Term};
+
+impl RaftNode {
+    /// Handles a question or a report. Returns `false` for every other message.
+    pub(super) fn exchange_reports(&mut self, message: &Message) -> bool {
+        let from = message.from;
+        match &message.body {
+            Body::FetchEntry(ask) if ask.id.index == Index::ZERO => self.answer(from, ask.id.term),
+            Body::FetchEntryResponse(answer) if answer.id.index == Index::ZERO => {
+                let nonce = answer.id.term;
+                match &answer.found {
+                    Found::Entry(payload) => match Report::decode(payload.bytes().clone()) {
+                        Ok(report) => self.on_report((from, message.epoch), nonce, &report),
+                        Err(_) => self.out.dropped("malformed report"),
+                    },
+                    Found::Absent | Found::Compacted(_) => {
+                        self.state.common.on_no_report(from, message.term, nonce);
+                    }
+                }
+                self.review_voice();
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn answer(&mut self, asker: Peer, nonce: Term) {
+        let (common, role) = self.state.split();
+        let offer = match role {
+            Role::Leader(leader) => leader.on_question(common, &mut self.out, asker),
+            Role::Follower(_) | Role::Candidate(_) => None,
+        };
+        common.send_report(&mut self.out, asker.node, nonce, offer);
+    }
+
+    fn on_report(&mut self, (from, epoch): (Peer, Epoch), nonce: Term, report: &Report) {
+        let (common, role) = self.state.split();
+        let follows = common.on_report(&mut self.out, (from, epoch), nonce, report);
+        if let Role::Leader(leader) = role {
+            leader.on_report(common, from, report);
+        }
+        if follows {
+            self.adopt_term(report.term);
+        }
+    }
+
+    fn adopt_term(&mut self, term: Term) {
+        if term > self.state.common.term() {
+            self.state.common.enter_term(term, &mut self.out);
+            self.transition(Transition::Follow { leader: None, cause: RoleCause::HigherTerm });
+        }
+    }
+
+    /// What this replica has learned may allow it to found, or forbid it to take part.
+    pub(super) fn review_voice(&mut self) {
+        if let Some(term) = self.state.common.decide_founding() {
+            self.adopt_term(term);
+            let common = &mut self.state.common;
+            if common.voted_for().is_none() {
+                common.vote_for(common.me.node);
+            }
+        }
+        let (common, role) = self.state.split();
+        let must_leave = match role {
+            Role::Follower(follower) => {
+                follower.leader().is_some() && common.replica.has_diverged()
+            }
+            Role::Candidate(_) | Role::Leader(_) => !common.has_voice(),
+        };
+        if must_leave {
+            self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
+        }
+    }
+}

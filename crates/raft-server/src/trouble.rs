@@ -1,0 +1,249 @@
+//! Tells the operator why a member takes no part in its cluster: peers refuse it, its disk is empty
+//! or went back, or there are two clusters.
+//!
+//! The core finds these states (`raft_runtime::Trouble`). Each has one message here, with cause and
+//! remedy, which the log, the status, the probes and the console show. `docs/RECOVERY.md` has a
+//! section for each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raft_runtime::{Extent, NodeId, Refusal, RefusalCode, Trouble};
+use time::OffsetDateTime;
+use tokio::time::sleep;
+
+use crate::clock;
+use crate::config::ClusterState;
+use crate::member::Member;
+
+impl Member {
+    /// The messages of all troubles that this member knows of.
+    pub(crate) fn trouble_messages(&self) -> Vec<String> {
+        self.raft.troubles().iter().map(|trouble| self.message(trouble)).collect()
+    }
+
+    /// Why this member must not answer from its store, if a trouble is the reason.
+    pub(crate) fn excluding_trouble(&self) -> Option<String> {
+        let excludes = |trouble: &Trouble| match trouble {
+            // A stray member of another cluster must not stop one that works.
+            Trouble::TwoHistories { .. } => self.raft.leader().is_none(),
+            Trouble::WaitingForFounders { .. }
+            | Trouble::NotAdmitted { .. }
+            | Trouble::MajorityEmpty { .. }
+            | Trouble::SetBack { .. }
+            | Trouble::LostWrites { .. }
+            | Trouble::Removed
+            | _ => trouble.node() == Some(self.raft.id()),
+        };
+        self.raft.troubles().into_iter().find(excludes).map(|trouble| self.message(&trouble))
+    }
+
+    /// The members that have other data than their cluster, which the alarm CORRUPT names.
+    pub(crate) fn members_with_other_data(&self) -> Vec<u64> {
+        let has_other_data = |trouble: &Trouble| {
+            matches!(trouble, Trouble::TwoHistories { .. } | Trouble::LostWrites { .. })
+        };
+        let troubles = self.raft.troubles().into_iter().filter(has_other_data);
+        troubles.filter_map(|trouble| Some(trouble.node()?.get())).collect()
+    }
+
+    /// The cause and the remedy.
+    pub(crate) fn message(&self, trouble: &Trouble) -> String {
+        let id = self.id();
+        match trouble {
+            Trouble::WaitingForFounders { missing } => {
+                let without = match self.config.initial_cluster_state {
+                    ClusterState::New => "a majority of the initial members is enough",
+                    ClusterState::Auto | ClusterState::Existing => {
+                        "only if the cluster has never run, --initial-cluster-state=new founds it \
+                         with a majority"
+                    }
+                };
+                format!(
+                    "this member is empty and waits for the other initial members, which may have \
+                     data: start {}; {without}",
+                    self.names(missing)
+                )
+            }
+            Trouble::NotAdmitted { holder } => format!(
+                "this member is empty, but {} has data of the cluster, so it founds no new one: it \
+                 joins once the cluster has a leader; if it lost its disk, run raftctl member \
+                 readmit {id:x}",
+                self.name(*holder)
+            ),
+            Trouble::MajorityEmpty { empty, survivor, last } => format!(
+                "a majority of disks is lost: {} came back empty, and the others are no quorum; \
+                 {survivor} has the data, up to entry {}, so keep its data directory; bring the \
+                 lost disks back, or stop all members and run raftd recover --data-dir {} on \
+                 {survivor}",
+                self.names(empty),
+                last.index,
+                self.data_dir_of(*survivor),
+                survivor = self.name(*survivor),
+            ),
+            Trouble::TwoHistories { peer, ours, theirs } => format!(
+                "there are two clusters under one id, because empty disks founded it again: this \
+                 member has {}; {} has {}; neither takes data from the other, so keep all data \
+                 directories and choose one cluster; if it has no leader, continue it with raftd \
+                 recover; then add the other members to it with empty directories",
+                describe(ours),
+                self.name(*peer),
+                describe(theirs)
+            ),
+            Trouble::SetBack { node } => format!(
+                "the disk of {} went back to an older copy and lacks writes that it acknowledged, \
+                 so it has no vote: it catches up by itself once the other members are a quorum, \
+                 so start those that are down; if too few are left, stop all members and run raftd \
+                 recover on the one with the most complete log",
+                self.name(*node)
+            ),
+            Trouble::LostWrites { holder, last } => format!(
+                "a disk went back to an older copy, and the cluster has lost writes that may have \
+                 been acknowledged: {holder} still has them, up to entry {}, and serves nothing; \
+                 keep its data directory; to continue without those writes, move it aside and \
+                 readmit the member with an empty one; to keep them and lose all later ones, stop \
+                 all members and run raftd recover --data-dir {} on {holder}",
+                last.index,
+                self.data_dir_of(*holder),
+                holder = self.name(*holder),
+            ),
+            Trouble::Removed => "this member was removed from its cluster".to_owned(),
+            _ => trouble.to_string(),
+        }
+    }
+
+    /// `n1 (8e9e05c52164694d)`, or the id alone.
+    fn name(&self, node: NodeId) -> String {
+        let announced = self.announced.get(node.get()).map(|member| member.name);
+        let mut initial = self.config.initial_member_ids().into_iter();
+        let initial = initial.find_map(|(name, id)| (id.get() == node.get()).then_some(name));
+        match announced.filter(|name| !name.is_empty()).or(initial) {
+            Some(name) => format!("{name} ({:x})", node.get()),
+            None => format!("{:x}", node.get()),
+        }
+    }
+
+    fn names(&self, nodes: &[NodeId]) -> String {
+        nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The data directory of a member, for a command. Only the own one is known.
+    fn data_dir_of(&self, node: NodeId) -> String {
+        if node == self.raft.id() {
+            self.config.data_dir.display().to_string()
+        } else {
+            "DIR".into()
+        }
+    }
+}
+
+/// `120 entries since 2026-03-01 10:00 UTC (history 1f3a)`.
+fn describe(extent: &Extent) -> String {
+    let began = i64::try_from(extent.began_at).ok().filter(|seconds| *seconds > 0);
+    let began = began.and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
+    let since =
+        began.map(|at| format!(" since {} {:02}:{:02} UTC", at.date(), at.hour(), at.minute()));
+    let history = extent.history.map(|id| format!(" (history {id})"));
+    let [since, history] = [since, history].map(Option::unwrap_or_default);
+    format!("{} entries{since}{history}", extent.last.index)
+}
+
+/// Logs each trouble and each refusal when it begins, and then once a minute.
+pub(crate) async fn log_troubles(member: Arc<Member>) {
+    let patience = LEADERLESS_MIN.max(3 * member.config.election_timeout);
+    let (mut led_at, mut logged) = (clock::now(), BTreeMap::new());
+    loop {
+        sleep(LOOK_INTERVAL).await;
+        logged.retain(|_, at: &mut Instant| at.elapsed() < TELL_INTERVAL);
+        let mut is_due = |kind| {
+            let is_new = !logged.contains_key(&kind);
+            logged.entry(kind).or_insert_with(clock::now);
+            is_new
+        };
+        let troubles = member.raft.troubles();
+        for trouble in troubles.iter().filter(|it| is_due((it.name(), it.node()))) {
+            log_trouble(&member, trouble);
+        }
+        // With a majority of empty disks, no leader is left that could readmit this one.
+        let has_no_quorum = troubles.iter().any(|it| matches!(it, Trouble::MajorityEmpty { .. }));
+        if let Some(refusal) = refusal(&member).filter(|_| !has_no_quorum && is_due(("disk", None)))
+        {
+            log_refused_disk(&member, &refusal);
+        }
+        if member.raft.leader().is_some() {
+            led_at = clock::now();
+        }
+        let refusal =
+            refused_for(&member, RefusalCode::Cluster).filter(|_| led_at.elapsed() > patience);
+        if let Some(refusal) = refusal.filter(|_| is_due(("cluster", None))) {
+            log_other_cluster(&refusal);
+        }
+    }
+}
+
+fn log_trouble(member: &Member, trouble: &Trouble) {
+    let (kind, message) = (trouble.name(), member.message(trouble));
+    if matches!(trouble, Trouble::WaitingForFounders { .. } | Trouble::Removed) {
+        tracing::warn!(trouble = kind, "{message}");
+    } else {
+        tracing::error!(trouble = kind, "{message}");
+    }
+}
+
+/// The reason for which a peer refuses the disk of this member, in its words.
+///
+/// A known leader does not mean that the member works: messages arrive, but its answers are
+/// refused.
+pub fn refusal(member: &Member) -> Option<String> {
+    refused_for(member, RefusalCode::Incarnation)
+}
+
+/// The reasons for which peers refuse this member, without duplicates.
+pub fn refusals(member: &Member) -> BTreeSet<String> {
+    refused_by(member).map(|refusal| refusal.sentence).collect()
+}
+
+fn refused_for(member: &Member, code: RefusalCode) -> Option<String> {
+    refused_by(member).find_map(|refusal| (refusal.code == code).then_some(refusal.sentence))
+}
+
+/// The last refusal of each peer that is not connected.
+fn refused_by(member: &Member) -> impl Iterator<Item = Refusal> {
+    let peers = member.raft.metrics().network().peers.into_values();
+    peers.filter(|peer| !peer.is_connected).filter_map(|peer| Some(peer.refused_by?.last))
+}
+
+/// Logs a refused disk, with the remedy.
+fn log_refused_disk(member: &Member, refusal: &str) {
+    let id = member.id();
+    tracing::error!(
+        refusal,
+        remedy = format!(
+            "raftctl member readmit {id:x}, or raftctl member remove {id:x} and raftctl member \
+             add, then start with --initial-cluster-state=existing"
+        ),
+        "peers refuse this member because its data directory is not the one it joined with, so its \
+         votes and acknowledged entries are lost: readmit it, or remove it and add it again"
+    );
+}
+
+/// Logs that another cluster answers at the addresses of the peers. This disk may have the only
+/// copy of the data, so the first advice is to correct the addresses.
+fn log_other_cluster(refusal: &str) {
+    tracing::error!(
+        refusal,
+        remedy = "correct the addresses of the members, in DNS or with raftctl member update",
+        "members of another cluster answer at the addresses of this member's peers: correct the \
+         addresses; only to move this member to that cluster, start it with \
+         --initial-cluster-state=existing and another data directory"
+    );
+}
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Elections need a while; nothing is wrong before.
+const LEADERLESS_MIN: Duration = Duration::from_secs(2);
+
+/// Between two lines about the same trouble.
+const TELL_INTERVAL: Duration = Duration::from_mins(1);

@@ -1,0 +1,239 @@
+//! What holds even after disks have forgotten: writes may be lost, but never silently.
+//!
+//! Entry ids are not unique then, so each entry is identified by a hash of the whole log up to it.
+//!
+//! * Logs never mix: an entry follows the same entries on every disk.
+//! * A disk keeps what it knows to be committed, and no other history replaces its commands.
+//! * With the strict rule, no group is founded again while a disk of an initial member has data.
+//! * A replica concludes that it was removed only if it was.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft_core::{
+    Checksum, EntryId, History, Incarnation, Index, NodeId, Payload, SnapshotId, SnapshotMeta, Term,
+};
+
+use super::members::Ghost;
+use super::{Check, Committed, Failure, Image, Oracle, WriteFacts, at};
+use crate::choice::mix;
+use crate::network::place;
+
+/// What the oracle knows of all logs that were ever written.
+#[derive(Debug, Default)]
+pub(super) struct Histories {
+    /// Whether disks may forget in this world. Otherwise the hashes are not worth their time.
+    pub(super) is_needed: bool,
+    /// The log that each snapshot stands for.
+    pub(super) snapshots: BTreeMap<SnapshotId, Prefix>,
+    /// The hashes that an entry has had on any disk.
+    hashes: BTreeMap<(EntryId, u32), BTreeSet<u64>>,
+    /// How often leaders appended a proposal under an id. Two of them may append the same command.
+    pub(super) proposed: BTreeMap<EntryId, usize>,
+    /// The disks that went back to an older copy.
+    set_back: BTreeSet<(NodeId, Option<Incarnation>)>,
+    /// The initial members that knew of a commit when the first disk was lost.
+    survivors: Option<Vec<(NodeId, Option<Incarnation>)>>,
+}
+
+/// The beginning of a log.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Prefix {
+    pub(super) terms: Vec<Term>,
+    pub(super) hashes: Vec<u64>,
+}
+
+/// The most that a disk had promised before it went back.
+pub(crate) struct Past {
+    pub(crate) term: Term,
+    pub(crate) last: EntryId,
+    /// Whether it voted for itself in that term.
+    pub(crate) has_campaigned: bool,
+}
+
+/// The hash of a log, from that of the entries before the last one.
+pub(super) fn chained(before: u64, term: Term, checksum: Checksum) -> u64 {
+    mix(before ^ mix(term.get() << 32 ^ u64::from(checksum.get())))
+}
+
+impl Oracle {
+    /// Disks may be wiped or set back in this world.
+    pub(crate) const fn expects_forks(&mut self) {
+        self.histories.is_needed = true;
+    }
+
+    /// A node has written a snapshot of its own log.
+    pub(crate) fn captured(&mut self, node: NodeId, snapshot: &SnapshotMeta) {
+        let (image, len) = (&self.images[place(node)], at(snapshot.last_included.index));
+        if let (Some(terms), Some(hashes)) = (image.log.get(..len), image.hashes.get(..len))
+            && self.histories.is_needed
+        {
+            let prefix = Prefix { terms: terms.to_vec(), hashes: hashes.to_vec() };
+            self.histories.snapshots.insert(snapshot.id, prefix);
+        }
+    }
+
+    /// A disk begins with a backup, which stands for the first entry.
+    pub(crate) fn begins_from(&mut self, backup: &SnapshotMeta) {
+        let (id, history) = (backup.last_included, backup.membership.history());
+        let hash = history.map_or(0, |history| mix((history.id().get() >> 64) as u64));
+        self.histories
+            .snapshots
+            .insert(backup.id, Prefix { terms: vec![id.term], hashes: vec![hash] });
+        if self.canonical.is_empty() {
+            let payload = Payload::no_op();
+            self.canonical.push(Committed { id, known_in: id.term, payload, ticket: None });
+            self.terms.push(id.term);
+            self.memberships = vec![backup.membership.clone()];
+        }
+    }
+
+    /// Whether a leader has committed an entry. That of a backup does not count.
+    pub(crate) fn has_been_led(&self) -> bool {
+        self.committed() > usize::from(self.memberships[0].history().is_some())
+    }
+
+    /// A disk is about to be lost.
+    pub(super) fn note_survivors(&mut self) {
+        let founders = self.memberships[0].members().keys();
+        let disks = founders.map(|node| (*node, &self.images[place(*node)]));
+        let holders = disks.filter(|(_, image)| image.hard.commit > Index::ZERO);
+        let holders = holders.map(|(node, image)| (node, image.incarnation)).collect();
+        self.histories.survivors.get_or_insert(holders);
+    }
+
+    /// The empty disk of a node is replaced by an older copy of one of its disks.
+    pub(crate) fn goes_back(&mut self, node: NodeId, copy: Image) {
+        self.histories.set_back.insert((node, copy.incarnation));
+        self.images[place(node)] = copy;
+    }
+
+    /// Whether a disk is gone that took part in an election.
+    pub(crate) fn has_lost_a_disk(&self) -> bool {
+        self.ghosts.iter().any(|ghost| ghost.image.hard.term > Term::ZERO)
+    }
+
+    /// The earlier states of the present disk of a node, before it went back or deleted its replica.
+    fn earlier_states(&self, node: NodeId) -> impl Iterator<Item = &Ghost> + Clone {
+        let disk = self.images[place(node)].incarnation;
+        self.ghosts.iter().filter(move |it| it.node == node && it.image.incarnation == disk)
+    }
+
+    /// Whether the present disk of a node once had entries that it may have lost.
+    pub(crate) fn has_forgotten(&self, node: NodeId) -> bool {
+        self.earlier_states(node).next().is_some()
+    }
+
+    /// Whether the group may count on a disk that cannot vote yet: it went back or deleted its
+    /// replica while it was a member, and has not regained all that it had.
+    pub(crate) fn is_recovering(&self, node: NodeId) -> bool {
+        let image = &self.images[place(node)];
+        let is_behind = |past: &Ghost| {
+            image.last() < past.image.last().max(image.floor) || image.log.is_empty()
+        };
+        self.earlier_states(node)
+            .any(|past| past.was_member && (is_behind(past) || image.is_set_back))
+    }
+
+    /// What the disk of a node had promised, if it went back.
+    pub(crate) fn forgotten_by(&self, node: NodeId) -> Option<Past> {
+        self.histories.set_back.get(&(node, self.images[place(node)].incarnation))?;
+        let images = self.earlier_states(node).map(|ghost| &ghost.image);
+        let term = images.clone().map(|image| image.hard.term).max()?;
+        let has_campaigned =
+            images.clone().any(|it| (it.hard.term, it.hard.voted_for) == (term, Some(node)));
+        Some(Past { term, last: images.map(Image::last).max()?, has_campaigned })
+    }
+
+    /// A node leads a group that it has founded by the strict rule.
+    pub(crate) fn may_found_again(&self, node: NodeId) -> Check {
+        let survives = |(node, disk): &&(NodeId, Option<Incarnation>)| {
+            self.images[place(*node)].incarnation == *disk && !self.has_forgotten(*node)
+        };
+        let mut survivors = self.histories.survivors.iter().flatten();
+        match survivors.find(survives).filter(|_| self.histories.set_back.is_empty()) {
+            Some((survivor, _)) => {
+                let text =
+                    format!("{node} founds the group again, although {survivor} has its data");
+                Err(Failure::of("one history", node, text))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A write has changed the disk of a node, which held `before`.
+    pub(super) fn keeps_its_history(
+        &mut self,
+        node: NodeId,
+        before: &Kept,
+        facts: &WriteFacts,
+    ) -> Check {
+        let image = &self.images[place(node)];
+        let fault = |text: String| Err(Failure::of("one history", node, text));
+        for (id, checksum) in facts.unique_entries() {
+            let hashes = self.histories.hashes.entry((id, checksum.get())).or_default();
+            hashes.extend(image.hashes.get(at(id.index) - 1));
+            if hashes.len() > self.histories.proposed.get(&id).copied().unwrap_or(1) {
+                return fault(format!(
+                    "{node} writes {id} behind other entries than its leader had"
+                ));
+            }
+        }
+        if facts.is_removal() {
+            return Ok(());
+        }
+        if before.has_commands && image.hashes.first().copied() != before.first {
+            return fault(format!("{node} replaces its commands by those of another history"));
+        }
+        let Some((index, hash)) = before.committed else { return Ok(()) };
+        let mut later_terms = image.log.get(index..).unwrap_or_default().to_vec();
+        later_terms.dedup();
+        // Replicas compare only so many leaders, as `docs/RECOVERY.md` says.
+        if image.hashes.get(index) == Some(&hash) || later_terms.len() >= History::LEADERSHIPS_MAX {
+            return Ok(());
+        }
+        fault(format!("{node} gives up entry {}, which it knew to be committed", index + 1))
+    }
+
+    /// The entry that a node knows to be committed, if the disk of a leader has another one there.
+    pub(crate) fn lacked_by(&self, leader: NodeId, node: NodeId) -> Option<usize> {
+        let (index, hash) = self.images[place(node)].kept().committed?;
+        (self.images[place(leader)].hashes.get(index) != Some(&hash)).then_some(index + 1)
+    }
+
+    /// A replica has concluded that it was removed: the group has been without it at some time
+    /// since it had its first entry.
+    pub(crate) fn was_removed(&self, node: NodeId, born_at: Index) -> Check {
+        let first = self.membership_at(born_at).id().index;
+        let lists = |membership: &raft_core::Membership| membership.members().contains_key(&node);
+        let listed = self.memberships.iter().skip_while(|membership| !lists(membership));
+        let mut since_birth = listed.filter(|membership| membership.id().index >= first);
+        // Only a replica that has followed a leader since it was added again becomes a voter.
+        let group = self.membership();
+        let is_back = group.history().is_some()
+            && group.is_voter(node)
+            && self.memberships.iter().any(|it| it.history().is_some() && !lists(it));
+        if self.is_forked || !is_back && since_birth.any(|membership| !lists(membership)) {
+            return Ok(());
+        }
+        let text =
+            format!("{node} takes itself for removed, and the group is {}", self.membership());
+        Err(Failure::of("removal", node, text))
+    }
+}
+
+/// What a disk must keep.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Kept {
+    first: Option<u64>,
+    has_commands: bool,
+    /// The position and the hash of the last entry that the disk knows to be committed.
+    committed: Option<(usize, u64)>,
+}
+
+impl Image {
+    pub(super) fn kept(&self) -> Kept {
+        let index = at(self.hard.commit).checked_sub(1);
+        let committed = index.and_then(|index| Some((index, *self.hashes.get(index)?)));
+        Kept { first: self.hashes.first().copied(), has_commands: self.has_commands, committed }
+    }
+}

@@ -1,0 +1,119 @@
+//! The groups of a world. They share machines, disks, links and faults; each has its own replicas,
+//! clients, operator and oracles.
+//!
+//! The world works on one group at a time, which is in *focus*. An event belongs to the group that
+//! was in focus when it was planned, and what happens to a machine is done for each group in turn.
+//!
+//! Read next: `lanes.rs`.
+
+use std::collections::BTreeMap;
+
+use raft_core::{GroupId, NodeId, Ticket};
+
+use super::World;
+use super::clients::{Client, OldRead, Probe};
+use super::liveness::Liveness;
+use super::operator::RequestedChange;
+use crate::history::History;
+use crate::machine::Examiner;
+use crate::oracle::{Check, ElectionRules, Oracle};
+use crate::trace::Trace;
+
+/// What a world has of one group, beside the replicas on its machines.
+pub(crate) struct Group {
+    /// Its position among the groups of the world.
+    pub(crate) place: usize,
+    pub(crate) oracle: Oracle,
+    pub(crate) election_rules: ElectionRules,
+    pub(crate) examiner: Box<dyn Examiner>,
+    pub(crate) history: History,
+    pub(crate) clients: Vec<Client>,
+    /// Which operation a ticket is an attempt of.
+    pub(crate) attempts: BTreeMap<Ticket, usize>,
+    pub(crate) operations: u64,
+    /// What the operator waits for.
+    pub(crate) requested_changes: Vec<RequestedChange>,
+    /// Reads that may be answered from an older state, as they were answered.
+    pub(crate) old_reads: Vec<OldRead>,
+    pub(crate) probe: Option<Probe>,
+    pub(crate) liveness: Option<Liveness>,
+    /// For each disk that went back and does not know: since when, and how often it has answered.
+    pub(crate) unaware: BTreeMap<NodeId, (u64, u32)>,
+    pub(crate) trace: Option<Trace>,
+    pub(crate) is_finished: bool,
+}
+
+impl Group {
+    pub(super) fn new(
+        place: usize,
+        oracle: Oracle,
+        election_rules: ElectionRules,
+        examiner: Box<dyn Examiner>,
+    ) -> Self {
+        Self {
+            place,
+            oracle,
+            election_rules,
+            examiner,
+            history: History::default(),
+            clients: Vec::new(),
+            attempts: BTreeMap::new(),
+            operations: 0,
+            requested_changes: Vec::new(),
+            old_reads: Vec::new(),
+            probe: None,
+            liveness: None,
+            unaware: BTreeMap::new(),
+            trace: None,
+            is_finished: false,
+        }
+    }
+
+    pub(crate) const fn id(&self) -> GroupId {
+        group_id(self.place)
+    }
+}
+
+/// The id of the group at a position. Ids have gaps, so that a storage cannot rely on their order.
+pub(crate) const fn group_id(place: usize) -> GroupId {
+    GroupId::new(3 * place as u64)
+}
+
+impl World {
+    /// The number of groups.
+    pub(crate) const fn group_count(&self) -> usize {
+        self.other_groups.len() + 1
+    }
+
+    /// All groups, the one in focus first.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Group> {
+        [&self.group].into_iter().chain(&self.other_groups)
+    }
+
+    /// Turns to another group.
+    pub(crate) fn focus(&mut self, place: usize) {
+        if let Some(other) = self.other_groups.iter_mut().find(|other| other.place == place) {
+            std::mem::swap(&mut self.group, other);
+            self.seats.iter_mut().for_each(|seat| seat.focus = place);
+        }
+    }
+
+    /// Does something in each group. After a failure, its group stays in focus for the report.
+    pub(crate) fn try_each_group(&mut self, mut act: impl FnMut(&mut Self) -> Check) -> Check {
+        let before = self.group.place;
+        for place in 0..self.group_count() {
+            self.focus(place);
+            act(self)?;
+        }
+        self.focus(before);
+        Ok(())
+    }
+
+    /// The same for something that cannot fail.
+    pub(crate) fn each_group(&mut self, mut act: impl FnMut(&mut Self)) {
+        _ = self.try_each_group(|world| {
+            act(world);
+            Ok(())
+        });
+    }
+}

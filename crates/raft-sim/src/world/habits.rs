@@ -1,0 +1,387 @@
+//! The habits of a careless operator: disks are wiped or set back without regard to quorums,
+//! backups are restored, and members leave and return.
+//!
+//! No habit is held back because the protocol could fail. Where Raft cannot keep its promises any
+//! more, the group *forks*, and the weaker checks of `oracle/histories.rs` take over.
+//!
+//! Read next: `liveness.rs`.
+
+use std::collections::BTreeMap;
+
+use raft_core::{Body, Message, Role, Trouble};
+use raft_core::{Founding, Identity, Incarnation, Member, Membership, NodeId, Peer};
+use raft_storage::{Storage as _, bootstrap_group};
+
+use super::World;
+use super::event::{Event, Remedy};
+use super::process::CLUSTER;
+use crate::choice::Site;
+use crate::coverage::Habit;
+use crate::disk::{Crash, SimDisk};
+use crate::network::{Burst, place};
+use crate::oracle::{Check, Failure, Image, WriteFacts};
+use crate::trace::What;
+
+/// A report may be lost, but not as often as so many answers arrive.
+const UNAWARE_ANSWERS_MAX: u32 = 20;
+
+/// A copy of a disk, as a volume snapshot takes it.
+pub(crate) struct DiskCopy {
+    disk: SimDisk,
+    incarnation: Option<Incarnation>,
+    /// What the oracle of each group knew of the disk, and the writes that were under way.
+    groups: Vec<(Image, Vec<WriteFacts>)>,
+}
+
+/// The state from which a group is restored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backup {
+    /// The state of a new machine, which is the one that the checks of clients begin with.
+    Blank,
+    Other,
+}
+
+impl World {
+    /// Carries out a habit at a machine. `false` if that is not possible now.
+    pub(crate) fn follow_habit(&mut self, habit: Habit, seat: usize) -> Result<bool, Failure> {
+        if self.seats[seat].is_out
+            || self.seats.iter().any(|machine| machine.is_swapped)
+            || !self.may_lose_disk(seat)
+        {
+            return Ok(false);
+        }
+        let phases = self.phases(seat);
+        let is_done = match habit {
+            Habit::WipeAny => self.with_others(seat, Self::wipe_any)?,
+            Habit::SetBack => {
+                self.seats[seat].copy.is_some() && self.with_others(seat, Self::set_back)?
+            }
+            Habit::Restore => self.with_others(seat, Self::restore_some_backup)?,
+            Habit::Leave => self.leave(seat)?,
+            Habit::SlowCatchUp => self.catch_up_slowly(seat)?,
+        };
+        if is_done {
+            self.coverage.hit_habit(habit, phases);
+            self.feed(0xab << 32 | (habit as u64) << 8 | seat as u64);
+            let nodes = vec![self.seats[seat].id];
+            self.tell(|| What::Fault { nodes, text: habit.to_string() });
+        }
+        Ok(is_done)
+    }
+
+    /// Does something to a machine and, half of the time, to any number of others.
+    fn with_others(
+        &mut self,
+        seat: usize,
+        act: fn(&mut Self, usize) -> Check,
+    ) -> Result<bool, Failure> {
+        act(self, seat)?;
+        let share = *self.choices.pick(Site::Operator, &[0, 0, 400_000, 700_000]);
+        for other in (0..self.seats.len()).filter(|other| *other != seat) {
+            if self.choices.chance(Site::Operator, share) && !self.seats[other].is_out {
+                act(self, other)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// An empty disk replaces the old one, and the node starts with the flags that it had at first.
+    fn wipe_any(&mut self, seat: usize) -> Check {
+        self.wipe_disk(seat, self.seats[seat].id.get() > self.swarm.nodes);
+        Ok(())
+    }
+
+    /// An empty disk replaces the old one. The node founds its groups or waits to be added.
+    pub(crate) fn wipe_disk(&mut self, seat: usize, joins: bool) {
+        self.end_if_version_0_1_cannot_tell(seat);
+        self.replace_disk(seat);
+        self.each_group(|world| world.seats[seat].joins = joins);
+    }
+
+    /// Version 0.1 tells disks apart only once every member has recorded them, and promises nothing
+    /// otherwise. The run of such a world ends here, with what was checked so far.
+    fn end_if_version_0_1_cannot_tell(&mut self, seat: usize) {
+        self.is_over |= !self.tells_disks_apart(seat);
+    }
+
+    /// Whether all groups will notice that this machine has another disk.
+    pub(crate) fn tells_disks_apart(&self, seat: usize) -> bool {
+        let is_out = |node: NodeId| self.seats[place(node)].is_out;
+        let is_first = !self.seats.iter().any(|machine| machine.was_replaced);
+        self.swarm.checks_from_the_start()
+            || self.groups().all(|group| {
+                let has_history = group.oracle.membership().history().is_some();
+                (is_first || has_history)
+                    && group.oracle.is_known_everywhere(self.seats[seat].id, is_out)
+            })
+    }
+
+    // Older copies.
+
+    /// Copies the disks of all machines, or of one, while they run.
+    pub(crate) fn copy_disks(&mut self) {
+        let all = self.choices.chance(Site::Operator, 600_000);
+        let one = self.choices.choose(Site::Operator, self.seats.len() as u64);
+        for seat in (0..self.seats.len()).filter(|seat| all || *seat as u64 == one) {
+            self.copy_disk(seat);
+        }
+    }
+
+    pub(crate) fn copy_disk(&mut self, seat: usize) {
+        let machine = &self.seats[seat];
+        if machine.is_swapped || !machine.is_initialized || self.atlas.is_damaged(machine.id) {
+            return;
+        }
+        let (disk, incarnation) = (machine.disk.fork(self.choices.clone()), machine.incarnation);
+        disk.crash(self.now, Crash::Power);
+        let mut groups = Vec::new();
+        self.each_group(|world| {
+            let machine = &world.seats[seat];
+            let under_way = machine.under_way.iter().chain(machine.being_written()).cloned();
+            groups.push((world.group.oracle.images[seat].clone(), under_way.collect()));
+        });
+        self.seats[seat].copy = Some(DiskCopy { disk, incarnation, groups });
+    }
+
+    /// A machine goes back to the copy of its disk, if there is one.
+    pub(crate) fn set_back(&mut self, seat: usize) -> Check {
+        let Some(copy) = self.seats[seat].copy.take() else { return Ok(()) };
+        self.is_over |= !self.swarm.checks_from_the_start();
+        self.replace_disk(seat);
+        let machine = &mut self.seats[seat];
+        machine.disk.swap(&copy.disk.fork(self.choices.clone()));
+        (machine.incarnation, machine.is_initialized) = (copy.incarnation, true);
+        let node = machine.id;
+        self.each_group(|world| {
+            let (image, under_way) = copy.groups[world.group.place].clone();
+            world.group.oracle.goes_back(node, image);
+            world.seats[seat].under_way = under_way;
+        });
+        self.seats[seat].copy = Some(copy);
+        Ok(())
+    }
+
+    // Backups.
+
+    /// Some worlds begin from backups: the same on all initial members, or not.
+    pub(super) fn restore_at_the_start(&mut self) -> Check {
+        if !self.swarm.habits.contains(&Habit::Restore) || !self.swarm.checks_from_the_start() {
+            return Ok(());
+        }
+        let founders = 0..usize::try_from(self.swarm.nodes).expect("a world has few nodes");
+        if self.choices.chance(Site::Operator, 700_000) {
+            return founders
+                .into_iter()
+                .try_for_each(|seat| self.restore_backup(seat, Backup::Blank));
+        }
+        self.try_each_group(Self::fork)?;
+        for seat in founders {
+            let backups = [Some(Backup::Blank), Some(Backup::Other), None];
+            if let Some(backup) = *self.choices.pick(Site::Operator, &backups) {
+                self.restore_backup(seat, backup)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_some_backup(&mut self, seat: usize) -> Check {
+        self.is_over |= !self.swarm.checks_from_the_start();
+        self.try_each_group(Self::fork)?;
+        self.replace_disk(seat);
+        if self.seats[seat].id.get() > self.swarm.nodes {
+            return Ok(());
+        }
+        self.restore_backup(
+            seat,
+            *self.choices.pick(Site::Operator, &[Backup::Blank, Backup::Other]),
+        )
+    }
+
+    /// Writes a backup to the empty disk of a machine, for each group.
+    fn restore_backup(&mut self, seat: usize, backup: Backup) -> Check {
+        let (node, disk) = (self.seats[seat].id, self.seats[seat].disk.clone());
+        let failed = |error: String| {
+            Failure::of("recovery", node, format!("{node} cannot restore: {error}"))
+        };
+        disk.heal();
+        disk.begin_job(self.now);
+        let mut machine = self.ingredients.machines.plain();
+        if backup == Backup::Other {
+            let (command, _) = self.ingredients.workload.probe(0);
+            _ = machine.apply(raft_storage::FIRST, &command);
+        }
+        let founders = (1..=self.swarm.nodes).filter_map(NodeId::new);
+        let founders: BTreeMap<_, _> = founders.map(|id| (id, Member::default())).collect();
+        let membership = Membership::bootstrap(founders);
+        let mut storage = self.open_storage(seat).map_err(|error| failed(error.to_string()))?;
+        let peer = Peer { node, incarnation: self.new_incarnation(seat) };
+        let initialized = storage.initialize(Identity { cluster: CLUSTER, peer });
+        initialized.map_err(|error| failed(error.to_string()))?;
+        let snapshots = storage.snapshots().map_err(|error| failed(error.to_string()))?;
+        self.try_each_group(|world| {
+            let id = world.group.id();
+            let written = bootstrap_group(&snapshots, id, &membership, &*machine);
+            let (snapshot, write) = written.map_err(|error| failed(error.to_string()))?;
+            world.group.oracle.begins(node, peer.incarnation);
+            world.group.oracle.begins_from(&snapshot);
+            world.group.oracle.wrote(node, &WriteFacts::of(&write))?;
+            storage.persist(&[(id, write)]).map_err(|error| failed(error.to_string()))
+        })?;
+        drop(storage);
+        // The operator waits for the command, so no crash takes it back.
+        disk.crash(disk.job_end(), Crash::Process);
+        disk.begin_job(self.now);
+        self.seats[seat].incarnation = Some(peer.incarnation);
+        Ok(())
+    }
+
+    // Leaving and returning.
+
+    /// A member is removed, deletes its replica and is added again. Now and then it deletes the
+    /// replica without asking.
+    fn leave(&mut self, seat: usize) -> Result<bool, Failure> {
+        let may_force = self.seats[seat].process().is_some() && self.tells_disks_apart(seat);
+        if may_force && self.choices.chance(Site::Operator, 300_000) {
+            self.delete_replica(seat);
+            return Ok(true);
+        }
+        self.exchange(self.seats[seat].id, true)
+    }
+
+    /// A member is exchanged, and then hindered whenever it passes an old membership.
+    fn catch_up_slowly(&mut self, seat: usize) -> Result<bool, Failure> {
+        self.seats[seat].is_hindered = true;
+        let keeps_disk = self.choices.chance(Site::Operator, 500_000);
+        Ok(self.exchange(self.seats[seat].id, keeps_disk)? || self.burst(seat, Burst::Slow))
+    }
+
+    /// A node has adopted a membership. If that is an old one, the node may be cut off for long,
+    /// and restarted as soon as its disk has it.
+    pub(super) fn hinder(&mut self, seat: usize, membership: &Membership) {
+        let is_old = membership.id().index < self.group.oracle.membership().last_change().index;
+        if !is_old || !self.seats[seat].is_hindered || self.group.liveness.is_some() {
+            return;
+        }
+        if self.choices.chance(Site::Operator, 500_000) {
+            let until = self.now
+                + self.choices.between(Site::Operator, 2, 8) * self.swarm.election_max_ns();
+            self.isolate_until(seat, until);
+        }
+        if self.choices.chance(Site::Operator, 300_000) {
+            let (life, crash) = (self.seats[seat].life, Crash::Process);
+            self.push(
+                self.now + self.swarm.heartbeat_ns,
+                Event::Mend(Remedy::Power { seat, life, crash }),
+            );
+        }
+    }
+
+    /// Whether a fault or the operator replaces this disk. They seldom do where that ends the run.
+    pub(crate) fn may_lose_disk(&self, seat: usize) -> bool {
+        self.tells_disks_apart(seat) || self.choices.chance(Site::Operator, 20_000)
+    }
+
+    // Forks.
+
+    /// Finds the moment from which Raft cannot keep its promises, before the node acts on it.
+    pub(super) fn look_for_fork(&mut self, seat: usize) -> Check {
+        let (node, oracle) = (self.seats[seat].id, &self.group.oracle);
+        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+        let state = process.raft.state();
+        let (term, vote) = (state.current_term(), state.voted_for());
+        let before = std::mem::replace(&mut process.ballot, (term, vote));
+        let leads_first = matches!(state.role(), Role::Leader(_))
+            && state.log().term_at(raft_storage::FIRST.index) == Some(term);
+        let founds = leads_first && !std::mem::replace(&mut process.has_founded, true);
+        if !oracle.has_lost_a_disk() || oracle.is_forked {
+            return Ok(());
+        }
+        if founds {
+            self.is_over |= !self.swarm.checks_from_the_start();
+            if self.swarm.founding == Some(Founding::Unanimous) && !self.is_over {
+                oracle.may_found_again(node)?;
+            }
+            return self.fork();
+        }
+        let Some(past) = oracle.forgotten_by(node) else { return Ok(()) };
+        let votes = vote.is_some() && before != (term, vote);
+        let knows = process.raft.troubles().contains(&Trouble::SetBack { node });
+        if votes && knows {
+            let text = format!("{node} knows that its disk went back, and votes in term {term}");
+            return Err(Failure::of("identity", node, text));
+        }
+        let votes_blindly = votes && (term <= past.term || state.log().last() < past.last);
+        let follows_blindly = state.leader().is_some() && term < past.term && !knows;
+        let reenters = before.0 < term && term == past.term && past.has_campaigned;
+        if votes_blindly || follows_blindly || reenters { self.fork() } else { Ok(()) }
+    }
+
+    /// A leader hears from a follower that has lost what it acknowledged. That follower has to find
+    /// out, or it would keep its vote and never catch up.
+    pub(super) fn notices_going_back(&mut self, seat: usize, message: &Message) -> Check {
+        let node = message.from.node;
+        if !matches!(message.body, Body::AppendEntriesResponse(_))
+            || self.group.oracle.forgotten_by(node).is_none()
+        {
+            return Ok(());
+        }
+        let both = self.seats[seat].process().zip(self.seats[place(node)].process());
+        let is_unaware = both.is_some_and(|(leader, follower)| {
+            let (status, last) = (leader.raft.status(), follower.raft.state().log().last().index);
+            let acknowledged =
+                status.progress.iter().find(|it| it.0 == node).map(|it| it.1.match_index);
+            acknowledged > Some(last) && follower.raft.troubles().is_empty()
+        });
+        if !is_unaware {
+            self.group.unaware.remove(&node);
+            return Ok(());
+        }
+        let (since, answers) = self.group.unaware.entry(node).or_insert((self.now, 0));
+        *answers += 1;
+        if *answers < UNAWARE_ANSWERS_MAX || self.now - *since < 2 * self.swarm.election_ns {
+            return Ok(());
+        }
+        Err(Failure::of(
+            "one history",
+            node,
+            format!(
+                "{node} answers its leader again and again, and does not notice that its disk went back"
+            ),
+        ))
+    }
+
+    /// From now on only the checks hold that need no single history. What clients saw so far is
+    /// judged first.
+    fn fork(&mut self) -> Check {
+        self.judge_clients()?;
+        if !std::mem::replace(&mut self.group.oracle.is_forked, true) {
+            self.tell(|| What::Part {
+                text: "a disk forgot: writes may be lost, but not silently".into(),
+            });
+        }
+        Ok(())
+    }
+
+    /// A replica that the leader's log contradicts, while one of the two does not say so.
+    pub(super) fn unreported_fork(&self) -> Option<String> {
+        let running = || self.seats.iter().filter_map(|seat| Some((seat, seat.process()?)));
+        let leaders = running().filter(|(_, it)| matches!(it.raft.state().role(), Role::Leader(_)));
+        let mut pairs = leaders.flat_map(|leader| running().map(move |other| (leader, other)));
+        pairs.find_map(|((leader, leading), (other, following))| {
+            let member = leading.raft.state().membership().members().get(&other.id)?;
+            let is_heard = member.incarnation.is_none() || member.incarnation == other.incarnation;
+            // A refused handshake carries no report; the transports of both sides tell of it.
+let from = Peer { node: leader.id, incarnation: leader.incarnation? };
+let is_heard = is_heard && following.raft.admits(from);
+let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)?;
+            let names = |trouble: &Trouble, node: NodeId| {
+                matches!(trouble, Trouble::TwoHistories { peer, .. } if *peer == node)
+                    || matches!(trouble, Trouble::LostWrites { holder, .. } if *holder == other.id)
+            };
+            let both_say = leading.raft.troubles().iter().any(|it| names(it, other.id))
+                && following.raft.troubles().iter().any(|it| names(it, leader.id));
+            let (leader, other) = (leader.id, other.id);
+            (!both_say).then(|| format!("{leader} leads without entry {lost}, which {other} knows to be committed, and they do not both say so"))
+        })
+    }
+}
