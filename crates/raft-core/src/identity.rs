@@ -89,7 +89,8 @@ struct Known {
     is_current: bool,
     /// Whether the peer reads memberships with a history, and wants them.
     accepts_history: bool,
-    /// Whether the peer is an initial member that had nothing from a leader after this process began.
+    /// Whether the peer is an initial member that had nothing from a leader after this process
+    /// began.
     may_found: bool,
     /// The disk that the peer's membership records for this node.
     records: Option<Incarnation>,
@@ -234,6 +235,7 @@ impl ServerState {
 
     /// Whether a message may reach the protocol. If its sender is not known well enough, this
     /// replica drops the message and asks; Raft sends everything again.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new message gets the strict rule")]
     pub(crate) fn screen(&mut self, out: &mut Outbox, message: &Message) -> bool {
         let Message { from, term, epoch, body, .. } = message;
         let is_trusted = match body {
@@ -268,7 +270,9 @@ impl ServerState {
         peers.retain(|peer| self.replica.known.get(peer).is_some_and(Known::has_other_data));
         let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
         self.replica.recheck_at = (!peers.is_empty()).then_some(next);
-        peers.into_iter().for_each(|peer| self.ask_for_report(out, peer));
+        for peer in peers {
+            self.ask_for_report(out, peer);
+        }
     }
 
     fn is_of_our_history(&self, peer: Peer) -> bool {
@@ -461,8 +465,9 @@ impl ServerState {
         }
     }
 
-    /// Whether the reporter has committed entries of a later term in the place of ours. A leader makes
-    /// no offer to a replica that was replaced while it was down, so that one learns of the loss here.
+    /// Whether the reporter has committed entries of a later term in the place of ours. A leader
+    /// makes no offer to a replica that was replaced while it was down, so that one learns of the
+    /// loss here.
     fn is_overtaken_by(&self, report: &Report) -> bool {
         let ours = self.committed();
         report.committed.term > ours.term

@@ -73,9 +73,10 @@
 //!
 //! # Caveats
 //!
-//! Set [`RaftConfig::with_founding`], as `raft-runtime` does. Without it a node behaves as in version
-//! 0.1: it founds its group without asking, and the group gets no [`History`]. Then a majority of
-//! wiped disks forms a second group, and a disk that went back to an older copy is not noticed.
+//! Set [`RaftConfig::with_founding`], as `raft-runtime` does. Without it a node behaves as in
+//! version 0.1: it founds its group without asking, and the group gets no [`History`]. Then a
+//! majority of wiped disks forms a second group, and a disk that went back to an older copy is not
+//! noticed.
 
 #![no_std]
 

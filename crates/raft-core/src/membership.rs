@@ -292,18 +292,18 @@ impl Membership {
     /// joint.
     pub fn has_quorum(&self, granted: impl Fn(NodeId) -> bool) -> bool {
         let granted = |node| granted(node) && !self.awaits_record(node);
-        quorum::has_majority(&self.voters, &granted)
-            && (self.outgoing.is_empty() || quorum::has_majority(&self.outgoing, &granted))
+        quorum::has_majority(&self.voters, granted)
+            && (self.outgoing.is_empty() || quorum::has_majority(&self.outgoing, granted))
     }
 
     /// The highest value that a quorum has reached, for example of commit indexes.
     pub fn quorum_value<T: Copy + Ord>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
         let value = |node| (!self.awaits_record(node)).then(|| value(node));
-        let incoming = quorum::nth_reached(&self.voters, &value)?;
+        let incoming = quorum::nth_reached(&self.voters, value)?;
         if self.outgoing.is_empty() {
             return incoming;
         }
-        incoming.min(quorum::nth_reached(&self.outgoing, &value)?)
+        incoming.min(quorum::nth_reached(&self.outgoing, value)?)
     }
 
     /// The highest index that is durable on a quorum (§5.3, §5.4.2 adds the rule about terms).

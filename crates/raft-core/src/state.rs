@@ -45,8 +45,8 @@ impl RaftState {
         self.common.last_applied()
     }
 
-    /// Whether this replica knows all that it once promised. One that is empty, catches up after its
-    /// admission, or whose disk went back does not, and does not campaign.
+    /// Whether this replica knows all that it once promised. One that is empty, catches up after
+    /// its admission, or whose disk went back does not, and does not campaign.
     pub fn has_voice(&self) -> bool {
         self.common.has_voice()
     }

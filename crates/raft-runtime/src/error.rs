@@ -137,8 +137,8 @@ pub enum ReadError {
     /// The node stopped.
     Stopped,
     /// The other members refuse this node, because its disk is not the one that they know:
-    /// [`Raft::readmit_member`](crate::Raft::readmit_member) at another node admits it. Or one of its
-    /// [troubles](crate::Raft::troubles) keeps it out of the group.
+    /// [`Raft::readmit_member`](crate::Raft::readmit_member) at another node admits it. Or one of
+    /// its [troubles](crate::Raft::troubles) keeps it out of the group.
     NotAdmitted {
         /// The cause and the remedy.
         reason: String,

@@ -429,9 +429,13 @@ impl Raft {
 
     /// Why this node cannot get an answer from its group, if that is known.
     fn exclusion(&self) -> Option<String> {
-        let excludes = |trouble: &Trouble| match trouble {
-            Trouble::TwoHistories { .. } => self.leader().is_none(),
-            _ => trouble.node() == Some(self.id()),
+        // A stray member of another history must not stop a group that works.
+        let excludes = |trouble: &Trouble| {
+            if matches!(trouble, Trouble::TwoHistories { .. }) {
+                self.leader().is_none()
+            } else {
+                trouble.node() == Some(self.id())
+            }
         };
         let trouble = self.troubles().into_iter().find(excludes);
         self.node.shared.refusal().or_else(|| trouble.map(|trouble| trouble.to_string()))

@@ -1,6 +1,5 @@
 //! Replicas that leave and return, disks that are lost or go back, and groups that begin twice.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -297,7 +296,10 @@ async fn a_backup_that_is_restored_again_does_not_replace_later_writes() {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Squares(HashMap<u64, u64>);
+struct Squares(Unordered);
+
+#[expect(clippy::disallowed_types, reason = "its random order is what the test is about")]
+type Unordered = std::collections::HashMap<u64, u64>;
 
 impl State for Squares {
     type Command = u64;

@@ -471,7 +471,9 @@ impl World {
     /// Cuts a machine off from all others until this time.
     pub(crate) fn isolate_until(&mut self, seat: usize, until: u64) {
         let links = self.all_links(seat);
-        links.iter().for_each(|(from, to)| _ = self.network.cut(*from, *to));
+        for (from, to) in &links {
+            self.network.cut(*from, *to);
+        }
         self.push(until, Event::Mend(Remedy::Links(links)));
     }
 

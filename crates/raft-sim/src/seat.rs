@@ -124,6 +124,7 @@ pub(crate) struct Host {
 }
 
 /// A node with what pumps it: the host's part of production, without its threads.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Process {
     pub(crate) raft: RaftNode,
     /// Its term and vote when the oracle last looked.

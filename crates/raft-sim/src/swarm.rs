@@ -202,16 +202,7 @@ impl Drawn {
         let has_many_groups = c.chance(Site::Members, 340_000) && !fixed.is_regional;
         let groups = if has_many_groups { *c.pick(Site::Members, &[2, 2, 3, 4]) } else { 1 };
         let records_disks = founding.is_some() || !c.chance(Site::Members, 400_000);
-        // A plan that chooses its faults gets the habits only with the wiped disks.
-        let is_careless = !fixed.without_operator
-            && fixed.faults.as_ref().is_none_or(|faults| faults.contains(&Fault::Wipe))
-            && c.chance(Site::Operator, 450_000);
-        let mut habits = Habit::ALL.to_vec();
-        // Version 0.1 promises nothing after a disk went back, or backups that differ.
-        let is_judged = |habit: &Habit| {
-            founding.is_some() && !upgrades || !matches!(habit, Habit::SetBack | Habit::Restore)
-        };
-        habits.retain(|habit| is_careless && is_judged(habit) && c.chance(Site::Operator, 400_000));
+        let habits = draw_habits(c, fixed, founding.is_some() && !upgrades);
         Self { swarm, election_spread, records_disks, groups, founding, upgrades, habits }
     }
 
@@ -331,6 +322,19 @@ impl Swarm {
         ];
         rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
+}
+
+fn draw_habits(c: &Choices, fixed: &Fixed, has_history: bool) -> Vec<Habit> {
+    // A plan that chooses its faults gets the habits only with the wiped disks.
+    let is_careless = !fixed.without_operator
+        && fixed.faults.as_ref().is_none_or(|faults| faults.contains(&Fault::Wipe))
+        && c.chance(Site::Operator, 450_000);
+    let mut habits = Habit::ALL.to_vec();
+    // Version 0.1 promises nothing after a disk went back, or backups that differ.
+    let is_judged =
+        |habit: &Habit| has_history || !matches!(habit, Habit::SetBack | Habit::Restore);
+    habits.retain(|habit| is_careless && is_judged(habit) && c.chance(Site::Operator, 400_000));
+    habits
 }
 
 /// The rule of founding, and whether the nodes get it only by an upgrade.

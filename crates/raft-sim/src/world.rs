@@ -10,6 +10,7 @@
 //! `world/clients.rs`; `nemesis.rs`; `world/liveness.rs`, how a run ends.
 
 mod clients;
+mod disk_lane;
 pub(crate) mod event;
 pub(crate) mod group;
 pub(crate) mod habits;

@@ -199,7 +199,8 @@ impl LogState {
         self.created.is_some() || self.snapshot.is_some() || self.last != EntryId::ZERO
     }
 
-    /// A blank disk learns the first membership of its group, or a replica writes a note about itself.
+    /// A blank disk learns the first membership of its group, or a replica writes a note about
+    /// itself.
     pub(crate) fn create(&mut self, membership: Membership) -> Result<(), RuleError> {
         let is_note = membership.id() != EntryId::ZERO;
         self.check(

@@ -31,6 +31,7 @@ impl ServerState {
             return false;
         }
         // Without a report, the commit index is the best that the leader says about its log.
+        #[expect(clippy::wildcard_enum_match_arm, reason = "only these two come from a session")]
         let committed = match body {
             Body::AppendEntries(request) => request.leader_commit,
             Body::InstallSnapshot(offer) => offer.snapshot.last_included.index,

@@ -1,8 +1,8 @@
 //! Whether a replica was removed from its group.
 //!
 //! A log has memberships from before a replica was added, so the lack of its name proves nothing by
-//! itself. A replica is removed if the group, at a committed entry, does not list it, and that entry
-//! is later than all evidence that it is listed.
+//! itself. A replica is removed if the group, at a committed entry, does not list it, and that
+//! entry is later than all evidence that it is listed.
 
 use super::report::Report;
 use crate::server_state::ServerState;

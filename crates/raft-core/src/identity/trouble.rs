@@ -178,9 +178,9 @@ impl fmt::Display for Trouble {
             ),
             Self::LostWrites { holder, last } => write!(
                 f,
-                "a disk went back to an older state, and the group lacks entries that may have been \
-                 acknowledged: {holder} keeps its entries up to {last} and takes no part; keep its \
-                 disk until you have chosen the log that continues"
+                "a disk went back to an older state, and the group lacks entries that may have \
+                 been acknowledged: {holder} keeps its entries up to {last} and takes no part; \
+                 keep its disk until you have chosen the log that continues"
             ),
             Self::Removed => f.write_str("this node was removed from its group"),
         }

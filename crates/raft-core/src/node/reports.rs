@@ -9,6 +9,7 @@ use crate::{Body, Epoch, Found, Index, Message, Peer, RoleCause, Term};
 
 impl RaftNode {
     /// Handles a question or a report. Returns `false` for every other message.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the protocol handles all others")]
     pub(super) fn exchange_reports(&mut self, message: &Message) -> bool {
         let from = message.from;
         match &message.body {

@@ -112,7 +112,8 @@ impl Oracle {
         self.ghosts.iter().any(|ghost| ghost.image.hard.term > Term::ZERO)
     }
 
-    /// The earlier states of the present disk of a node, before it went back or deleted its replica.
+    /// The earlier states of the present disk of a node, before it went back or deleted its
+    /// replica.
     fn earlier_states(&self, node: NodeId) -> impl Iterator<Item = &Ghost> + Clone {
         let disk = self.images[place(node)].incarnation;
         self.ghosts.iter().filter(move |it| it.node == node && it.image.incarnation == disk)

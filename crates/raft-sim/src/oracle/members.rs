@@ -67,7 +67,9 @@ impl Oracle {
         self.deletes(node);
         let mut image = std::mem::take(&mut self.images[place(node)]);
         if self.histories.is_needed && !under_way.is_empty() {
-            under_way.iter().for_each(|facts| image.write(facts, &self.terms, &self.histories));
+            for facts in under_way {
+                image.write(facts, &self.terms, &self.histories);
+            }
             self.ghosts.push(Ghost { node, image, was_member: true });
         }
         self.rounds.forget(node);

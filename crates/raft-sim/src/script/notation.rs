@@ -59,6 +59,7 @@ pub(crate) fn message(message: &Message) -> String {
 pub(crate) fn message_with(texts: &Texts, message: &Message) -> String {
     let Message { from, to, term, body, .. } = message;
     // Entry zero is the report of a replica. It belongs to no term, and its nonce is random.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are told below")]
     match body {
         Body::FetchEntry(ask) if ask.id.index == Index::ZERO => {
             return format!("{} → {to} asks for a report", from.node);

@@ -128,10 +128,7 @@ impl World {
             Command::Persist(None) => self.persist_all(),
             Command::Lane { node, order } => self.order(*node, *order),
             Command::Wipe { node, joins } => self.exchange_disk(*node, *joins),
-            Command::Delete(node) => self.at(*node, |world, seat| {
-                world.delete_replica(seat);
-                Ok(())
-            }),
+            Command::Delete(node) => self.delete(*node),
             Command::Copy(node) => self.seat(*node).map(|seat| self.copy_disk(seat)),
             Command::SetBack(node) => self.go_back(*node),
             Command::Crash(node) => self.end(*node),
@@ -244,13 +241,20 @@ impl World {
         self.restart(node)
     }
 
+    fn delete(&mut self, node: NodeId) -> Outcome {
+        self.at(node, |world, seat| {
+            world.delete_replica(seat);
+            Ok(())
+        })
+    }
+
     /// The node starts from the copy of its disk.
     fn go_back(&mut self, node: NodeId) -> Outcome {
         let seat = self.seat(node)?;
         if self.seats[seat].copy.is_none() {
             return Err(format!("{node} has no copy: say `copy {node}` first"));
         }
-        self.set_back(seat).map_err(|failure| failure.to_string())?;
+        self.set_back(seat);
         self.restart(node)
     }
 

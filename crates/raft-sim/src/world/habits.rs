@@ -52,9 +52,16 @@ impl World {
         }
         let phases = self.phases(seat);
         let is_done = match habit {
-            Habit::WipeAny => self.with_others(seat, Self::wipe_any)?,
+            Habit::WipeAny => self.with_others(seat, |world, seat| {
+                world.wipe_any(seat);
+                Ok(())
+            })?,
             Habit::SetBack => {
-                self.seats[seat].copy.is_some() && self.with_others(seat, Self::set_back)?
+                self.seats[seat].copy.is_some()
+                    && self.with_others(seat, |world, seat| {
+                        world.set_back(seat);
+                        Ok(())
+                    })?
             }
             Habit::Restore => self.with_others(seat, Self::restore_some_backup)?,
             Habit::Leave => self.leave(seat)?,
@@ -86,9 +93,8 @@ impl World {
     }
 
     /// An empty disk replaces the old one, and the node starts with the flags that it had at first.
-    fn wipe_any(&mut self, seat: usize) -> Check {
+    fn wipe_any(&mut self, seat: usize) {
         self.wipe_disk(seat, self.seats[seat].id.get() > self.swarm.nodes);
-        Ok(())
     }
 
     /// An empty disk replaces the old one. The node founds its groups or waits to be added.
@@ -144,8 +150,8 @@ impl World {
     }
 
     /// A machine goes back to the copy of its disk, if there is one.
-    pub(crate) fn set_back(&mut self, seat: usize) -> Check {
-        let Some(copy) = self.seats[seat].copy.take() else { return Ok(()) };
+    pub(crate) fn set_back(&mut self, seat: usize) {
+        let Some(copy) = self.seats[seat].copy.take() else { return };
         self.is_over |= !self.swarm.checks_from_the_start();
         self.replace_disk(seat);
         let machine = &mut self.seats[seat];
@@ -158,7 +164,6 @@ impl World {
             world.seats[seat].under_way = under_way;
         });
         self.seats[seat].copy = Some(copy);
-        Ok(())
     }
 
     // Backups.
@@ -345,7 +350,7 @@ impl World {
             "one history",
             node,
             format!(
-                "{node} answers its leader again and again, and does not notice that its disk went back"
+                "{node} keeps answering its leader, and does not notice that its disk went back"
             ),
         ))
     }
@@ -371,9 +376,9 @@ impl World {
             let member = leading.raft.state().membership().members().get(&other.id)?;
             let is_heard = member.incarnation.is_none() || member.incarnation == other.incarnation;
             // A refused handshake carries no report; the transports of both sides tell of it.
-let from = Peer { node: leader.id, incarnation: leader.incarnation? };
-let is_heard = is_heard && following.raft.admits(from);
-let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)?;
+            let from = Peer { node: leader.id, incarnation: leader.incarnation? };
+            let is_heard = is_heard && following.raft.admits(from);
+            let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)?;
             let names = |trouble: &Trouble, node: NodeId| {
                 matches!(trouble, Trouble::TwoHistories { peer, .. } if *peer == node)
                     || matches!(trouble, Trouble::LostWrites { holder, .. } if *holder == other.id)
@@ -381,7 +386,12 @@ let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)
             let both_say = leading.raft.troubles().iter().any(|it| names(it, other.id))
                 && following.raft.troubles().iter().any(|it| names(it, leader.id));
             let (leader, other) = (leader.id, other.id);
-            (!both_say).then(|| format!("{leader} leads without entry {lost}, which {other} knows to be committed, and they do not both say so"))
+            (!both_say).then(|| {
+                format!(
+                    "{leader} leads without entry {lost}, which {other} knows to be committed, \
+                     and they do not both say so"
+                )
+            })
         })
     }
 }
