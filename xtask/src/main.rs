@@ -3,10 +3,11 @@
 //! `tidy` tests what no compiler tests: that dependencies between crates are the ones
 //! ARCHITECTURE.md promises, and the habits of docs/STYLE.md that can be read off the text.
 //! `seeds` simulates: seeds, known bugs, a canary. `mutants` puts known bugs back and hunts them.
-//! `upgrade` upgrades a cluster from each released version. `package` builds the Debian package,
-//! `crates` the packages of the libraries, whose public API `api` compares with the released ones.
-//! `ci` runs what CI runs, with the time each step took. This crate imports nothing of the house,
-//! so that a house that does not build can still be inspected.
+//! `upgrade` upgrades a cluster from each released version. `disks` takes disks from real members.
+//! `package` builds the Debian package, `crates` the packages of the libraries, whose public API
+//! `api` compares with the released ones. `ci` runs what CI runs, with the time each step took.
+//! This crate imports nothing of the house, so that a house that does not build can still be
+//! inspected.
 //!
 //! Read next: `tidy.rs` for the rules, `ci.rs` for the steps, `seeds.rs` for the simulation,
 //! `mutants.rs` for known bugs.
@@ -16,6 +17,7 @@
 mod api;
 mod ci;
 mod crates;
+mod disks;
 mod mutants;
 mod package;
 mod seeds;
@@ -40,6 +42,7 @@ usage: cargo xtask COMMAND
   mutants --renew    write the patches anew after the copy in target/mutants/source was edited
   mutants --simulator ...  run raft-sim from the copy
   upgrade            upgrade a cluster from each released version under load
+  disks [TEXT...]    wipe or set back the disks of real members: all cases, or those with a TEXT
   package            build the Debian package of raftd and raftctl
   api                compare the public API of the libraries with each released version
   crates [URL]       package the committed libraries for a crate registry; URL: their repository";
@@ -52,6 +55,9 @@ fn main() -> ExitCode {
         ["seeds"] => done("seeds", seeds::run(&root())),
         ["mutants", arguments @ ..] => done("mutants", mutants::run(&root(), arguments)),
         ["upgrade"] => done("upgrade", upgrade::run(&root()).map(|()| ExitCode::SUCCESS)),
+        ["disks", texts @ ..] => {
+            done("disks", disks::run(&root(), texts).map(|()| ExitCode::SUCCESS))
+        }
         ["package"] => done("package", package::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["api"] => done("api", api::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["crates"] => done("crates", crates::run(&root(), None).map(|()| ExitCode::SUCCESS)),

@@ -10,7 +10,8 @@
 //! * [`Switch`], on Linux: a network of its own for each member, and cables that can be pulled;
 //! * `VolatileDisk`, on Linux: a disk for members that forgets what was not synced;
 //! * [`Browser`]: one without a window, for what people see;
-//! * [`Segment`]: the positions of the batches in a log, for tests that damage them.
+//! * [`Segment`]: the positions of the batches in a log, for tests that damage them;
+//! * [`lost_disks`]: every way to lose some disks of a cluster and start its members again.
 //!
 //! Everything that is waited for is waited for with [`eventually`], and nothing for ever. Helpers
 //! panic with a reason, which fails the test.
@@ -28,6 +29,7 @@ mod disk;
 mod http;
 pub mod http2;
 mod load;
+pub mod lost_disks;
 mod process;
 mod proxy;
 mod switch;
