@@ -500,6 +500,10 @@ impl World {
             |raft: &RaftNode| raft.counters().dropped.get("history not compared").copied();
         let screened_before = unscreened(raft);
         raft.handle_message(now, message.clone());
+        if raft.counters().dropped.contains_key("malformed membership") && self.script.is_none() {
+            let text = format!("{node} calls the entries of {} malformed", message.from.node);
+            return Err(Failure::of("violation", node, text));
+        }
         let is_report =
             matches!(&message.body, Body::FetchEntryResponse(it) if it.id.index.get() == 0);
         let is_heard =

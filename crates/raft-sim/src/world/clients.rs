@@ -450,8 +450,12 @@ impl World {
             return;
         };
         if let Some(process) = machine.process_mut() {
+            // Only a proposal on its way to the leader can be given up. All others must come back.
+            let before = process.raft.forwarded_proposals();
             process.raft.forget(ticket);
-            process.forgotten.insert(ticket);
+            if process.raft.forwarded_proposals() < before {
+                process.forgotten.insert(ticket);
+            }
         }
     }
 }

@@ -519,7 +519,7 @@ impl World {
             if process.is_capturing || process.fetch.is_some() {
                 return Some(format!("a snapshot is under way on {}", machine.id));
             }
-            if process.raft.waiting_proposals() > process.forgotten.len() {
+            if process.raft.waiting_proposals() > 0 {
                 return Some(format!("proposals wait on {}", machine.id));
             }
             if let Some(ticket) = process.queries.keys().next() {
