@@ -5,69 +5,210 @@
 //! ```
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
-//! turn, and an upgrade that is half finished goes back. At each stage writes make progress, and
+//! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster does
+//! what `docs/UPGRADING.md` says about `--allow-downgrade`. At each stage writes make progress, and
 //! all members hold the same data. It ends with a panic if one of that is not so.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
 use std::path::Path;
+use std::process::Command;
 
 use raft_api::authpb::{Permission, permission::Type};
 use raft_api::etcdserverpb as pb;
-use raft_api::membership::TransferLeadershipRequest;
+use raft_api::membership::change::Kind;
+use raft_api::membership::{Readmit, TransferLeadershipRequest};
 use raft_api::tonic::Status;
-use raft_tests::{Client, Cluster, Load, Settings, eventually};
+use raft_tests::{Client, Cluster, Load, Settings, ended, eventually};
 
 /// Writes that have to succeed at each stage.
 const PROGRESS: u64 = 500;
+
+const ALLOW_DOWNGRADE: &str = "--allow-downgrade";
+const AUTO: &str = "--initial-cluster-state=auto";
+
+/// A program, and the flags that it gets beyond those of the cluster.
+type Version<'a> = (&'a Path, &'a [&'a str]);
 
 #[tokio::main]
 async fn main() -> Result<(), Status> {
     let programs: Vec<String> = std::env::args().skip(1).collect();
     let [old, new] = &programs[..] else { panic!("OLD_RAFTD NEW_RAFTD are needed") };
     let [old, new] = [old, new].map(Path::new);
-    // Snapshots are taken and sent between the versions, too.
-    let flags = ["--snapshot-count=1000", "--snapshot-catchup-entries=100", "--bcrypt-cost=4"];
-    let settings = Settings {
-        flags: flags.map(str::to_owned).to_vec(),
-        program: Some(old.to_owned()),
-        ..Settings::default()
-    };
-    let mut cluster = Cluster::start(settings).await;
-    let load = Load::start("w", &cluster.urls(), 8, 200);
-    load.progress(PROGRESS).await;
-    change_everything(&cluster.client(0), "old").await?;
+    upgrade(old, new).await?;
+    go_back(old, new).await
+}
 
-    let plan: [(&str, usize, &Path); 8] = [
-        ("one member is upgraded", 0, new),
-        ("two members are upgraded", 1, new),
-        ("one goes back", 1, old),
-        ("all are back", 0, old),
-        ("it begins again", 2, new),
-        ("two members are upgraded", 0, new),
-        ("all are upgraded", 1, new),
-        ("one starts once more", 1, new),
-    ];
-    for (stage, (what, member, program)) in plan.into_iter().enumerate() {
-        cluster.stop(member).await;
-        load.progress(PROGRESS).await;
-        cluster.set_program(member, program);
-        cluster.restart(member).await;
-        for leader in 0..cluster.len() {
-            lead(&cluster, leader).await;
-            load.progress(PROGRESS).await;
-            change_everything(&cluster.client((leader + 1) % 3), &format!("{stage}-{leader}"))
-                .await?;
-        }
-        let revision = compare(&cluster).await;
-        println!("{what}: each member led, and all hold the same data at revision {revision}");
-    }
-    let history = load.stop().await;
-    for member in 0..cluster.len() {
-        let verdict = history.check(&cluster.client(member)).await;
-        println!("n{}: {} acknowledged writes, all there", member + 1, verdict.acknowledged);
-    }
+/// The upgrade without further flags.
+async fn upgrade(old: &Path, new: &Path) -> Result<(), Status> {
+    let mut run = Run::start(old).await?;
+    let (old, new): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[]));
+    run.replace("one member is upgraded", 0, new).await?;
+    run.replace("two members are upgraded", 1, new).await?;
+    // This comes before any other readmission. An empty member of 0.1.0 refuses a readmitted
+    // leader for good, if the snapshot that it gets records the earlier disk of that leader.
+    run.lose_disk("the only old member loses its disk", 2).await?;
+    run.replace("one goes back", 1, old).await?;
+    run.replace("all are back", 0, old).await?;
+    run.replace("it begins again", 2, new).await?;
+    run.lose_disk("the only upgraded member loses its disk", 2).await?;
+    run.replace("two members are upgraded", 0, new).await?;
+    run.replace("all are upgraded", 1, new).await?;
+    run.replace("one starts once more", 1, new).await?;
+    run.cannot_go_back("all are upgraded without --allow-downgrade", 0, old, new).await;
+    run.finish().await;
     Ok(())
+}
+
+/// The section "Going back" of `docs/UPGRADING.md`.
+async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
+    let mut run = Run::start(old).await?;
+    let allowing: Version<'_> = (new, &[ALLOW_DOWNGRADE, AUTO]);
+    let (old, new): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[AUTO]));
+    run.replace_all("all are upgraded with --allow-downgrade", allowing).await?;
+    run.lose_disk("a member with --allow-downgrade loses its disk", 1).await?;
+    run.cannot_go_back("--allow-downgrade is left on", 0, (old.0, &[ALLOW_DOWNGRADE]), allowing)
+        .await;
+    run.cannot_go_back("auto is left on", 0, (old.0, &[AUTO]), allowing).await;
+    run.replace_all("all go back", old).await?;
+    run.replace_all("all are upgraded with --allow-downgrade again", allowing).await?;
+    run.replace_all("all start without the flag", new).await?;
+    run.cannot_go_back("the cluster has a history", 1, old, new).await;
+    run.replace_all("all get the flag again", allowing).await?;
+    run.cannot_go_back("the flag removes no history", 2, old, allowing).await;
+
+    let backup = run.cluster.dir().join("backup");
+    let bytes = run.cluster.client(0).backup().await?;
+    std::fs::write(&backup, bytes).expect("a file can be written");
+    let mut cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let mut restore = Command::new(new.0);
+    let restored = restore.arg("restore").arg(backup).args(cluster.arguments(0)).output();
+    assert!(restored.as_ref().is_ok_and(|output| output.status.success()), "{restored:?}");
+    is_refused("the new version has restored a backup", &mut cluster, 0, old).await;
+    set_version(&mut cluster, 0, new);
+    cluster.restart(0).await;
+    assert!(cluster.client(0).read("compared").await?.is_some(), "the new version opens it");
+    run.finish().await;
+    Ok(())
+}
+
+/// A cluster under load.
+struct Run {
+    cluster: Cluster,
+    load: Load,
+    /// The number of stages so far, which makes the names of their keys and roles unique.
+    stages: usize,
+}
+
+impl Run {
+    async fn start(old: &Path) -> Result<Self, Status> {
+        // Snapshots are taken and sent between the versions, too.
+        let flags = ["--snapshot-count=1000", "--snapshot-catchup-entries=100", "--bcrypt-cost=4"];
+        let settings = Settings {
+            flags: flags.map(str::to_owned).to_vec(),
+            program: Some(old.to_owned()),
+            ..Settings::default()
+        };
+        let cluster = Cluster::start(settings).await;
+        let load = Load::start("w", &cluster.urls(), 8, 200);
+        load.progress(PROGRESS).await;
+        change_everything(&cluster.client(0), "old").await?;
+        Ok(Self { cluster, load, stages: 0 })
+    }
+
+    async fn replace(&mut self, what: &str, member: usize, to: Version<'_>) -> Result<(), Status> {
+        self.restart(member, to).await;
+        self.check(what).await
+    }
+
+    async fn replace_all(&mut self, what: &str, to: Version<'_>) -> Result<(), Status> {
+        for member in 0..self.cluster.len() {
+            self.restart(member, to).await;
+        }
+        self.check(what).await
+    }
+
+    async fn restart(&mut self, member: usize, version: Version<'_>) {
+        self.cluster.stop(member).await;
+        self.load.progress(PROGRESS).await;
+        set_version(&mut self.cluster, member, version);
+        self.cluster.restart(member).await;
+    }
+
+    /// The member starts on an empty directory with unchanged flags, is refused, and is readmitted.
+    async fn lose_disk(&mut self, what: &str, member: usize) -> Result<(), Status> {
+        let cluster = &mut self.cluster;
+        cluster.kill(member).await;
+        cluster.wipe(member);
+        let from = cluster.log(member).len();
+        cluster.launch(member);
+        cluster.log(member).wait_for(from, "peers refuse this member").await;
+        self.load.progress(PROGRESS).await;
+        let read = cluster.client(member).read("compared").await;
+        assert!(read.is_err(), "the empty member answers a read: {read:?}");
+
+        let (other, id) = (cluster.client((member + 1) % 3), cluster.member_id(member));
+        let readmit = || Kind::Readmit(Readmit { id, incarnation: String::new() });
+        eventually("the member is readmitted", || other.change_one(readmit())).await;
+        cluster.ready(member).await;
+        self.check(&format!("{what} and is readmitted")).await
+    }
+
+    /// The old version does not start on this member, and the new one continues afterwards.
+    async fn cannot_go_back(
+        &mut self,
+        why: &str,
+        member: usize,
+        old: Version<'_>,
+        new: Version<'_>,
+    ) {
+        self.cluster.stop(member).await;
+        is_refused(why, &mut self.cluster, member, old).await;
+        set_version(&mut self.cluster, member, new);
+        self.cluster.restart(member).await;
+        compare(&self.cluster).await;
+    }
+
+    /// Every member leads and commits commands of every kind, and all hold the same data.
+    async fn check(&mut self, what: &str) -> Result<(), Status> {
+        self.stages += 1;
+        for leader in 0..self.cluster.len() {
+            lead(&self.cluster, leader).await;
+            self.load.progress(PROGRESS).await;
+            let name = format!("{}-{leader}", self.stages);
+            change_everything(&self.cluster.client((leader + 1) % 3), &name).await?;
+        }
+        let revision = compare(&self.cluster).await;
+        println!("{what}: each member led, and all hold the same data at revision {revision}");
+        Ok(())
+    }
+
+    async fn finish(self) {
+        let history = self.load.stop().await;
+        for member in 0..self.cluster.len() {
+            let verdict = history.check(&self.cluster.client(member)).await;
+            println!("n{}: {} acknowledged writes, all there", member + 1, verdict.acknowledged);
+        }
+    }
+}
+
+fn set_version(cluster: &mut Cluster, member: usize, (program, flags): Version<'_>) {
+    cluster.set_program(member, program);
+    cluster.set_flags(member, &flags.iter().map(ToString::to_string).collect::<Vec<_>>());
+}
+
+/// Starts the old version on a member that does not run. It has to end with an error, and must not
+/// have served.
+async fn is_refused(why: &str, cluster: &mut Cluster, member: usize, old: Version<'_>) {
+    set_version(cluster, member, old);
+    let from = cluster.log(member).len();
+    cluster.launch(member);
+    let status = ended(cluster.process(member)).await;
+    cluster.forget_ended();
+    let said = cluster.log(member).lines().split_off(from);
+    assert!(status.code().is_some_and(|code| code != 0), "{why}: {status}: {said:?}");
+    assert!(!said.iter().any(|line| line.contains("ready to serve")), "{why}: {said:?}");
+    println!("{why}: the old version does not start: {}", said.join(" "));
 }
 
 /// Makes a member the leader.
