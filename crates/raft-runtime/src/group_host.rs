@@ -168,8 +168,8 @@ impl GroupHost {
 
     /// Creates a group that starts from the state in `machine`, for example to restore a backup.
     /// Call it on each of the members with the same state, before any of them starts the group.
-    /// Members whose states encode to different bytes refuse each other. As
-    /// with [`create`](Self::create), a group that is on the disk already is not changed.
+    /// Members with different states refuse each other. As with [`create`](Self::create), a group
+    /// that is on the disk already is not changed.
     ///
     /// # Errors
     ///
