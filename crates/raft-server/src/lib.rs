@@ -13,7 +13,7 @@
 //! ```
 //!
 //! **Map.** [`command`] reads the command line. Serving: [`config`], [`identity`], [`join`],
-//! [`server`], [`client_port`], [`dial`], [`tls`], [`auth`], [`member`], [`removal`], [`logging`],
+//! [`server`], [`client_port`], [`dial`], [`tls`], [`auth`], [`member`], [`trouble`], [`logging`],
 //! [`http`], [`console`], [`metrics`], [`shutdown`]. [`grpc`] gives each call to its service in
 //! [`api`], also those that came as JSON; [`log`] and [`quota`] are what services share; [`watch`]
 //! sends events. What clients may take: [`connection_limiter`], [`memory_budget`], [`refusals`].

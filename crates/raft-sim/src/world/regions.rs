@@ -8,7 +8,7 @@
 //!
 //! Read next: `../network.rs`.
 
-use raft_core::{NodeId, Role};
+use raft_core::{Founding, NodeId, Role};
 
 use super::World;
 use crate::choice::Site;
@@ -55,6 +55,10 @@ impl World {
             return;
         }
         let is_bridge = self.choices.chance(Site::Swarm, 500_000);
+        // The strict rule waits, as it must, for initial members that can never be reached.
+        if is_bridge && self.swarm.founding == Some(Founding::Unanimous) {
+            self.swarm.founding = Some(Founding::Majority);
+        }
         let far = self.swarm.heartbeat_ns * 2 / 5;
         let mut ways = [[0; 3]; 3];
         for (from, way) in ways.iter_mut().enumerate() {
