@@ -84,9 +84,10 @@ impl ElectionRules {
 
     /// A process begins or ends.
     pub(crate) fn forget(&mut self, node: NodeId, now: Time) {
-        let has_forgotten = self.nodes[place(node)].has_forgotten;
+        // The write of a replica that has stopped still releases its request for votes.
+        let NodeElections { has_forgotten, won, .. } = self.nodes[place(node)];
         self.nodes[place(node)] =
-            NodeElections { began: now, has_forgotten, ..NodeElections::default() };
+            NodeElections { began: now, has_forgotten, won, ..NodeElections::default() };
     }
 
     /// A follower is due within the upper election timeout.
