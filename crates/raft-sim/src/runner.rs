@@ -23,6 +23,8 @@ pub(crate) struct Run {
     pub(crate) failure: Option<Failure>,
     /// Number of events.
     pub(crate) events: u64,
+    /// Whether it ended when a disk was lost that version 0.1 cannot notice.
+    pub(crate) is_cut_short: bool,
     /// Virtual time, in nanoseconds.
     pub(crate) simulated_ns: u64,
     /// Two numbers that depend on everything that happened.
@@ -73,7 +75,8 @@ pub(crate) fn run(world: &mut World) -> Run {
     let committed = world.groups().map(|group| group.oracle.committed()).sum();
     let operations = world.groups().map(|group| group.history.operations().len()).sum();
     let (events, simulated_ns) = (world.step, world.now);
-    Run { failure, events, simulated_ns, hash, coverage, committed, operations }
+    let is_cut_short = world.is_over;
+    Run { failure, events, is_cut_short, simulated_ns, hash, coverage, committed, operations }
 }
 
 /// Runs a world by these choices.
@@ -97,7 +100,7 @@ pub struct Summary {
     pub nondeterministic: Vec<u64>,
     /// Events of all runs.
     pub events: u64,
-    /// Events of the shortest run.
+    /// Events of the shortest run. A run of version 0.1 that ends with a lost disk does not count.
     pub events_min: u64,
     /// Virtual time, in nanoseconds.
     pub simulated_ns: u64,
@@ -111,10 +114,11 @@ pub struct Summary {
 
 impl Summary {
     fn add(&mut self, seed: u64, first: Run, second: Option<&Run>) {
-        let shortest = if self.seeds == 0 { u64::MAX } else { self.events_min };
         self.seeds += 1;
         self.events += first.events;
-        self.events_min = shortest.min(first.events);
+        if !first.is_cut_short && (self.events_min == 0 || first.events < self.events_min) {
+            self.events_min = first.events;
+        }
         self.simulated_ns += first.simulated_ns;
         self.coverage.add(&first.coverage);
         self.committed += first.committed as u64;

@@ -19,6 +19,7 @@ fn seeds_pass_and_each_runs_twice_alike() {
     assert_eq!(summary.failures, [], "no oracle complains");
     assert_eq!(summary.nondeterministic, [], "a seed decides everything");
     assert!(summary.events_min >= 4_000 && summary.committed > 5_000, "{summary:?}");
+    assert!(summary.events >= 100 * 5_000, "too many runs end early: {summary:?}");
 }
 
 /// What was recorded can be played, and takes as many choices again.

@@ -39,7 +39,11 @@ impl World {
     /// A node changed: the oracle looks, and its lanes are pulled now or a little later.
     pub(crate) fn touched(&mut self, seat: usize) -> Check {
         // A fault that begins now may move the clock.
-        let now = self.seats[seat].clock.at(self.now);
+        self.touched_at(seat, self.seats[seat].clock.at(self.now))
+    }
+
+    /// The same for a node that was given this time. Its clock may have jumped since.
+    pub(super) fn touched_at(&mut self, seat: usize, now: Time) -> Check {
         self.look(seat)?;
         self.aim(seat)?;
         let pump_ns = self.swarm.pump_ns;

@@ -220,7 +220,10 @@ impl World {
             self.push(at, Event::SendKept { to: Some(node) });
         }
         self.strike_what_was_found(seat)?;
-        self.try_each_group(|world| world.touched(seat))
+        self.try_each_group(|world| match world.seats[seat].process() {
+            Some(process) => world.touched_at(seat, process.touched_at),
+            None => world.touched(seat),
+        })
     }
 
     /// The replica of the group in focus takes part, with what its disk gave.
