@@ -230,7 +230,10 @@ impl ServerState {
         };
         self.replica.standing == Standing::Sound
             && last >= self.replica.floor
-            && (!self.is_unled() || self.may_found() || is_counted_on())
+            && (!self.is_unled()
+                || self.may_found()
+                || is_counted_on()
+                || self.finishes_founding(last))
     }
 
     /// Whether a message may reach the protocol. If its sender is not known well enough, this

@@ -36,11 +36,13 @@ pub(super) struct Founder {
     pub(super) started_at: Time,
     ask_at: Time,
     has_decided: bool,
+    /// Whether this member has adopted a term in which no earlier disk of it can vote any more.
+    has_safe_term: bool,
 }
 
 impl Founder {
     pub(super) const fn new(now: Time) -> Self {
-        Self { started_at: now, ask_at: now, has_decided: false }
+        Self { started_at: now, ask_at: now, has_decided: false, has_safe_term: false }
     }
 }
 
@@ -96,8 +98,31 @@ impl ServerState {
         best.or_else(|| self.replica.showed_data.first().copied())
     }
 
-    /// Decides to found if the answers allow it. Returns a term in which an earlier disk of this
-    /// node may have voted, and this one must not.
+    /// The end of the longest log, if a leader without a history began the group and has left no
+    /// trace of a commit. Such a leader records no disks, so every initial member has to answer.
+    fn unfinished_founding(&self) -> Option<EntryId> {
+        let mut longest = EntryId::ZERO;
+        for peer in self.peers() {
+            let known = self.replica.known.get(&peer).filter(|known| {
+                known.is_current
+                    && known.extent.history.is_none()
+                    && known.extent.committed == EntryId::ZERO
+                    && known.records.is_none_or(|disk| disk == self.me.incarnation)
+            })?;
+            longest = longest.max(known.extent.last);
+        }
+        (self.is_empty() && self.replica.showed_data.is_empty() && longest > EntryId::ZERO)
+            .then_some(longest)
+    }
+
+    /// Whether a candidate whose log ends with `last` has all that is left of such a founding.
+    pub(super) fn finishes_founding(&self, last: EntryId) -> bool {
+        self.replica.founder.has_safe_term
+            && self.unfinished_founding().is_some_and(|longest| last >= longest)
+    }
+
+    /// Decides to found, or to help a founding to its end, if the answers allow it. Returns a term
+    /// in which an earlier disk of this node may have voted, and this one must not.
     pub(crate) fn decide_founding(&mut self) -> Option<Term> {
         if !self.is_founder() || self.replica.founder.has_decided {
             return None;
@@ -107,11 +132,13 @@ impl ServerState {
         let majority_may = self.config.founding == Some(Founding::Majority)
             && waited >= 2 * self.config.election_timeout_max
             && self.membership.has_quorum(|node| !missing.contains(&node));
-        if self.holder_of_data().is_some() || !(missing.is_empty() || majority_may) {
+        if self.holder_of_data().is_none() && (missing.is_empty() || majority_may) {
+            mark!("founded-without-all", !missing.is_empty());
+            self.replica.founder.has_decided = true;
+        } else if self.replica.founder.has_safe_term || self.unfinished_founding().is_none() {
             return None;
         }
-        mark!("founded-without-all", !missing.is_empty());
-        self.replica.founder.has_decided = true;
+        self.replica.founder.has_safe_term = true;
         let newest = self.replica.known.values().map(|known| known.term).max();
         newest.filter(|term| *term > Term::ZERO && *term >= self.term())
     }
