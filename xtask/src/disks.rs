@@ -1,6 +1,6 @@
 //! Real members lose their disks in every combination, and start again in every order.
 //!
-//! The check is `crates/raft-tests/src/bin/disks.rs`. It mostly waits for timeouts, so a debug
+//! The check is `testing/e2e/src/bin/disks.rs`. It mostly waits for timeouts, so a debug
 //! build is fast enough.
 
 use std::error::Error;

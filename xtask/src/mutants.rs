@@ -1,5 +1,5 @@
-//! Known bugs, put back where they would be made: the patches in `mutants/` add a switch for each
-//! to a copy of the sources, and the simulator hunts them there.
+//! Known bugs, put back where they would be made: the patches in `testing/mutants/` add a switch
+//! for each to a copy of the sources, and the simulator hunts them there.
 //!
 //! The copy is a clone that shares its objects with this repository. Its tag `clean` has the
 //! sources as they are, its index the same with the patches: there, `git diff clean` shows every
@@ -20,6 +20,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// Known bugs that are found within a second or two: all of them are hunted by hand or at night.
 pub(crate) const FAST: &str = "E2a,E3,E4b,E6,E7,E10a,E11c,E17,R1,R2b,R3a,R4,R6a,R9,R12,R13,R14a,\
                                R15,R18,R20,C7a,D2,D5,D6,D10b,D11,D21";
+
+/// The folder of the patches, from the root of the repository.
+const PATCHES: &str = "testing/mutants";
 
 /// Lines around a change in a patch: with fewer, some places look like others.
 const CONTEXT: &str = "--unified=2";
@@ -111,7 +114,7 @@ impl SourceCopy {
         for file in edited {
             let inside =
                 file.strip_prefix("crates/").ok_or_else(|| format!("{file} is in no crate"))?;
-            let patch = self.root.join("mutants").join(format!("{inside}.patch"));
+            let patch = self.root.join(PATCHES).join(format!("{inside}.patch"));
             let diff = self.git(&self.source, &["diff", "--cached", CONTEXT, "clean", "--", &file]);
             fs::create_dir_all(patch.parent().expect("it is in the folder of patches"))?;
             fs::write(&patch, diff?)?;
@@ -136,7 +139,7 @@ impl SourceCopy {
 
     /// Every patch, in order.
     fn patches(&self) -> io::Result<Vec<PathBuf>> {
-        let (mut found, mut folders) = (Vec::new(), vec![self.root.join("mutants")]);
+        let (mut found, mut folders) = (Vec::new(), vec![self.root.join(PATCHES)]);
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(folder)? {
                 let path = entry?.path();
@@ -153,7 +156,7 @@ impl SourceCopy {
 
     /// The source file that a patch is for.
     fn patched_by(&self, patch: &Path) -> Result<PathBuf> {
-        let inside = patch.strip_prefix(self.root.join("mutants"))?;
+        let inside = patch.strip_prefix(self.root.join(PATCHES))?;
         Ok(Path::new("crates").join(inside.with_extension("")))
     }
 

@@ -163,7 +163,7 @@ impl File {
 
     /// Whether all of this file is test code.
     pub(crate) fn is_test(&self) -> bool {
-        self.path.starts_with("crates/raft-tests/")
+        self.path.starts_with("testing/e2e/")
             || self.path.split('/').any(|part| part == "tests")
             || self.path.ends_with("/tests.rs")
     }

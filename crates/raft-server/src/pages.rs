@@ -208,7 +208,9 @@ fn messages_that_are_explained_exist() {
     let mut text = String::new();
     for entry in fs::read_dir(docs().join("../crates")).unwrap() {
         let source = entry.unwrap().path().join("src");
-        sources(&source, &mut text);
+        if source.is_dir() {
+            sources(&source, &mut text);
+        }
     }
     let page = fs::read_to_string(docs().join("TROUBLESHOOTING.md")).unwrap();
     let messages = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());

@@ -44,7 +44,8 @@ fn ledger() -> Vec<Row> {
 fn tests() -> BTreeSet<String> {
     let crates = repository().join("crates");
     let mut found = BTreeSet::new();
-    for path in files(&crates, "rs") {
+    let folders = ["crates", "testing", "bench/src"].map(|folder| repository().join(folder));
+    for path in folders.iter().flat_map(|folder| files(folder, "rs")) {
         let text = fs::read_to_string(path).expect("it can be read");
         let mut is_test = false;
         for line in text.lines().map(str::trim) {
@@ -81,7 +82,7 @@ fn every_mutant_has_an_id_of_its_own_and_a_sentence() {
 /// What the registry lists is in the patches, and what is in the patches is listed.
 #[test]
 fn every_mutant_is_in_the_patches() {
-    let found = names_in("mutant", &files(&repository().join("mutants"), "patch"));
+    let found = names_in("mutant", &files(&repository().join("testing/mutants"), "patch"));
     let listed: BTreeSet<String> = REGISTRY.iter().map(|mutant| mutant.id.to_owned()).collect();
     assert_eq!(found, listed);
 }

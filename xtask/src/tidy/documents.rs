@@ -98,8 +98,9 @@ fn named_paths(line: &str) -> impl Iterator<Item = &str> {
     let spans = line.split('`').skip(1).step_by(2);
     spans.filter(|span| {
         let is_path = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
-        let is_ours =
-            ["crates/", "docs/", "xtask/", ".ci/"].iter().any(|top| span.starts_with(top));
+        let is_ours = ["crates/", "testing/", "bench/", "docs/", "xtask/", ".ci/"]
+            .iter()
+            .any(|top| span.starts_with(top));
         is_ours && span.chars().all(is_path)
     })
 }

@@ -190,6 +190,8 @@ fn forbidden<'a>(
         let allowed = listed(allowed.iter().map(String::as_str));
         let manifest = match from.as_str() {
             "xtask" => "xtask/Cargo.toml".into(),
+            "raft-bench" => "bench/Cargo.toml".into(),
+            "raft-fuzz" => "testing/fuzz-targets/Cargo.toml".into(),
             "raftd" => "crates/raft-server/Cargo.toml".into(),
             "raftctl" => "crates/raft-cli/Cargo.toml".into(),
             name => format!("crates/{name}/Cargo.toml"),

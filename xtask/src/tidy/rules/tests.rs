@@ -96,7 +96,7 @@ fn a_test_waits_for_an_event_not_for_a_while() {
     for call in ["std::thread::sleep(d)", "tokio::time::sleep (d).await", "sleep(d)"] {
         let text = format!("//! A.\nfn t() {{\n    {call};\n}}\n");
         assert_eq!(found(TEST, &text), [(Rule::Sleep, 3)], "{call}");
-        assert_eq!(found("crates/raft-tests/src/lib.rs", &text), [(Rule::Sleep, 3)], "{call}");
+        assert_eq!(found("testing/e2e/src/lib.rs", &text), [(Rule::Sleep, 3)], "{call}");
         assert_eq!(found(SHIPPED, &text), [], "outside tests this is for clippy: {call}");
     }
     assert_eq!(found(TEST, "//! A.\nfn t() {\n    clock.sleep(d);\n}\n"), []);

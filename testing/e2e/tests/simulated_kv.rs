@@ -9,7 +9,7 @@
 #![cfg(test)]
 
 #[expect(dead_code, reason = "its own tests ask for more")]
-#[path = "../../raft-kv/tests/kv/model.rs"]
+#[path = "../../../crates/raft-kv/tests/kv/model.rs"]
 mod naive;
 
 use std::panic;

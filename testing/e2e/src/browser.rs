@@ -1,7 +1,7 @@
 //! A browser without a window, spoken to in the protocol of `WebDriver`: JSON over HTTP.
 //!
 //! It has a profile of its own, which is gone when the browser is. Read next:
-//! `tests/stories/console.rs`.
+//! `tests/e2e/console.rs`.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;

@@ -16,7 +16,7 @@
 //! Everything that is waited for is waited for with [`eventually`], and nothing for ever. Helpers
 //! panic with a reason, which fails the test.
 //!
-//! Read next: `cluster.rs`, then `tests/stories/main.rs`.
+//! Read next: `cluster.rs`, then `tests/e2e/main.rs`.
 
 #![expect(clippy::missing_panics_doc, reason = "everything here panics: that is how a test fails")]
 

@@ -50,8 +50,8 @@ fn the_container_file_builds_the_packages_of_both_programs() {
     let packages = words.windows(2).filter(|pair| pair[0] == "--package");
     let named: Vec<_> = packages.map(|pair| format!("name = \"{}\"", pair[1])).collect();
     let manifests = [
-        include_str!("../../../raft-server/Cargo.toml"),
-        include_str!("../../../raft-cli/Cargo.toml"),
+        include_str!("../../../../crates/raft-server/Cargo.toml"),
+        include_str!("../../../../crates/raft-cli/Cargo.toml"),
     ];
     let name = |manifest: &'static str| manifest.lines().find(|line| line.starts_with("name"));
     assert_eq!(named, manifests.map(|manifest| name(manifest).unwrap()));

@@ -10,7 +10,7 @@ use crate::error::BenchError;
 use crate::progress::say;
 
 /// The project's own target directory.
-pub(crate) const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target");
+pub(crate) const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target");
 
 /// A directory that is removed at the end.
 pub(crate) fn scratch(directory: &Path) -> Result<TempDir, BenchError> {

@@ -61,7 +61,7 @@ fn is_fresh(program: &Path) -> bool {
     let Some(built) = modified(program) else { return false };
     let Ok(dependencies) = fs::read_to_string(program.with_extension("d")) else {
         // `cargo test` builds programs without a list of their sources.
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("");
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
         return !has_newer(&crates, built);
     };
     let Some((_, sources)) = dependencies.split_once(": ") else { return false };
@@ -73,11 +73,11 @@ fn is_fresh(program: &Path) -> bool {
         .all(|source| modified(&source).is_some_and(|changed| changed <= built))
 }
 
-/// Whether a source below this directory is newer, but for those of these tests.
+/// Whether a source below this directory is newer, except for tests.
 fn has_newer(dir: &Path, than: SystemTime) -> bool {
     let Ok(entries) = fs::read_dir(dir) else { return true };
     entries.flatten().map(|entry| entry.path()).any(|path| {
-        let is_test = path.ends_with("tests") || path.ends_with("raft-tests");
+        let is_test = path.ends_with("tests");
         match fs::metadata(&path) {
             Ok(metadata) if metadata.is_dir() => !is_test && has_newer(&path, than),
             Ok(metadata) => metadata.modified().is_ok_and(|changed| changed > than),

@@ -6,7 +6,7 @@
 //!   reported separately, and the measurement starts after it.
 //!
 //! Members, their networks and the load are in a program of `raft-tests`, which is built and
-//! started here and prints what it saw: `crates/raft-tests/src/bin/trouble.rs`.
+//! started here and prints what it saw: `testing/e2e/src/bin/trouble.rs`.
 //! `docs/BENCHMARKS.md` explains the rows.
 
 use std::path::{Path, PathBuf};

@@ -41,6 +41,6 @@ fn target_directory() -> PathBuf {
     let exe = std::env::current_exe().ok();
     let target = exe.as_ref().and_then(|exe| exe.parent()?.parent());
     let target =
-        target.unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").as_ref());
+        target.unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../target").as_ref());
     target.join("raft-bench-peers")
 }
