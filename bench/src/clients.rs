@@ -7,7 +7,7 @@
 //!   the machine itself varied.
 //! * Memory is what is resident in the server.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `clients/malice.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `clients/malice.rs`.
 
 mod malice;
 

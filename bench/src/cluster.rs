@@ -5,7 +5,7 @@
 //!   with commands of 256 bytes. `library` writes the latter to real logs, and what counts as done
 //!   is synced. At the end it does that with nodes in three processes, too.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `cluster/ours.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `cluster/ours.rs`.
 
 mod ours;
 mod processes;

@@ -3,7 +3,8 @@
 //! * An append returns when the entries are durable.
 //! * All logs get the same payloads, file system and thread.
 //!
-//! The settings that differ from a peer's defaults stand beside it, and in `docs/BENCHMARKS.md`.
+//! The settings that differ from a peer's defaults stand beside it, and in
+//! `docs/evidence/BENCHMARKS.md`.
 
 use std::path::Path;
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //!
 //! Figures of different runs are never compared: machines differ, disks have moods, and neighbours
 //! come and go. What is compared are pairs of short slices, ours and a peer's, one right after the
-//! other; a row of a report is the median over many pairs. `docs/BENCHMARKS.md` explains the rows
-//! and has results.
+//! other; a row of a report is the median over many pairs. `docs/evidence/BENCHMARKS.md` explains
+//! the rows and has results.
 //!
 //! The peers are not dependencies of this crate: building or testing the workspace does not build
 //! them. They come in from outside, as [`Peers`], by a program of its own in the directory `peers`;

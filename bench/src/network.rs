@@ -7,7 +7,7 @@
 //!
 //! Members, their networks and the load are in a program of `raft-tests`, which is built and
 //! started here and prints what it saw: `testing/e2e/src/bin/trouble.rs`.
-//! `docs/BENCHMARKS.md` explains the rows.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -4,7 +4,7 @@
 //!   others keep their values of [`BASE`].
 //! * Rows are named `<how many> <of what>, <figure>`, so that a page draws them as curves.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `scale/group.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `scale/group.rs`.
 
 mod group;
 mod keys;

@@ -6,7 +6,7 @@
 //!   spread over the members, as clients are that know no leader.
 //! * A program that answers at once, with the gRPC stack of `raftd`, shows what that stack costs.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `server/stage.rs`, what is compared;
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `server/stage.rs`, what is compared;
 //! `generator.rs`, the clients; `members.rs`, the servers.
 
 mod stage;

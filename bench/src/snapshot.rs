@@ -7,7 +7,7 @@
 //! * Old revisions are compacted all the time, as operators do: what is kept longer is kept for the
 //!   snapshot.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `snapshot/machine.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `snapshot/machine.rs`.
 
 mod machine;
 

@@ -3,7 +3,7 @@
 //! * All logs are measured in one run, in duels of short slices (`duel.rs`).
 //! * Everything that counts as done is durable.
 //!
-//! `docs/BENCHMARKS.md` explains the rows. Read next: `contestant.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `contestant.rs`.
 
 mod append;
 mod crowd;

@@ -1,5 +1,5 @@
 # A cluster of three members, for clients at http://raftd-client:2379 in the same namespace.
-# Change the image, and the size of the volumes. Connections are not encrypted: see docs/TLS.md.
+# Change the image, and the size of the volumes. Connections are not encrypted: see docs/server/TLS.md.
 apiVersion: v1
 kind: Service
 metadata:

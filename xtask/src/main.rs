@@ -1,13 +1,13 @@
 //! The checks of this repository, run as `cargo xtask COMMAND`.
 //!
 //! `tidy` tests what no compiler tests: that dependencies between crates are the ones
-//! ARCHITECTURE.md promises, and the habits of docs/STYLE.md that can be read off the text.
-//! `seeds` simulates: seeds, known bugs, a canary. `mutants` puts known bugs back and hunts them.
-//! `upgrade` upgrades a cluster from each released version. `disks` takes disks from real members.
-//! `package` builds the Debian package, `crates` the packages of the libraries, whose public API
-//! `api` compares with the released ones. `ci` runs what CI runs, with the time each step took.
-//! This crate imports nothing of the house, so that a house that does not build can still be
-//! inspected.
+//! ARCHITECTURE.md promises, and the habits of docs/internals/STYLE.md that can be read off the
+//! text. `seeds` simulates: seeds, known bugs, a canary. `mutants` puts known bugs back and hunts
+//! them. `upgrade` upgrades a cluster from each released version. `disks` takes disks from real
+//! members. `package` builds the Debian package, `crates` the packages of the libraries, whose
+//! public API `api` compares with the released ones. `ci` runs what CI runs, with the time each
+//! step took. This crate imports nothing of the house, so that a house that does not build can
+//! still be inspected.
 //!
 //! Read next: `tidy.rs` for the rules, `ci.rs` for the steps, `seeds.rs` for the simulation,
 //! `mutants.rs` for known bugs.

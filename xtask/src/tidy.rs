@@ -1,4 +1,4 @@
-//! A test of the repository: the rules of docs/STYLE.md that no compiler knows.
+//! A test of the repository: the rules of docs/internals/STYLE.md that no compiler knows.
 //!
 //! Each rule has a name and no exceptions. Dependencies between crates change in ARCHITECTURE.md
 //! first.

@@ -1,5 +1,5 @@
-//! Tables as GitHub shows them, in the form of those in `docs/BENCHMARKS.md`. What is missing in a
-//! result is left out.
+//! Tables as GitHub shows them, in the form of those in `docs/evidence/BENCHMARKS.md`. What is
+//! missing in a result is left out.
 
 use core::fmt;
 

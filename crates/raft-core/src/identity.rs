@@ -1,5 +1,5 @@
 //! Who a replica is: whether it founds its group or joins it, whose log it may take, and whether it
-//! was removed. `docs/DESIGN.md` has each rule with its reason.
+//! was removed. `docs/internals/DESIGN.md` has each rule with its reason.
 //!
 //! Raft assumes that no node forgets and that a group has one log. Replicas check both by asking
 //! each other for a [`Report`]:

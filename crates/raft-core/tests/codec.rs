@@ -2,7 +2,7 @@
 //! bytes they are today.
 //!
 //! Every story walks over random messages of every kind, drawn from a seed. Read next:
-//! `src/codec/message.rs`, and `docs/WIRE_FORMAT.md` for the golden bytes.
+//! `src/codec/message.rs`, and `docs/internals/WIRE_FORMAT.md` for the golden bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

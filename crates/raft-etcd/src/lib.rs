@@ -44,7 +44,7 @@
 //! | `log.rs`, `request.rs` | etcd's log, and the requests in it |
 //! | `member.rs` | the directory of a stopped member |
 //!
-//! The format of a database is described in `docs/SNAPSHOT_FORMAT.md`.
+//! The format of a database is described in `docs/internals/SNAPSHOT_FORMAT.md`.
 //!
 //! # Caveats
 //!

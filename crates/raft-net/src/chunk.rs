@@ -134,7 +134,7 @@ mod tests {
         ChunkRequest { group: GroupId::new(300), id: SnapshotId::new(0xabcd), number: 2 }
     }
 
-    /// The examples in `docs/WIRE_FORMAT.md` are what is written.
+    /// The examples in `docs/internals/WIRE_FORMAT.md` are what is written.
     #[test]
     fn the_frames_are_as_drawn() {
         let mut out = BytesMut::new();

@@ -12,7 +12,7 @@
 //!
 //! Snapshots are fetched on separate connections, so they do not delay messages.
 //!
-//! The format is described in `docs/WIRE_FORMAT.md`. Read next: `tcp/dial.rs`, then
+//! The format is described in `docs/internals/WIRE_FORMAT.md`. Read next: `tcp/dial.rs`, then
 //! `tcp/acceptor.rs`; `tcp/fetch_client.rs` and `tcp/snapshot_server.rs` for snapshots;
 //! `tcp/rpc.rs` for the same over requests of the application instead of sockets.
 

@@ -40,7 +40,7 @@
 //! ```
 //!
 //! An application that works with bytes, or keeps its data in a database, implements
-//! [`StateMachine`] instead and uses a [`Raft`] handle. The guide in `docs/book` begins with a
+//! [`StateMachine`] instead and uses a [`Raft`] handle. The guide in `docs/library` begins with a
 //! first application; the programs in `examples` are complete.
 //!
 //! | for | look at |
@@ -199,7 +199,7 @@ struct Readme;
 
 /// The examples of the guide that are not complete programs are tested, too.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/book/errors.md")]
-#[doc = include_str!("../../../docs/book/many-groups.md")]
-#[doc = include_str!("../../../docs/book/operating.md")]
+#[doc = include_str!("../../../docs/library/errors.md")]
+#[doc = include_str!("../../../docs/library/many-groups.md")]
+#[doc = include_str!("../../../docs/library/operating.md")]
 struct Guide;

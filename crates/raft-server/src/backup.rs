@@ -8,7 +8,8 @@
 //!   nothing.
 //! * Its length has to be known before its first byte, so the frozen state is read twice.
 //!
-//! Read next: `restore.rs`, the way back. The bytes are drawn in `docs/SNAPSHOT_FORMAT.md`.
+//! Read next: `restore.rs`, the way back. The bytes are drawn in
+//! `docs/internals/SNAPSHOT_FORMAT.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,7 +22,7 @@ const VARIABLE: &str = "WRITE_PAGES";
 const COMMAND: &str = "WRITE_PAGES=1 cargo test -p raftd --lib pages";
 
 fn docs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/server")
 }
 
 /// Compares the generated part of a page with what it should be, or writes it.
@@ -33,7 +33,7 @@ fn check_page(name: &str, generated: &str) {
     if env::var_os(VARIABLE).is_some() {
         fs::write(&path, format!("{written}{MARK}{generated}")).unwrap();
     } else {
-        assert!(found == generated, "docs/{name} is out of date; write it anew with\n{COMMAND}");
+        assert!(found == generated, "{name} is out of date; write it anew with\n{COMMAND}");
     }
 }
 
@@ -42,7 +42,7 @@ fn linked(help: &str) -> String {
     let words = help.split(' ').map(|word| {
         let text = word.trim_end_matches(['.', ',', ';', ':']);
         let end = &word[text.len()..];
-        if let Some(page) = text.strip_prefix("docs/") {
+        if let Some(page) = text.strip_prefix("docs/server/") {
             format!("[{page}]({page}){end}")
         } else if text.starts_with("--") {
             format!("`{text}`{end}")
@@ -206,7 +206,7 @@ fn sources(directory: &Path, text: &mut String) {
 #[test]
 fn messages_that_are_explained_exist() {
     let mut text = String::new();
-    for entry in fs::read_dir(docs().join("../crates")).unwrap() {
+    for entry in fs::read_dir(docs().join("../../crates")).unwrap() {
         let source = entry.unwrap().path().join("src");
         if source.is_dir() {
             sources(&source, &mut text);

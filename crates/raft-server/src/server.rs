@@ -148,15 +148,15 @@ impl fmt::Display for ServeError {
                 f,
                 "data directory {path} has data of etcd in {path}/member; nothing was changed: \
                  create another directory from it with 'raftd restore --from-etcd-data-dir \
-                 {path}', or from a snapshot of etcd, as docs/FROM_ETCD.md describes, and start \
-                 raftd there"
+                 {path}', or from a snapshot of etcd, as docs/server/FROM_ETCD.md describes, and \
+                 start raftd there"
             ),
             Self::MixedDirectory { path } => write!(
                 f,
                 "data directory {path} has data of both raftd and etcd: etcd was started in it, as \
                  by kubeadm upgrade, and each may have writes that the other lacks; nothing was \
                  changed: to go on with the data of raftd, stop etcd and move {path}/member out of \
-                 the directory; docs/FROM_ETCD.md shows how to read the data of etcd"
+                 the directory; docs/server/FROM_ETCD.md shows how to read the data of etcd"
             ),
             Self::LogDirectory { path, .. } => {
                 write!(f, "--wal-dir {} cannot be used", path.display())

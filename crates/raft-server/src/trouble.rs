@@ -2,8 +2,8 @@
 //! or went back, or there are two clusters.
 //!
 //! The core finds these states (`raft_runtime::Trouble`). Each has one message here, with cause and
-//! remedy, which the log, the status, the probes and the console show. `docs/RECOVERY.md` has a
-//! section for each.
+//! remedy, which the log, the status, the probes and the console show. `docs/server/RECOVERY.md`
+//! has a section for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

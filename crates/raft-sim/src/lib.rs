@@ -85,7 +85,7 @@
 //! | **bystander** | a node outside the core that keeps running; others stay frozen |
 //! | **probe** | the last client, which sends requests to every node of the core |
 //! | **atlas** | the part of the simulator that limits damage to disks |
-//! | **class** A, B, C | how far damage to disks went: see `docs/TESTING.md` |
+//! | **class** A, B, C | how far damage to disks went: see `docs/evidence/TESTING.md` |
 //! | **oracle**, **failure** | a check after every event; its message |
 //! | **canonical** log | the committed log as the oracles know it |
 //! | **history**, **model** | operations with their answers; the expected behaviour of one copy |
@@ -122,7 +122,8 @@
 //! # Caveats
 //!
 //! * A seed is bound to the code it ran on. To keep a case, write a script.
-//! * Threads, the kernel, real disks and `raft-net` are not simulated. `docs/TESTING.md` has all
+//! * Threads, the kernel, real disks and `raft-net` are not simulated. `docs/evidence/TESTING.md`
+//!   has all
 //!   limits.
 //! * The two runs of a seed differ if a state machine or workload reads a clock, an address or the
 //!   order of a hash map; such seeds are refused.

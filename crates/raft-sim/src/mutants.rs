@@ -1,17 +1,17 @@
 //! The mutants: mistakes that consensus systems shipped, which patches put back into a copy of our
 //! sources, one at a time, to see whether the suite finds them.
 //!
-//! Read next: `docs/KNOWN_BUGS.md`, the list of known bugs with the tests that find them.
+//! Read next: `docs/evidence/KNOWN_BUGS.md`, the list of known bugs with the tests that find them.
 //! `CONTRIBUTING.md` describes how to add a mutant.
 
 /// A known bug that can be added to a copy of the sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// The id in `docs/KNOWN_BUGS.md`.
+    /// The id in `docs/evidence/KNOWN_BUGS.md`.
     pub id: &'static str,
     /// The wrong behaviour.
     pub bug: &'static str,
-    /// The property that it violates, as a code of `docs/KNOWN_BUGS.md`.
+    /// The property that it violates, as a code of `docs/evidence/KNOWN_BUGS.md`.
     pub property: &'static str,
     /// Why simulated clusters do not find it. Tests and scripts do.
     pub unseen: Option<&'static str>,

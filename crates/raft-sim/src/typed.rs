@@ -77,8 +77,8 @@ where
     /// As [`new`](Self::new), for a state machine whose types are known. Reports show commands,
     /// answers and states by their `Debug` form.
     ///
-    /// `raft_runtime::TypedStateMachine` is such a state machine. `docs/book/simulator.md` has an
-    /// example.
+    /// `raft_runtime::TypedStateMachine` is such a state machine. `docs/library/simulator.md` has
+    /// an example.
     pub fn typed(
         make: impl Fn() -> M + Send + Sync + 'static,
         workload: impl TypedWorkload<M> + 'static,

@@ -25,7 +25,7 @@ fn names(cell: &str) -> Vec<String> {
 }
 
 fn ledger() -> Vec<Row> {
-    let path = repository().join("docs/KNOWN_BUGS.md");
+    let path = repository().join("docs/evidence/KNOWN_BUGS.md");
     let text = fs::read_to_string(path).expect("the ledger can be read");
     let table = text.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| id "));
     let rows: Vec<Row> = table

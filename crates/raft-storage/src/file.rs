@@ -6,7 +6,7 @@
 //! * Entries stay on the disk; memory holds eight bytes per batch and group, and the terms.
 //!
 //! Read next: `file/writes.rs` and `file/wal.rs` (writing), `file/recovery.rs` (recovery after a
-//! crash), `file/read.rs`. `docs/WAL_FORMAT.md` describes the format.
+//! crash), `file/read.rs`. `docs/internals/WAL_FORMAT.md` describes the format.
 
 mod checkpoint;
 mod free;

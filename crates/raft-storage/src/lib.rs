@@ -54,7 +54,7 @@
 //! (`manifest.rs` is the format, `compression.rs` compresses chunks, `receive.rs` receives from
 //! peers) · `bootstrap.rs` initializes a storage from a state, `force_new_cluster.rs` from the log
 //! of a survivor · `seal.rs` the checksum of a payload · `applier.rs` · `contract.rs`.
-//! `docs/WAL_FORMAT.md` and `docs/SNAPSHOT_FORMAT.md` describe the formats.
+//! `docs/internals/WAL_FORMAT.md` and `docs/internals/SNAPSHOT_FORMAT.md` describe the formats.
 //!
 //! # Caveats
 //!

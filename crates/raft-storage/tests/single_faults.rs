@@ -166,8 +166,8 @@ fn sweep(members: u64, ending: Ending) -> Vec<(Row, FaultKind, Result<Outcome, S
     faults.map(outcome).collect()
 }
 
-/// Every single fault comes to what the rules promise, and the table in `docs/TESTING.md` says how
-/// often.
+/// Every single fault comes to what the rules promise, and the table in `docs/evidence/TESTING.md`
+/// says how often.
 #[test]
 fn every_single_fault_is_harmless_repaired_torn_or_refused() {
     let endings = [Ending::KilledAtWork, Ending::KilledAtRest, Ending::Stopped];
@@ -186,9 +186,12 @@ fn every_single_fault_is_harmless_repaired_torn_or_refused() {
     }
     assert!(wrong.is_empty(), "{} faults:\n{}", wrong.len(), wrong.join("\n"));
     let text = table.text();
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/TESTING.md");
+    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/evidence/TESTING.md");
     let document = fs::read_to_string(document).unwrap();
-    assert!(document.contains(&text), "docs/TESTING.md has another table than this one:\n{text}");
+    assert!(
+        document.contains(&text),
+        "docs/evidence/TESTING.md has another table than this one:\n{text}"
+    );
 }
 
 /// One call that changes a file or a name fails with EIO, each in its turn: the storage stops for

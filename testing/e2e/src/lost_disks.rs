@@ -309,7 +309,7 @@ async fn write_everywhere(cluster: &Cluster, name: &str) -> Keys {
 }
 
 /// Members write the commit index down in the next pause. If all that know of a commit are killed
-/// before that, `docs/DESIGN.md` does not promise an alarm for the write.
+/// before that, `docs/internals/DESIGN.md` does not promise an alarm for the write.
 async fn wait_for_commit_on_disks(cluster: &Cluster) {
     for dir in (0..cluster.len()).map(|member| cluster.data_dir(member)) {
         eventually("the disk knows that its log is committed", || async {

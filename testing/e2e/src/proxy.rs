@@ -2,7 +2,8 @@
 //!
 //! * Each member advertises the address of its proxy and listens at another one. So everything that
 //!   peers send passes here.
-//! * The first frame of a connection has the id of the dialing member (`docs/WIRE_FORMAT.md`:
+//! * The first frame of a connection has the id of the dialing member
+//!   (`docs/internals/WIRE_FORMAT.md`:
 //!   Hello).
 //! * A cut loses nothing and closes nothing: bytes are delayed, as on a network without a route,
 //!   and delivered when it is healed, if the connection still exists.

@@ -13,7 +13,8 @@
 //! Most bytes end at a checksum. So inputs describe what is behind it, and the target computes the
 //! checksums: see `wal/recipe.rs`.
 //!
-//! `docs/TESTING.md` says how to run it and what was found. Read next: `wal.rs`, `codec.rs`.
+//! `docs/evidence/TESTING.md` says how to run it and what was found. Read next: `wal.rs`,
+//! `codec.rs`.
 
 mod codec;
 mod etcd;

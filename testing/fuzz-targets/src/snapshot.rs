@@ -7,9 +7,9 @@
 //!            · data · with given facts: count · [length · checksum u32] · bytes behind them
 //! ```
 //!
-//! Checksums, the hash and the id are made here, as `docs/SNAPSHOT_FORMAT.md` draws them. A
-//! snapshot that is published gives back the data that its manifest describes, and a peer may have
-//! it.
+//! Checksums, the hash and the id are made here, as `docs/internals/SNAPSHOT_FORMAT.md` draws them.
+//! A snapshot that is published gives back the data that its manifest describes, and a peer may
+//! have it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

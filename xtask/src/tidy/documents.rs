@@ -1,6 +1,6 @@
 //! The rules of files that are read by people: scripts, links, words.
 //!
-//! Read next: `docs/STYLE.md`, which explains them.
+//! Read next: `docs/internals/STYLE.md`, which explains them.
 
 use std::path::Path;
 
@@ -93,7 +93,7 @@ fn targets(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split(')').next())
 }
 
-/// Paths from the root that stand between backticks, such as `docs/book`.
+/// Paths from the root that stand between backticks, such as `docs/library`.
 fn named_paths(line: &str) -> impl Iterator<Item = &str> {
     let spans = line.split('`').skip(1).step_by(2);
     spans.filter(|span| {

@@ -1,6 +1,7 @@
 //! Every flag: those that work, and those of etcd that do not.
 //!
-//! `docs/CONFIGURATION.md` is made from this table: see `pages.rs`. Read next: `compatibility.rs`.
+//! `docs/server/CONFIGURATION.md` is made from this table: see `pages.rs`. Read next:
+//! `compatibility.rs`.
 
 use super::compatibility::{INEFFECTIVE, REFUSED};
 use crate::flags::{Flag, Kind};
@@ -323,7 +324,7 @@ pub static WORKING: &[Row] = &[
     switch(
         Group::Security,
         "peer-tls-transition",
-        "Also accept plaintext from peers, while a cluster changes to TLS; see docs/TLS.md.",
+        "Also accept plaintext from peers, while a cluster changes to TLS; see docs/server/TLS.md.",
     ),
     switch(
         Group::Security,
@@ -377,7 +378,8 @@ pub static WORKING: &[Row] = &[
         "snapshot-count",
         "10000",
         "10000",
-        "Log entries between two snapshots; more if the store is large, see docs/OPERATIONS.md.",
+        "Log entries between two snapshots; more if the store is large, see \
+         docs/server/OPERATIONS.md.",
     ),
     works(
         Group::Raft,
@@ -398,7 +400,7 @@ pub static WORKING: &[Row] = &[
         "sync-mode",
         "full",
         "full",
-        "Durability of acknowledged writes: full, normal or none; see docs/OPERATIONS.md.",
+        "Durability of acknowledged writes: full, normal or none; see docs/server/OPERATIONS.md.",
     ),
     switch(Group::Raft, "unsafe-no-fsync", "The same as --sync-mode=none."),
     switch(
@@ -505,7 +507,8 @@ pub static WORKING: &[Row] = &[
         "auth-token",
         "simple",
         "simple",
-        "Token type: simple, or jwt with pub-key, priv-key, sign-method and ttl; see docs/AUTH.md.",
+        "Token type: simple, or jwt with pub-key, priv-key, sign-method and ttl; see \
+         docs/server/AUTH.md.",
     ),
     works(
         Group::Users,
@@ -559,7 +562,7 @@ pub static WORKING: &[Row] = &[
         "trace-one-in",
         "0",
         "10000",
-        "Log the stages of each n-th write on all members; see docs/monitoring/README.md.",
+        "Log the stages of each n-th write on all members; see docs/server/monitoring/README.md.",
     ),
     switch(Group::Information, "version", "Print the version and exit."),
     switch(Group::Information, "help", "Print this help and exit."),

@@ -188,7 +188,7 @@ impl Oracle {
         let Some((index, hash)) = before.committed else { return Ok(()) };
         let mut later_terms = image.log.get(index..).unwrap_or_default().to_vec();
         later_terms.dedup();
-        // Replicas compare only so many leaders, as `docs/RECOVERY.md` says.
+        // Replicas compare only so many leaders, as `docs/server/RECOVERY.md` says.
         if image.hashes.get(index) == Some(&hash) || later_terms.len() >= History::LEADERSHIPS_MAX {
             return Ok(());
         }

@@ -144,7 +144,8 @@ impl Checkpoint {
 
 impl LogState {
     /// Encodes the state, for storages that keep it in a database. The format is that of a
-    /// Checkpoint with one group (`docs/WAL_FORMAT.md`), which later versions read as well.
+    /// Checkpoint with one group (`docs/internals/WAL_FORMAT.md`), which later versions read as
+    /// well.
     pub fn encode(&self) -> Vec<u8> {
         let (groups, states) = ([(GroupId::ZERO, self.into())], [(GroupId::ZERO, self.clone())]);
         let alone = Checkpoint {

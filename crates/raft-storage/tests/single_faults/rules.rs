@@ -1,5 +1,6 @@
-//! What must come of a fault, worked out from `docs/WAL_FORMAT.md` and `docs/SNAPSHOT_FORMAT.md`
-//! and from what lies on the disk, and not from what a start does.
+//! What must come of a fault, worked out from `docs/internals/WAL_FORMAT.md` and
+//! `docs/internals/SNAPSHOT_FORMAT.md` and from what lies on the disk, and not from what a start
+//! does.
 //!
 //! Read next: `table.rs`.
 

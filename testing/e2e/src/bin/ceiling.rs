@@ -7,7 +7,7 @@
 //!
 //! Other flags of a member mean nothing to it.
 //! Started by `raft-bench server`, which measures `raftd` beside it. `raftd` has another
-//! implementation of HTTP/2 (`docs/DESIGN.md`), and a cluster behind it.
+//! implementation of HTTP/2 (`docs/internals/DESIGN.md`), and a cluster behind it.
 
 use std::error::Error;
 

@@ -6,8 +6,8 @@
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
 //! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster does
-//! what `docs/UPGRADING.md` says about `--allow-downgrade`. At each stage writes make progress, and
-//! all members hold the same data. It ends with a panic if one of that is not so.
+//! what `docs/server/UPGRADING.md` says about `--allow-downgrade`. At each stage writes make
+//! progress, and all members hold the same data. It ends with a panic if one of that is not so.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
@@ -60,7 +60,7 @@ async fn upgrade(old: &Path, new: &Path) -> Result<(), Status> {
     Ok(())
 }
 
-/// The section "Going back" of `docs/UPGRADING.md`.
+/// The section "Going back" of `docs/server/UPGRADING.md`.
 async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
     let mut run = Run::start(old).await?;
     let allowing: Version<'_> = (new, &[ALLOW_DOWNGRADE, AUTO]);

@@ -1,4 +1,4 @@
-//! The dashboard and the alerts in `docs/monitoring` are about series that exist.
+//! The dashboard and the alerts in `docs/server/monitoring` are about series that exist.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use raft_server::tls::found;
 use raft_tests::{Cluster, Settings, eventually, http};
 use serde_json::Value;
 
-const DASHBOARD: &str = include_str!("../../../../docs/monitoring/dashboard.json");
-const ALERTS: &str = include_str!("../../../../docs/monitoring/alerts.yml");
-const README: &str = include_str!("../../../../docs/monitoring/README.md");
+const DASHBOARD: &str = include_str!("../../../../docs/server/monitoring/dashboard.json");
+const ALERTS: &str = include_str!("../../../../docs/server/monitoring/alerts.yml");
+const README: &str = include_str!("../../../../docs/server/monitoring/README.md");
 
 /// Names and conditions in the braces of each metric that an expression of Prometheus names.
 fn selectors(expression: &str) -> Vec<(&str, &str)> {

@@ -2,8 +2,8 @@
 //!
 //! Changed bytes of a log end at its checksums, and the code behind them is never reached. So an
 //! input is not a log but a recipe for one: the contents of tables and bodies come from it, and
-//! lengths, numbers, checksums and the chain are computed here, as `docs/WAL_FORMAT.md` describes.
-//! Flags of a recipe request deviations. Numbers are varints.
+//! lengths, numbers, checksums and the chain are computed here, as `docs/internals/WAL_FORMAT.md`
+//! describes. Flags of a recipe request deviations. Numbers are varints.
 //!
 //! ```text
 //! super     flags u8, as in SUPER · newest segment · durable LSN

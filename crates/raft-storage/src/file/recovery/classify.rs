@@ -1,7 +1,7 @@
 //! Classifies a place where the next batch should be but is unreadable: end of the log, torn write,
 //! damage, or damage that other members can repair.
 //!
-//! Read next: `docs/WAL_FORMAT.md`, the table of verdicts.
+//! Read next: `docs/internals/WAL_FORMAT.md`, the table of verdicts.
 
 use raft_core::mark;
 
