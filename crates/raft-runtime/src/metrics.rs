@@ -1,4 +1,10 @@
-//! Metrics of a running node. Reading them does not involve its threads.
+//! The metrics of a running node, their names and their export. A reader takes them from the shared
+//! state, so it never waits for a thread of the node.
+
+#[cfg(feature = "metrics")]
+pub(crate) mod exporter;
+pub(crate) mod families;
+pub(crate) mod list;
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,17 +16,17 @@ use raft_net::{NetStats, Transport};
 use raft_storage::{SnapshotManager, SnapshotStats, StorageStats};
 
 use crate::clock::Clock;
-use crate::disk::StatsReader;
-use crate::histogram::DurationStats;
-use crate::shared::Shared;
-use crate::traces::Stage;
+use crate::shared::disk_state::DiskState;
+use crate::shared::group_state::Shared;
+use crate::telemetry::histogram::DurationStats;
+use crate::telemetry::traces::Stage;
 
 /// The metrics of a node. Each method returns the current values.
 #[derive(Clone)]
 pub struct Metrics {
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) storage: StatsReader,
+    pub(crate) storage: Arc<DiskState>,
     pub(crate) snapshots: Arc<SnapshotManager>,
     pub(crate) clock: Clock,
 }

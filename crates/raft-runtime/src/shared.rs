@@ -1,96 +1,10 @@
-//! State shared by the handles and threads of a node.
+//! What the handles of a group share with its threads: the queues that carry requests to them, the
+//! callers that wait for responses, and the state that the threads publish.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
-
-use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
-use tokio::sync::{Notify, watch};
-
-use crate::admission::Admission;
-use crate::events::EventLog;
-use crate::stages::StageTimes;
-use crate::tickets::Tickets;
-
-/// State shared by the handles and threads of a node.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) tickets: Tickets,
-    pub(crate) admission: Admission,
-    /// The last applied index.
-    pub(crate) applied: AtomicU64,
-    /// Notified when that index grows.
-    pub(crate) applies: Notify,
-    pub(crate) term: AtomicU64,
-    /// Zero if no leader is known.
-    pub(crate) leader: AtomicU64,
-    pub(crate) committed: AtomicU64,
-    /// The limits that this node sets when it opens a client session.
-    pub(crate) session_limits: SessionLimits,
-    /// Closed when the host has stopped.
-    pub(crate) status: watch::Receiver<Status>,
-    pub(crate) stages: StageTimes,
-    /// Heartbeat rounds that began too late.
-    pub(crate) late_heartbeats: AtomicU64,
-    pub(crate) event_log: EventLog,
-    /// The last refusal of a peer because the disk of this node is not the recorded one.
-    pub(crate) refusal: Mutex<Option<(NodeId, String)>>,
-    pub(crate) troubles: Mutex<Vec<Trouble>>,
-}
-
-impl Shared {
-    /// A subscription that only reports later changes.
-    pub(crate) fn status(&self) -> watch::Receiver<Status> {
-        let mut status = self.status.clone();
-        status.mark_unchanged();
-        status
-    }
-
-    /// Why peers refuse this node, as long as they do.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
-        refusal.as_ref().map(|(_, reason)| reason.clone())
-    }
-
-    pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Publishes the troubles of the node, and returns the earlier ones.
-    pub(crate) fn replace_troubles(&self, troubles: Vec<Trouble>) -> Vec<Trouble> {
-        let mut published = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut published, troubles)
-    }
-
-    /// Records a refusal, or with `None` that a peer accepted this node.
-    pub(crate) fn set_refusal(&self, by: NodeId, reason: Option<String>) {
-        let mut refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
-        match reason {
-            Some(reason) => *refusal = Some((by, reason)),
-            None => drop(refusal.take_if(|(refused_by, _)| *refused_by == by)),
-        }
-    }
-
-    /// The last applied index.
-    pub(crate) fn applied(&self) -> Index {
-        Index::new(self.applied.load(Ordering::Acquire))
-    }
-
-    /// Publishes the last applied index.
-    pub(crate) fn set_applied(&self, index: Index) {
-        // A persistent state machine may be ahead of the entries handed out since the start.
-        self.applied.fetch_max(index.get(), Ordering::Release);
-        self.applies.notify_waiters();
-    }
-
-    /// Waits until an entry is applied.
-    pub(crate) async fn wait_applied(&self, index: Index) {
-        loop {
-            // Registered before the check, so that no change in between is missed.
-            let applies = self.applies.notified();
-            if self.applied() >= index {
-                return;
-            }
-            applies.await;
-        }
-    }
-}
+pub(crate) mod admission;
+pub(crate) mod disk_state;
+pub(crate) mod group_state;
+pub(crate) mod input;
+pub(crate) mod input_queue;
+pub(crate) mod job_queue;
+pub(crate) mod pending;

@@ -1,0 +1,12 @@
+//! Drives the protocol core: the main loop of each group, and the threads that write its log, apply
+//! its entries and handle its snapshots. The registry passes each message to its group.
+
+pub(crate) mod apply;
+pub(crate) mod disk_thread;
+pub(crate) mod executor;
+pub(crate) mod group_loop;
+pub(crate) mod log_limit;
+pub(crate) mod peers;
+pub(crate) mod registry;
+pub(crate) mod running;
+pub(crate) mod snapshot_thread;

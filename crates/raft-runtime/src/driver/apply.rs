@@ -1,0 +1,280 @@
+//! Applies committed entries to the state machine, and answers the callers.
+//!
+//! * Slow commands run on a thread of tokio's pool for blocking work, so that they do not delay
+//!   heartbeats or other groups. A group uses one such thread at a time.
+//! * Waking a thread costs more than most commands. The host runs quick commands itself unless the
+//!   group has slow ones.
+//! * Callers are answered directly from here, before the host is notified.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+use raft_core::{
+    Apply, Capture, FatalError, GroupId, Index, Restore, SnapshotError, SnapshotSource, Ticket,
+    Time,
+};
+use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
+use tokio::runtime::Handle;
+
+use crate::clock::Clock;
+use crate::driver::snapshot_thread::{self, Build, GroupEvents, Jobs};
+use crate::shared::group_state::Shared;
+use crate::shared::input::{HostEvent, Inspect, panic_message};
+use crate::shared::pending::{Refusal, Response};
+use crate::telemetry::event_log::Event;
+use crate::telemetry::traces::Stage;
+
+/// A job for the state machine.
+pub(crate) enum Job {
+    Apply(Apply),
+    Restore(Restore, Result<Box<dyn SnapshotSource>, SnapshotError>),
+    /// Freeze the state for a snapshot. The number is the position of this node in the order in
+    /// which members write theirs.
+    Capture(Capture, u32),
+    Inspect(Inspect),
+    /// `fresh_at`: for bounded reads, a time at which `index` was known to be up to date.
+    Read {
+        index: Index,
+        ticket: Ticket,
+        query: Query,
+        fresh_at: Option<Time>,
+    },
+    /// The last one. Dropping the sender tells that it is done.
+    Stop(mpsc::Sender<()>),
+}
+
+/// The state machine of a group, and its jobs.
+pub(crate) struct Application {
+    group: GroupId,
+    lane: Arc<Lane>,
+    manager: Arc<SnapshotManager>,
+    pool: Handle,
+}
+
+/// The jobs that are done on a thread of the pool.
+struct Lane {
+    jobs: Mutex<VecDeque<Job>>,
+    /// Number of unfinished jobs. Only the host adds jobs, so at zero the host can use the worker
+    /// itself.
+    pending: AtomicUsize,
+    worker: Mutex<Worker>,
+}
+
+/// The host applies as many quick entries as take this long, by the time that earlier ones took.
+/// Heartbeats wait meanwhile.
+const QUICK_MAX: Duration = Duration::from_millis(2);
+
+impl Application {
+    pub(crate) fn new(
+        applier: Applier,
+        group: GroupEvents,
+        shared: Arc<Shared>,
+        clock: Clock,
+        (manager, snapshots): (Arc<SnapshotManager>, Jobs),
+        (pool, backlog_bytes_max): (Handle, u64),
+    ) -> Self {
+        let id = group.id;
+        let worker = Worker {
+            applier,
+            group,
+            shared,
+            clock,
+            manager: Arc::clone(&manager),
+            snapshots,
+            fresh_at: BTreeMap::new(),
+            entry_nanos: 1000,
+            unreported_bytes: 0,
+            // A fraction of the limit, so that the host learns in time that the backlog has shrunk.
+            unreported_bytes_max: backlog_bytes_max / 4,
+            has_failed: false,
+        };
+        let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
+        let lane = Arc::new(Lane { jobs, pending, worker: Mutex::new(worker) });
+        Self { group: id, lane, manager, pool }
+    }
+
+    pub(crate) fn submit(&self, job: Job) {
+        if self.lane.pending.load(Ordering::Acquire) == 0 {
+            let mut worker = locked(&self.lane.worker);
+            if worker.is_quick(&job) {
+                return worker.serve(job);
+            }
+        }
+        self.pass_on(job);
+    }
+
+    fn pass_on(&self, job: Job) {
+        locked(&self.lane.jobs).push_back(job);
+        if self.lane.pending.fetch_add(1, Ordering::AcqRel) == 0 {
+            let lane = Arc::clone(&self.lane);
+            self.pool.spawn_blocking(move || lane.run());
+        }
+    }
+
+    /// Opens the snapshot immediately: until it is restored, newer ones may replace it, and only an
+    /// open snapshot is not deleted.
+    pub(crate) fn submit_restore(&self, restore: Restore) {
+        let source = self.manager.open_source(self.group, restore.snapshot().id);
+        self.submit(Job::Restore(restore, source));
+    }
+
+    /// Waits until all jobs are done. Dropping this drops the state machine then.
+    pub(crate) fn stop(&self) {
+        let (sender, ended) = mpsc::channel();
+        self.pass_on(Job::Stop(sender));
+        // Returns when the sender is dropped.
+        let _ = ended.recv();
+    }
+}
+
+impl Lane {
+    /// Does the jobs until there are no more.
+    fn run(self: Arc<Self>) {
+        loop {
+            let job = locked(&self.jobs).pop_front().expect("each is counted after it was added");
+            if let Job::Stop(ended) = job {
+                drop(self);
+                return drop(ended);
+            }
+            locked(&self.worker).serve(job);
+            if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
+                return;
+            }
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic under the lock was reported to the host, which stops the group.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct Worker {
+    applier: Applier,
+    group: GroupEvents,
+    shared: Arc<Shared>,
+    clock: Clock,
+    manager: Arc<SnapshotManager>,
+    snapshots: Jobs,
+    /// Pending bounded reads.
+    fresh_at: BTreeMap<Ticket, Time>,
+    /// The time that an entry takes, of which the last batch makes a quarter.
+    entry_nanos: u64,
+    /// Bytes applied since the host was last woken.
+    unreported_bytes: u64,
+    unreported_bytes_max: u64,
+    /// The state machine failed: no job is done any more.
+    has_failed: bool,
+}
+
+impl Worker {
+    /// Whether the host can do this job itself.
+    fn is_quick(&self, job: &Job) -> bool {
+        match job {
+            Job::Apply(apply) => {
+                let took = self.entry_nanos * apply.entries().len() as u64;
+                Duration::from_nanos(took) <= QUICK_MAX && self.applier.is_quick(apply)
+            }
+            Job::Read { query, .. } => *query == Query::Barrier,
+            Job::Restore(..) | Job::Capture(..) | Job::Inspect(_) | Job::Stop(_) => false,
+        }
+    }
+
+    /// Does a job, unless an earlier one failed.
+    fn serve(&mut self, job: Job) {
+        if self.has_failed {
+            return;
+        }
+        let is_apply = matches!(job, Job::Apply(_));
+        let event = match catch_unwind(AssertUnwindSafe(|| self.work(job))) {
+            Ok(Ok(())) => return,
+            Ok(Err(halt)) => HostEvent::Halted(halt),
+            Err(panic) => {
+                let (last, message) = (self.applier.applied().index, panic_message(&*panic));
+                let place = if is_apply {
+                    format!("at entry {}", last.next())
+                } else {
+                    format!("after entry {last}")
+                };
+                HostEvent::Panicked("apply", format!("{place}: {message}"))
+            }
+        };
+        self.has_failed = true;
+        self.group.events.push(event);
+    }
+
+    fn work(&mut self, job: Job) -> Result<(), FatalError> {
+        match job {
+            Job::Apply(apply) => {
+                let (callers, count) = (apply.tickets().len() as u64, apply.entries().len() as u64);
+                let began = self.clock.now();
+                let (applied, answers) = self.applier.apply(apply)?;
+                let at = self.clock.now();
+                let nanos = (at.as_nanos() - began.as_nanos()) / count.max(1);
+                self.entry_nanos = (3 * self.entry_nanos + nanos) / 4;
+                self.shared.set_applied(applied.last().index);
+                self.answer(answers);
+                if callers > 0 {
+                    let took = self.clock.now().since(at);
+                    self.shared.stages.record(Stage::Answered, took, callers);
+                }
+                // The host is only woken before the core reaches its limit of entries to apply.
+                self.unreported_bytes += applied.cost();
+                self.group.events.push(HostEvent::Applied(applied, at));
+                if self.unreported_bytes >= self.unreported_bytes_max {
+                    self.unreported_bytes = 0;
+                    self.group.events.hurry();
+                }
+            }
+            Job::Restore(restore, source) => {
+                let id = restore.snapshot().id;
+                let fault =
+                    |error: SnapshotError| FatalError::new(format!("snapshot {id}: {error}"));
+                let mut source = source.map_err(fault)?;
+                let began = self.clock.now();
+                let (applied, answers) = self.applier.restore(restore, &mut *source)?;
+                let time = began..self.clock.now();
+                self.manager.note_work(SnapshotWork::Install, (self.group.id, id), time.clone());
+                let last_included = applied.last();
+                self.shared.event_log.record(Event::SnapshotInstalled { last_included });
+                self.shared.set_applied(applied.last().index);
+                self.answer(answers);
+                self.group.events.push(HostEvent::Applied(applied, time.end));
+                self.group.events.hurry();
+            }
+            Job::Capture(capture, turn) => {
+                let source = self.applier.capture(&capture)?;
+                let to = self.group.clone();
+                self.snapshots.submit(snapshot_thread::Job::Build(Build {
+                    to,
+                    capture,
+                    source,
+                    turn,
+                }));
+            }
+            Job::Inspect(Inspect(inspect)) => inspect(self.applier.applied()),
+            Job::Read { index, ticket, query, fresh_at } => {
+                self.fresh_at.extend(fresh_at.map(|at| (ticket, at)));
+                let answer = self.applier.read(index, ticket, query);
+                self.answer(answer.into_iter().collect());
+            }
+            Job::Stop(_) => {}
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self, answers: Vec<Answer>) {
+        if answers.is_empty() {
+            return;
+        }
+        let (fresh_at, now) = (&mut self.fresh_at, self.clock.now());
+        let answers = answers.into_iter().map(|Answer { ticket, id, bytes }| {
+            let age = fresh_at.remove(&ticket).map_or(Duration::ZERO, |at| now.since(at));
+            (ticket, bytes.map(|bytes| Response { id, bytes, age }).map_err(Refusal::Session))
+        });
+        self.shared.tickets.close(answers);
+    }
+}

@@ -1,0 +1,408 @@
+//! The disk thread: writes and loads entries, and sends the messages that depend on a write.
+//!
+//! * One thread owns the storage. For storage that never blocks, such as memory, it is the host
+//!   thread.
+//! * Each group has one write at a time. All writes that wait are written together, with one sync.
+//! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
+//!   ones: a follower that catches up does not slow the leader's clients.
+//! * Promises are sent directly from this thread, without waking the host.
+//! * If the disk is full, a write waits for space. All other errors are final: nothing is retried,
+//!   and the node stops.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raft_core::{Base, Entry, Envelope, GroupId, Index, Load, Persist, SnapshotId, Time};
+use raft_net::Transport;
+use raft_storage::{SnapshotManager, Storage, StorageError, write};
+
+use crate::clock::Clock;
+use crate::driver::log_limit::LogLimit;
+use crate::driver::registry::Groups;
+use crate::driver::registry::guarded;
+use crate::driver::snapshot_thread::{self, Jobs};
+use crate::shared::disk_state::DiskState;
+use crate::shared::input::HostEvent;
+use crate::shared::input_queue::EventQueue;
+use crate::shared::job_queue::Queue;
+
+/// The disk, as one group uses it.
+pub(crate) struct GroupDisk {
+    disk: Arc<Disk>,
+    port: Arc<Port>,
+}
+
+/// A group, as the disk thread knows it.
+struct Port {
+    group: GroupId,
+    events: Arc<EventQueue>,
+    /// The last entry written; zero before the first write.
+    last: AtomicU64,
+}
+
+/// A job of the disk thread.
+enum Job {
+    Write(Arc<Port>, Persist),
+    Load(Arc<Port>, Load),
+    /// Uses the storage while a group is opened.
+    Use(StorageUse),
+    Stop,
+}
+
+type StorageUse = Box<dyn FnOnce(&mut dyn Storage) + Send>;
+
+/// The handle of the disk thread.
+pub(crate) struct Disk {
+    shared: Arc<Shared>,
+    worker: Mutex<WorkerMode>,
+}
+
+/// Which thread does the jobs.
+enum WorkerMode {
+    /// The caller: the storage never blocks.
+    Inline(Box<Worker>),
+    Thread(JoinHandle<()>),
+    Stopped,
+}
+
+struct Shared {
+    jobs: Queue<Job>,
+    is_inline: bool,
+    /// The handle waits for the end of the thread.
+    is_stopping: AtomicBool,
+    has_reserve: AtomicBool,
+    state: Arc<DiskState>,
+}
+
+/// Interval for checking whether a full disk has free space again.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which a write on a full disk is tried again.
+const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Minimum interval between checks of the free space during writes. No disk is fast enough to fill
+/// the reserve within it.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// So long that idle wake-ups cost nothing.
+const IDLE: Duration = Duration::from_hours(1);
+
+impl Disk {
+    pub(crate) fn start(
+        storage: Box<dyn Storage>,
+        groups: Arc<Groups>,
+        transport: Arc<dyn Transport>,
+        snapshots: (Arc<SnapshotManager>, Jobs),
+        clock: Clock,
+        log_bytes_max: u64,
+    ) -> std::io::Result<Self> {
+        let is_inline = storage.is_instant();
+        let shared = Arc::new(Shared {
+            jobs: Queue::new(),
+            is_inline,
+            is_stopping: AtomicBool::new(false),
+
+            has_reserve: AtomicBool::new(true),
+            state: Arc::new(DiskState {
+                has_room: AtomicBool::new(true),
+                stats: Mutex::new(storage.stats()),
+            }),
+        });
+        let theirs = Arc::clone(&shared);
+        let next_space_check = Time::ZERO;
+        let worker = Worker {
+            storage,
+            snapshots,
+            shared: theirs,
+            groups,
+            transport,
+            clock,
+            next_space_check,
+            log_limit: LogLimit::new(log_bytes_max),
+        };
+        let worker = if is_inline {
+            WorkerMode::Inline(Box::new(worker))
+        } else {
+            let builder = std::thread::Builder::new().name("raft-disk".into());
+            WorkerMode::Thread(builder.spawn(move || {
+                let (groups, shared) = (Arc::clone(&worker.groups), Arc::clone(&worker.shared));
+                guarded("disk", &groups, || worker.run());
+                shared.jobs.close();
+            })?)
+        };
+        Ok(Self { shared, worker: Mutex::new(worker) })
+    }
+
+    /// The disk for one group, which gets the results as events.
+    pub(crate) fn of_group(self: &Arc<Self>, group: GroupId, events: Arc<EventQueue>) -> GroupDisk {
+        if !self.shared.has_reserve.load(Ordering::Relaxed) {
+            events.push(HostEvent::DiskReserve(false));
+        }
+        if !self.shared.state.has_room.load(Ordering::Relaxed) {
+            events.push(HostEvent::DiskRoom(false));
+        }
+        let port = Port { group, events, last: AtomicU64::new(0) };
+        GroupDisk { disk: Arc::clone(self), port: Arc::new(port) }
+    }
+
+    /// Calls `work` with the storage, between two jobs, and waits for its result. `None` if the
+    /// disk has failed or stopped.
+    pub(crate) fn with_storage<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut dyn Storage) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = mpsc::channel();
+        // The receiver waits.
+        self.submit(Job::Use(Box::new(move |storage| drop(sender.send(work(storage))))));
+        result.recv().ok()
+    }
+
+    fn submit(&self, job: Job) {
+        if !self.shared.is_inline {
+            self.shared.jobs.push(job);
+        } else if let WorkerMode::Inline(worker) = &mut *self.lock()
+            && let Err(error) = worker.work(job)
+        {
+            worker.fail(error);
+        }
+    }
+
+    pub(crate) fn stats(&self) -> Arc<DiskState> {
+        Arc::clone(&self.shared.state)
+    }
+
+    /// Waits until the thread has finished its jobs, and closes the storage.
+    pub(crate) fn stop(&self) {
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
+        self.shared.jobs.push(Job::Stop);
+        let worker = std::mem::replace(&mut *self.lock(), WorkerMode::Stopped);
+        if let WorkerMode::Thread(thread) = worker {
+            // A panic of the thread was reported when it happened.
+            let _ = thread.join();
+        }
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, WorkerMode> {
+        // A panic inside was reported to the host, which stops the node.
+        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl GroupDisk {
+    /// Whether the next write can be submitted. During a write, new entries wait in the core and
+    /// are batched there.
+    pub(crate) fn has_room(&self) -> bool {
+        !self.port.events.is_writing()
+    }
+
+    /// Whether the storage never blocks.
+    pub(crate) fn is_instant(&self) -> bool {
+        self.disk.shared.is_inline
+    }
+
+    pub(crate) fn write(&self, persist: Persist) {
+        self.port.events.begin_write();
+        self.disk.submit(Job::Write(Arc::clone(&self.port), persist));
+    }
+
+    pub(crate) fn load(&self, load: Load) {
+        self.disk.submit(Job::Load(Arc::clone(&self.port), load));
+    }
+
+    pub(crate) fn stats(&self) -> Arc<DiskState> {
+        self.disk.stats()
+    }
+}
+
+/// The snapshot that the log starts from after this write, if it changes.
+fn snapshot_of(persist: &Persist) -> Option<SnapshotId> {
+    match persist.base()? {
+        Base::Compacted { snapshot, .. } | Base::Installed(snapshot) => Some(snapshot.id),
+        Base::Created(_) => None,
+    }
+}
+
+/// Takes all writes that can be done now.
+fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Port>, Persist)> {
+    // A write waits for an earlier load of its group, unless it can overtake it.
+    let mut loading = BTreeSet::new();
+    let mut is_held = false;
+    let due = jobs.extract_if(.., |job| match job {
+        Job::Load(port, _) => {
+            loading.insert(port.group);
+            false
+        }
+        Job::Write(port, persist) => {
+            let last = Some(port.last.load(Ordering::Relaxed)).filter(|last| *last > 0);
+            let may_overtake = only_appends(persist, last.map(Index::new));
+            !is_held && (may_overtake || !loading.contains(&port.group))
+        }
+        Job::Use(_) | Job::Stop => {
+            is_held = true;
+            false
+        }
+    });
+    let write =
+        |job| if let Job::Write(port, persist) = job { Some((port, persist)) } else { None };
+    due.filter_map(write).collect()
+}
+
+/// Whether a write only appends entries after `last`, the end of the log.
+fn only_appends(persist: &Persist, last: Option<Index>) -> bool {
+    let first = persist.entries().first();
+    let is_behind = |first: &Entry| last.is_some_and(|last| first.id.index > last);
+    persist.base().is_none() && first.is_none_or(is_behind)
+}
+
+struct Worker {
+    storage: Box<dyn Storage>,
+    /// The snapshots, and the queue of the thread that deletes them.
+    snapshots: (Arc<SnapshotManager>, Jobs),
+    shared: Arc<Shared>,
+    groups: Arc<Groups>,
+    transport: Arc<dyn Transport>,
+    clock: Clock,
+    /// Time of the next check of the free space.
+    next_space_check: Time,
+    log_limit: LogLimit,
+}
+
+impl Worker {
+    fn run(mut self) {
+        let mut wait = self.check_free_space();
+        let mut jobs = Vec::new();
+        loop {
+            let mut new = Vec::new();
+            self.shared.jobs.take(&mut new, if jobs.is_empty() { wait } else { Duration::ZERO });
+            jobs.append(&mut new);
+            match self.work_on(&mut jobs) {
+                Ok((true, due)) => {
+                    self.report_damage();
+                    wait = due.unwrap_or(IDLE).min(self.check_free_space());
+                }
+                Ok((false, _)) => break,
+                Err(error) => {
+                    self.fail(error);
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Does the writes, and one other job, so that loads of one group do not wait for ever while
+    /// others write. Returns `false` after `Stop`, and the time until something else is due.
+    fn work_on(&mut self, jobs: &mut Vec<Job>) -> Result<(bool, Option<Duration>), StorageError> {
+        let writes = take_writes(jobs);
+        if !writes.is_empty() {
+            self.write(writes)?;
+        }
+        let goes_on = if jobs.is_empty() { true } else { self.work(jobs.remove(0))? };
+        Ok((goes_on, self.storage.idle()?))
+    }
+
+    fn fail(&self, error: StorageError) {
+        let error = Arc::new(error);
+        self.groups.tell_all(|| HostEvent::DiskFailed(Arc::clone(&error)));
+    }
+
+    /// Logs damage that the storage found while scrubbing the log.
+    fn report_damage(&self) {
+        let found = self.storage.stats().damaged_segments;
+        let mut stats = self.shared.state.stats.lock().unwrap_or_else(PoisonError::into_inner);
+        if found > stats.damaged_segments {
+            stats.damaged_segments = found;
+            tracing::error!(
+                segments = found,
+                "damaged log segments found; restart this node to repair them from other members"
+            );
+        }
+    }
+
+    /// Notifies the host when the disk gets full or has free space again. Returns the time until
+    /// the next check if nothing is written.
+    fn check_free_space(&mut self) -> Duration {
+        let now = self.clock.now();
+        if now < self.next_space_check {
+            return self.next_space_check.since(now);
+        }
+        self.next_space_check = now.after(SPACE_CHECK_INTERVAL);
+        let has_room = self.storage.has_room();
+        let has_reserve = has_room || self.storage.has_reserve();
+        if self.shared.has_reserve.swap(has_reserve, Ordering::Relaxed) != has_reserve {
+            self.groups.tell_all(|| HostEvent::DiskReserve(has_reserve));
+        }
+        if self.shared.state.has_room.swap(has_room, Ordering::Relaxed) != has_room {
+            self.groups.tell_all(|| HostEvent::DiskRoom(has_room));
+        }
+        if has_room { IDLE } else { FULL_CHECK_INTERVAL }
+    }
+
+    /// Does a job; `false` after `Stop`.
+    fn work(&mut self, job: Job) -> Result<bool, StorageError> {
+        match job {
+            Job::Write(port, persist) => self.write(vec![(port, persist)])?,
+            Job::Load(port, load) => {
+                let entries = self.storage.entries(port.group, load.range(), load.bytes_max())?;
+                port.events.push(HostEvent::Loaded(load.into_loaded(entries)));
+            }
+            Job::Use(work) => work(&mut *self.storage),
+            Job::Stop => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Waits until the disk has space for a write. The host learns of the full disk and refuses
+    /// further proposals.
+    fn wait_for_space(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError> {
+        loop {
+            match self.storage.reserve(batch) {
+                Err(StorageError::Full { .. })
+                    if !self.shared.is_stopping.load(Ordering::Relaxed) =>
+                {
+                    self.next_space_check = Time::ZERO;
+                    self.check_free_space();
+                    std::thread::park_timeout(FULL_RETRY_INTERVAL);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn write(&mut self, writes: Vec<(Arc<Port>, Persist)>) -> Result<(), StorageError> {
+        let bases: Vec<_> = writes.iter().map(|(_, persist)| snapshot_of(persist)).collect();
+        for (port, persist) in &writes {
+            if let Some(last) = persist.entries().last() {
+                port.last.store(last.id.index.get(), Ordering::Relaxed);
+            }
+        }
+        let (ports, batch): (Vec<_>, Vec<_>) = writes
+            .into_iter()
+            .map(|(port, persist)| (Arc::clone(&port), (port.group, persist)))
+            .unzip();
+        self.wait_for_space(&batch)?;
+        let written = write(&mut *self.storage, batch)?;
+        let at = self.clock.now();
+        let compacted = ports.iter().zip(&bases).filter(|(_, base)| base.is_some());
+        let compacted = compacted.map(|(port, _)| port.group);
+        self.log_limit.check(&*self.storage, compacted, &self.groups);
+        *self.shared.state.stats.lock().unwrap_or_else(PoisonError::into_inner) =
+            self.storage.stats();
+        for ((port, base), written) in ports.into_iter().zip(bases).zip(written) {
+            if let Some(id) = base {
+                // The log starts from this snapshot now, so older ones can be deleted.
+                let (manager, jobs) = &self.snapshots;
+                manager.note_base(port.group, id);
+                jobs.submit(snapshot_thread::Job::RemoveOld(port.group));
+            }
+            for message in written.promises {
+                // An unsent message counts as lost; Raft retries.
+                let _ = self.transport.send(Envelope { group: port.group, message });
+            }
+            port.events.end_write(HostEvent::Persisted(written.persisted, at));
+        }
+        Ok(())
+    }
+}

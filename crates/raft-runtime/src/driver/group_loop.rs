@@ -1,0 +1,681 @@
+//! The main loop of a node.
+//!
+//! Each iteration passes all queued events to the Raft core, then executes the core's output:
+//! messages, disk writes, and entries to apply. Output is only taken when the receiving thread is
+//! ready, so it is batched: a thousand waiting proposals become one write and one AppendEntries per
+//! follower. The host takes no decisions of the protocol.
+//!
+//! The loop is a task on the node's tokio runtime (`node_runtime.rs`). Read next: `raft.rs`, the
+//! handle; `disk.rs` and `apply.rs`, two of the other threads.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use raft_core::{
+    ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
+    Payload, Peer, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusalReason,
+    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Trouble,
+    Violation,
+};
+use raft_net::{Class, RefusalCode, Transport, TransportEvent};
+use raft_storage::Query;
+use tokio::sync::watch;
+
+use crate::clock::Clock;
+use crate::driver::apply::{self, Application};
+use crate::driver::disk_thread::GroupDisk;
+use crate::driver::registry::Groups;
+use crate::driver::running::Running;
+use crate::driver::snapshot_thread::{self, GroupEvents, Jobs};
+use crate::error::{Halted, TransferError};
+use crate::shared::group_state::Shared;
+use crate::shared::input::{HostEvent, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
+use crate::shared::input_queue::{Batch, EventQueue, Interest};
+use crate::shared::pending::{Refusal, RequestResult, Response};
+use crate::telemetry::event_log::{self, Event};
+use crate::telemetry::stages::{self, Stages};
+
+/// The state of the main loop.
+pub(crate) struct HostLoop {
+    pub(crate) group: GroupId,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) node: RaftNode,
+    pub(crate) clock: Clock,
+    pub(crate) events: Arc<EventQueue>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) disk: GroupDisk,
+    pub(crate) application: Application,
+    pub(crate) snapshots: Jobs,
+    pub(crate) stages: Stages,
+    /// Pending reads, by ticket of the core. Reads that arrived together share one.
+    pub(crate) reads: BTreeMap<Ticket, Vec<Reader>>,
+    pub(crate) status: watch::Sender<Status>,
+    pub(crate) status_at: Time,
+    /// Callers that wait for a leadership transfer, with its target.
+    pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
+    /// Callers that wait for a snapshot, with the index that it must cover.
+    pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
+    pub(crate) logs_troubles: bool,
+    pub(crate) heartbeat_interval: Duration,
+    /// Selects the commands that may use the reserve of a full disk.
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
+    /// Nodes that were lost, and when the core is told.
+    pub(crate) lost: Vec<(Time, NodeId)>,
+    /// The message of the panic that stopped the node.
+    pub(crate) panic: Option<String>,
+    /// The requests of other nodes are handled also after the last handle was dropped.
+    pub(crate) _running: Arc<Running>,
+}
+
+/// A pending read.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    ticket: Ticket,
+    query: Query,
+}
+
+/// Interval for publishing the status while the node is active.
+const STATUS_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The newest entries that a node keeps in memory while it does not lead, in bytes: it sends none
+/// of them, and the next leader loads older ones from its disk.
+const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
+
+const DISK_STALLED: &str =
+    "stepping down: a disk write has been pending for longer than the election timeout";
+
+impl HostLoop {
+    /// Runs the loop until the group stops. Catches panics, so that it can be closed afterwards.
+    pub(crate) async fn run_guarded(mut self: Box<Self>) -> (Box<Self>, Result<(), Halted>) {
+        let mut message = None;
+        let outcome = {
+            let mut run = pin!(self.run());
+            poll_fn(|context| {
+                let polled = catch_unwind(AssertUnwindSafe(|| run.as_mut().poll(context)));
+                polled.unwrap_or_else(|panic| {
+                    message = Some(panic_message(&*panic));
+                    Poll::Ready(Err(Halted::Panicked("host")))
+                })
+            })
+            .await
+        };
+        self.panic = self.panic.take().or(message);
+        (self, outcome)
+    }
+
+    async fn run(&mut self) -> Result<(), Halted> {
+        let mut taken = Batch::default();
+        // Until then, proposals may wait for the callers of earlier ones.
+        let mut awaited_until = Time::NEVER;
+        self.publish(true);
+        loop {
+            self.pull();
+
+            let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
+            let until = lost.min(self.node.deadline().at).min(self.shared.tickets.due());
+            let wait = until.min(awaited_until).since(self.clock.now());
+            self.events.take(self.interest(), &mut taken, wait).await;
+            let now = self.clock.now();
+            let mut later = Vec::new();
+            let mut reads = Vec::new();
+            if now >= self.shared.tickets.due() {
+                // Those that expire below are in the core by then.
+                self.events.take_proposals(&mut taken);
+            }
+            if taken.is_awaited {
+                awaited_until = now.after(self.stages.answer_time_max());
+            } else if now >= awaited_until {
+                awaited_until = Time::NEVER;
+                self.events.forget_callers();
+            }
+            for proposal in taken.proposals.drain(..) {
+                self.propose(now, proposal);
+            }
+            for event in taken.events.drain(..) {
+                if !self.handle(now, event, &mut later, &mut reads)? {
+                    return Ok(());
+                }
+            }
+            // Bulk messages are handled after votes, heartbeats and completed writes.
+            for message in later {
+                self.node.handle_message(now, message);
+            }
+            for (_, node) in self.lost.extract_if(.., |(at, _)| now >= *at) {
+                self.node.handle_unreachable(now, node);
+            }
+            self.begin_reads(now, reads);
+
+            if now >= self.shared.tickets.due() {
+                let expired = self.shared.tickets.expire(now);
+                for ticket in expired {
+                    self.node.forget(ticket);
+                }
+            }
+            // Timeouts are handled after all queued events, which may contain a heartbeat.
+            let due = self.node.deadline();
+            if now >= due.at {
+                self.note_late_heartbeat(due, now);
+                self.node.handle_timeout(now);
+                if self.node.is_removed() {
+                    return Err(Halted::Removed);
+                }
+            }
+        }
+    }
+
+    /// The events that lead to something now.
+    fn interest(&self) -> Interest {
+        Interest {
+            answers: self.node.answers_awaited(),
+            awaits_write: self.node.state().commit_index() < self.node.state().log().last().index,
+            // Over a long link, or without a disk, it is faster to have several rounds under way.
+            awaits_callers: self.node.state().leader() == Some(self.node.id())
+                && !self.disk.is_instant()
+                && self.stages.is_bound_by_disk(),
+            // It may have been asked for before an entry was applied.
+            is_any_urgent: !self.wanted_snapshots.is_empty(),
+        }
+    }
+
+    /// Followers of a leader that is late miss a heartbeat, as if one was lost.
+    fn note_late_heartbeat(&self, due: Deadline, now: Time) {
+        let late = now.since(due.at);
+        if due.reason == DeadlineReason::Heartbeat && late > self.heartbeat_interval {
+            self.shared.late_heartbeats.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(?late, "heartbeats are late: this process does not get enough CPU time");
+        }
+    }
+
+    fn propose(&mut self, now: Time, Proposal { payload, ticket, asked, only_in }: Proposal) {
+        let refused = if only_in.is_none_or(|term| self.leads_in(term)) {
+            self.node.propose(now, payload, ticket).err().map(refusal)
+        } else {
+            Some(Refusal::NotLeader { leader: self.node.state().leader() })
+        };
+        match refused {
+            None => self.stages.take(now, asked),
+            Some(refusal) => self.shared.tickets.close([(ticket, Err(refusal))]),
+        }
+    }
+
+    /// Handles one event; `false` after `Stop`.
+    fn handle(
+        &mut self,
+        now: Time,
+        event: HostEvent,
+        later: &mut Vec<Message>,
+        reads: &mut Vec<(ReadMode, Reader)>,
+    ) -> Result<bool, Halted> {
+        match event {
+            HostEvent::Arrived(arrival) => self.handle_transport_event(now, *arrival, later),
+            HostEvent::Read { ticket, query, consistency } => {
+                reads.push((consistency, Reader { ticket, query }));
+            }
+            HostEvent::StaleRead { ticket, query } => {
+                let (index, fresh_at) = (Index::ZERO, None);
+                self.application.submit(apply::Job::Read { index, ticket, query, fresh_at });
+            }
+            HostEvent::Change { request, ticket } => {
+                if let Err(error) = self.node.change_membership(now, &request, ticket) {
+                    self.shared.tickets.close([(ticket, Err(Refusal::Change(error)))]);
+                } else {
+                    tracing::info!(changes = ?request.changes, "membership change begun");
+                }
+            }
+            HostEvent::Transfer { to, answer } => self.begin_transfer(now, to, answer),
+            HostEvent::Forget(ticket) => self.node.forget(ticket),
+            HostEvent::Persisted(persisted, at) => {
+                self.node.handle_persisted(now, persisted);
+                self.stages.persist(self.node.state().log().durable(), at);
+            }
+            HostEvent::Loaded(loaded) => self.node.handle_loaded(now, loaded),
+            HostEvent::Applied(applied, at) => {
+                self.stages.apply(applied.last().index, at);
+                let before = self.node.state().last_applied();
+                self.node.handle_applied(now, applied);
+                let has_waited = |(index, _): &(Index, _)| before < *index || before == Index::ZERO;
+                if self.wanted_snapshots.iter().any(has_waited) {
+                    // The snapshot was requested before the core knew that its entry is applied.
+                    self.node.capture(now);
+                }
+            }
+            HostEvent::Captured(captured) => self.node.handle_captured(now, *captured),
+            HostEvent::Fetched(fetched) => self.node.handle_fetched(now, *fetched),
+            HostEvent::Snapshot(answer) => self.ask_for_snapshot(now, answer),
+            HostEvent::Compact => self.node.compact(now),
+            HostEvent::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
+            HostEvent::Status(answer) => {
+                // The caller may have dropped its future.
+                let _ = answer.send(self.node.status());
+            }
+            HostEvent::DiskRoom(has_room) => self.handle_room(now, has_room),
+            HostEvent::DiskReserve(has_reserve) => {
+                self.node.reserve_for(self.uses_reserve.filter(|_| has_reserve));
+            }
+            HostEvent::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
+            HostEvent::DiskFailed(error) => return Err(Halted::Storage(error)),
+            HostEvent::Halted(halt) => return Err(Halted::StateMachine(halt)),
+            HostEvent::Panicked(thread, message) => {
+                self.panic = Some(message);
+                return Err(Halted::Panicked(thread));
+            }
+            HostEvent::Stop => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn handle_transport_event(
+        &mut self,
+        now: Time,
+        arrival: TransportEvent,
+        later: &mut Vec<Message>,
+    ) {
+        match arrival {
+            TransportEvent::Message { envelope, room } => {
+                if room.class() == Class::Bulk {
+                    later.push(envelope.message);
+                } else {
+                    self.node.handle_message(now, envelope.message);
+                }
+            }
+            TransportEvent::PeerUp(peer) => {
+                tracing::info!(peer = %peer, "connected");
+                self.shared.event_log.record(Event::PeerConnected { peer: peer.node });
+                self.shared.set_refusal(peer.node, None);
+            }
+            TransportEvent::PeerDown(node) => {
+                tracing::info!(peer = %node, "connection lost");
+                self.shared.event_log.record(Event::PeerLost { peer: node });
+                self.lost.push((now.after(self.groups.turn(self.group)), node));
+            }
+            TransportEvent::Refused { node: by, refusal } => {
+                let reason = refusal.sentence;
+                if refusal.code == RefusalCode::Incarnation {
+                    self.node.handle_refused(by);
+                    self.shared.set_refusal(by, Some(reason.clone()));
+                }
+                self.shared.event_log.record_once(Event::Refused { by, reason });
+            }
+        }
+    }
+
+    /// Starts one confirmation for all reads of the same consistency that arrived together.
+    fn begin_reads(&mut self, now: Time, mut readers: Vec<(ReadMode, Reader)>) {
+        while let Some((consistency, _)) = readers.first() {
+            let consistency = *consistency;
+            let (now_on, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
+            readers = later;
+            let now_on: Vec<(ReadMode, Reader)> = now_on;
+            let together = now_on.into_iter().map(|(_, reader)| reader).collect();
+            let ticket = self.shared.tickets.draw();
+            match self.node.read(now, consistency, ticket) {
+                Ok(()) => {
+                    self.reads.insert(ticket, together);
+                }
+                Err(error) => self.end_reads(together, error),
+            }
+        }
+    }
+
+    fn begin_transfer(&mut self, now: Time, to: Option<NodeId>, answer: TransferAnswer) {
+        match self.node.transfer_leadership(now, to) {
+            Ok(to) => {
+                tracing::info!(%to, "transferring leadership");
+                self.shared.event_log.record(Event::TransferBegun { to });
+                self.transfers.push((to, answer));
+            }
+            // The caller may have dropped its future.
+            Err(error) => drop(answer.send(Err(TransferError::Refused(error)))),
+        }
+    }
+
+    /// Another member leads from now on, if this one did. Nothing is waited for.
+    pub(crate) fn hand_over(&mut self) {
+        if self.node.transfer_leadership(self.clock.now(), None).is_ok() {
+            let messages = self.node.take_messages();
+            self.send(messages);
+        }
+    }
+
+    /// Answers the callers that wait for a leadership transfer.
+    fn end_transfers(&mut self, result: impl Fn(NodeId) -> Result<NodeId, TransferError>) {
+        for (to, answer) in self.transfers.drain(..) {
+            let _ = answer.send(result(to));
+        }
+    }
+
+    /// Handles a request for a snapshot: returns the newest one if it covers everything that is
+    /// applied, or takes a new one.
+    fn ask_for_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
+        let newest = self.node.state().log().snapshot();
+        // The caller may have its answer before the core hears that the entry is applied.
+        let applied = self.node.state().last_applied().max(self.shared.applied());
+        if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
+            // The caller may have dropped its future.
+            let _ = answer.send(Ok(newest.clone()));
+        } else {
+            self.node.capture(now);
+            self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
+            self.wanted_snapshots.push((applied, answer));
+        }
+    }
+
+    fn handle_room(&mut self, now: Time, has_room: bool) {
+        self.node.handle_room(now, has_room);
+        let what = if has_room { Event::DiskHasRoom } else { Event::DiskFull };
+        self.shared.event_log.record(what);
+        if has_room {
+            tracing::info!("the disk has enough free space again: accepting proposals");
+        } else {
+            tracing::error!(
+                "the disk is nearly full: refusing proposals; free some space, or move this member \
+                 to a larger disk"
+            );
+            // A snapshot frees the log that it covers.
+            self.node.capture(now);
+            self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
+        }
+    }
+
+    /// Answers the callers that wait for a snapshot. A snapshot that began before the request may
+    /// not cover enough: then another one is taken.
+    fn end_snapshots(&mut self, result: &Result<SnapshotMeta, SnapshotError>) {
+        let covered = result.as_ref().map_or(Index::new(u64::MAX), |meta| meta.last_included.index);
+        let waiting = std::mem::take(&mut self.wanted_snapshots);
+        for (index, answer) in waiting {
+            if covered >= index {
+                let _ = answer.send(result.clone());
+            } else {
+                self.wanted_snapshots.push((index, answer));
+            }
+        }
+        if !self.wanted_snapshots.is_empty() {
+            self.node.capture(self.clock.now());
+        }
+    }
+
+    fn end_reads(&self, readers: Vec<Reader>, error: ReadError) {
+        let refusal = match error {
+            ReadError::NoLeader => Refusal::NoLeader,
+            ReadError::Overloaded { .. } => Refusal::Overloaded,
+            ReadError::LeaseDisabled => Refusal::LeaseDisabled,
+            ReadError::LeaderChanged | _ => Refusal::TryAgain,
+        };
+        let ended = readers.into_iter().map(|reader| (reader.ticket, Err(refusal.clone())));
+        self.shared.tickets.close(ended);
+    }
+
+    /// Executes the output of the core, as far as the receiving threads are ready.
+    fn pull(&mut self) {
+        self.stages.look(&self.node, self.clock);
+        let messages = self.node.take_messages();
+        let last = stages::last_sent(&messages);
+        self.send(messages);
+        self.stages.send(last, self.clock);
+        while self.disk.has_room()
+            && let Some(persist) = self.node.take_persist()
+        {
+            self.disk.write(persist);
+        }
+        while let Some(job) = self.node.take_apply() {
+            match job {
+                ApplyJob::Apply(apply) => self.application.submit(apply::Job::Apply(apply)),
+                ApplyJob::Capture(capture) => {
+                    self.application.submit(apply::Job::Capture(capture, self.snapshot_turn()));
+                }
+                ApplyJob::Restore(restore) => self.application.submit_restore(restore),
+            }
+        }
+        if let Some(fetch) = self.node.take_fetch() {
+            let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
+            self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
+            let to = GroupEvents { id: self.group, events: Arc::clone(&self.events) };
+            self.snapshots.submit(snapshot_thread::Job::Fetch(fetch, to));
+        }
+        while let Some(load) = self.node.take_load() {
+            self.disk.load(load);
+        }
+        let notices = self.node.take_notices();
+        let is_change = |notice: &Notice| {
+            matches!(notice, Notice::RoleChanged { .. } | Notice::MembershipCommitted { .. })
+        };
+        let changed = notices.iter().any(is_change);
+        let mut ended = Vec::new();
+        for notice in notices {
+            if let Some(what) = event_log::of_notice(&notice) {
+                self.shared.event_log.record(what);
+            }
+            self.handle_notice(notice, &mut ended);
+        }
+        if !ended.is_empty() {
+            self.shared.tickets.close(ended);
+        }
+        self.publish(changed);
+    }
+
+    fn send(&mut self, messages: Vec<Message>) {
+        for message in messages {
+            let to = message.to;
+            let offered = event_log::offered(&message);
+            let is_bulk = message.body.is_bulk();
+            let tickets =
+                if let Body::Propose(propose) = &message.body { tickets(propose) } else { vec![] };
+            let is_sent = self.transport.send(Envelope { group: self.group, message }).is_ok();
+            if let Some(what) = offered.filter(|_| is_sent) {
+                self.shared.event_log.record_once(what);
+            }
+            if is_sent || !is_bulk {
+                continue;
+            }
+            let now = self.clock.now();
+            if tickets.is_empty() {
+                self.node.handle_unreachable(now, to);
+            } else {
+                self.node.handle_unsent(now, &tickets);
+            }
+        }
+    }
+
+    fn leads_in(&self, term: Term) -> bool {
+        let state = self.node.state();
+        state.current_term() == term && state.leader() == Some(self.node.id())
+    }
+
+    fn handle_notice(&mut self, notice: Notice, ended: &mut Vec<(Ticket, RequestResult)>) {
+        match notice {
+            Notice::RoleChanged { term, role, leader, cause } => {
+                if let Some(leader) = leader
+                    && role != RoleName::Leader
+                {
+                    self.end_transfers(|to| {
+                        let other = TransferError::OtherLeader { leader };
+                        if leader == to { Ok(to) } else { Err(other) }
+                    });
+                }
+                let leader = leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
+                tracing::info!(%term, %role, leader, %cause, "role changed");
+                // The roster depends on the role: a leader rejects unknown incarnations, other
+                // members accept them.
+                self.update_roster();
+            }
+            Notice::ReadReady { ticket, index, age } => {
+                self.reads_ready(ticket, (index, age), ended);
+            }
+            Notice::ReadFailed { ticket, error } => {
+                if let Some(readers) = self.reads.remove(&ticket) {
+                    self.end_reads(readers, error);
+                }
+            }
+            Notice::Dropped { ticket } => ended.push((ticket, Err(Refusal::Dropped))),
+            Notice::Refused { ticket, reason } => {
+                let refusal = match reason {
+                    RefusedProposal::NotLeader => Refusal::TryAgain,
+                    RefusedProposal::Overloaded => Refusal::Overloaded,
+                    RefusedProposal::StorageFull => Refusal::StorageFull,
+                    // The limit of the leader is lower than that of this node.
+                    RefusedProposal::TooLarge => Refusal::TooLarge { max: None },
+                };
+                ended.push((ticket, Err(refusal)));
+            }
+            Notice::MembershipChanged { membership } => {
+                tracing::info!(id = %membership.id(), %membership, "membership changed");
+
+                self.update_roster();
+            }
+            Notice::MembershipCommitted { membership } => {
+                tracing::info!(id = %membership.id(), "membership committed");
+                self.update_roster();
+            }
+            Notice::RosterChanged => self.update_roster(),
+            Notice::TransferFailed { to } => {
+                tracing::warn!(%to, "leadership transfer timed out; this node remains leader");
+                self.end_transfers(|to| Err(TransferError::NotTaken { to }));
+            }
+            Notice::EntryRepaired { id } => {
+                tracing::info!(%id, "a damaged entry came back from another member");
+            }
+            Notice::DiskStalled => tracing::error!("{DISK_STALLED}"),
+            Notice::SnapshotTaken { snapshot } => {
+                tracing::info!(upto = %snapshot.last_included, "snapshot taken");
+                self.end_snapshots(&Ok(snapshot));
+            }
+            Notice::SnapshotFailed => {
+                tracing::warn!("cannot take a snapshot; it will be retried");
+                let reason = "cannot take a snapshot; see the log of this node".into();
+                self.end_snapshots(&Err(SnapshotError::Io(reason)));
+            }
+            Notice::PeerRefused { peer, reason } => log_refused_peer(peer, reason),
+            Notice::Violation(violation) => log_violation(violation),
+        }
+    }
+
+    fn reads_ready(
+        &mut self,
+        ticket: Ticket,
+        (index, age): (Index, Duration),
+        ended: &mut Vec<(Ticket, RequestResult)>,
+    ) {
+        let fresh_at = (!age.is_zero()).then(|| self.clock.now().before(age));
+        let applied = self.shared.applied();
+        for Reader { ticket, query } in self.reads.remove(&ticket).unwrap_or_default() {
+            if query == Query::Barrier && applied >= index {
+                ended.push((ticket, Ok(Response { age, ..Response::default() })));
+            } else {
+                self.application.submit(apply::Job::Read { index, ticket, query, fresh_at });
+            }
+        }
+    }
+
+    /// Publishes term, leader and commit index; and the full status after changes, or after an
+    /// interval.
+    fn publish(&mut self, changed: bool) {
+        let state = self.node.state();
+        let leader = state.leader().map_or(0, NodeId::get);
+        self.shared.term.store(state.current_term().get(), Ordering::Release);
+        self.shared.committed.store(state.commit_index().get(), Ordering::Release);
+        self.shared.leader.store(leader, Ordering::Release);
+        let now = self.clock.now();
+        if changed || now >= self.status_at {
+            self.status_at = now.after(STATUS_INTERVAL);
+            let own_max =
+                if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
+            self.node.limit_log_cache(self.groups.log_cache_bytes_max().min(own_max));
+            self.publish_troubles();
+            self.status.send_if_modified(|status| {
+                self.node.update_status(status);
+                // One receiver is for those that come later. Others that came before this update
+                // are counted; those that come now see it.
+                self.status.receiver_count() > 1
+            });
+        }
+    }
+
+    /// Publishes the troubles of the node, and logs those that are new.
+    fn publish_troubles(&self) {
+        let troubles = self.node.troubles();
+        let before = self.shared.replace_troubles(troubles.clone());
+        let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
+        let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
+        for trouble in troubles.into_iter().filter(is_new) {
+            if self.logs_troubles {
+                tracing::warn!(group = %self.group, trouble = trouble.name(), "{trouble}");
+            }
+            self.shared.event_log.record(Event::Trouble(trouble));
+        }
+    }
+
+    /// The number of members that write their snapshot before this node. All members freeze their
+    /// state at the same entry; if they wrote at the same time, every disk would be busy. The
+    /// leader is last.
+    fn snapshot_turn(&self) -> u32 {
+        if !self.wanted_snapshots.is_empty() || !self.disk.stats().has_room() {
+            return 0;
+        }
+        let (me, leader) = (self.node.id(), self.node.status().leader);
+        let is_before = |other: &NodeId| {
+            leader != Some(*other) && (leader == Some(me) && *other != me || *other < me)
+        };
+        u32::try_from(self.node.roster().keys().filter(|other| is_before(other)).count())
+            .unwrap_or(u32::MAX)
+    }
+
+    fn update_roster(&self) {
+        self.groups.update_roster(&*self.transport, self.group, self.node.roster());
+    }
+
+    /// Answers all callers after the last job was done. `left`: what was still queued.
+    pub(crate) fn end(&mut self, left: Vec<Proposal>, reason: &str) {
+        // Proposals that are still queued were not accepted.
+        let refused = Err(Refusal::Stopped { accepted: false });
+        self.shared.tickets.close(left.into_iter().map(|left| (left.ticket, refused.clone())));
+        self.end_transfers(|_| Err(TransferError::Stopped));
+        self.end_snapshots(&Err(SnapshotError::Io("the node stopped".into())));
+        self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));
+        self.publish_end(reason);
+    }
+
+    /// Publishes the last status, without a leader, and the last event.
+    fn publish_end(&self, reason: &str) {
+        let mut last = self.node.status();
+        if last.role == RoleName::Leader {
+            last.role = RoleName::Follower;
+        }
+        last.leader = None;
+        self.shared.leader.store(0, Ordering::Release);
+        self.status.send_replace(last);
+        self.shared.event_log.record(Event::Stopped { reason: reason.to_owned() });
+    }
+}
+
+/// The tickets of the proposals in a message.
+fn tickets(propose: &Propose) -> Vec<Ticket> {
+    propose.payloads.iter().filter_map(Payload::origin).map(|origin| origin.ticket).collect()
+}
+
+fn refusal(error: ProposeError) -> Refusal {
+    match error {
+        ProposeError::NotLeader { leader: None } => Refusal::NoLeader,
+        ProposeError::NotLeader { leader } => Refusal::NotLeader { leader },
+        ProposeError::Transferring { .. } => Refusal::TryAgain,
+        ProposeError::TooLarge { max, .. } => Refusal::TooLarge { max: Some(max) },
+        ProposeError::StorageFull => Refusal::StorageFull,
+        ProposeError::Overloaded { .. } | _ => Refusal::Overloaded,
+    }
+}
+
+/// Logs that messages of a peer are refused.
+fn log_refused_peer(peer: Peer, reason: RefusalReason) {
+    tracing::warn!(%peer, ?reason, "peer refused");
+}
+
+/// Logs a protocol violation.
+fn log_violation(violation: Violation) {
+    tracing::error!(?violation, "protocol violation: dropped a message of a peer");
+}

@@ -1,0 +1,91 @@
+//! Keeps the log short that all groups of a node share.
+//!
+//! A segment is only deleted when no group needs it, and a group that is not written to needs the
+//! segment of its last entries for ever. Such groups take a snapshot and drop their entries, a few
+//! at a time, because each holds a copy of its state meanwhile.
+
+use std::collections::BTreeSet;
+
+use raft_core::GroupId;
+use raft_storage::Storage;
+
+use crate::driver::registry::Groups;
+use crate::shared::input::HostEvent;
+
+#[derive(Debug)]
+pub(crate) struct LogLimit {
+    /// The size that the log should not reach.
+    bytes_max: u64,
+    /// Segments of the log after the last write.
+    segments: u64,
+    /// Groups that were asked since the last segment began. One that cannot drop its entries, for
+    /// example because a follower needs them, is not asked again before the next.
+    asked: BTreeSet<GroupId>,
+    /// Those of them that are still at work.
+    working: BTreeSet<GroupId>,
+    /// The last group that was asked: others have their turn first.
+    last: Option<GroupId>,
+}
+
+/// So many groups compact at the same time.
+const TOGETHER: usize = 64;
+
+impl LogLimit {
+    pub(crate) const fn new(bytes_max: u64) -> Self {
+        Self {
+            bytes_max,
+            segments: 0,
+            asked: BTreeSet::new(),
+            working: BTreeSet::new(),
+            last: None,
+        }
+    }
+
+    /// Called after each write. `compacted`: groups that dropped a part of their log.
+    pub(crate) fn check(
+        &mut self,
+        storage: &dyn Storage,
+        compacted: impl Iterator<Item = GroupId>,
+        groups: &Groups,
+    ) {
+        let was_working = !self.working.is_empty();
+        for group in compacted {
+            self.working.remove(&group);
+        }
+        let segments = storage.stats().segments;
+        let has_grown = segments > self.segments;
+        self.segments = segments;
+        if has_grown {
+            self.asked.clear();
+        }
+        if has_grown || was_working && self.working.is_empty() {
+            self.ask(&storage.groups_to_compact(self.bytes_max), groups, has_grown);
+        }
+    }
+
+    fn ask(&mut self, old: &[GroupId], groups: &Groups, is_first: bool) {
+        let next = old.partition_point(|group| Some(*group) <= self.last);
+        let (before, after) = old.split_at(next);
+        self.working.clear();
+        let mut stopped = Vec::new();
+        for group in after.iter().chain(before) {
+            if self.working.len() == TOGETHER {
+                break;
+            }
+            if self.asked.contains(group) {
+                continue;
+            }
+            if groups.tell(*group, HostEvent::Compact) {
+                self.asked.insert(*group);
+                self.working.insert(*group);
+                self.last = Some(*group);
+            } else {
+                stopped.push(*group);
+            }
+        }
+        if is_first && let Some(first) = stopped.first() {
+            let count = stopped.len();
+            tracing::warn!(count, %first, "groups that do not run here keep the log long");
+        }
+    }
+}

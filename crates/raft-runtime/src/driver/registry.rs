@@ -1,0 +1,198 @@
+//! The groups of a node: passes each message to its group, and tells all of them what concerns the
+//! node.
+//!
+//! Read next: `parts.rs`, what the groups share.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::time::Duration;
+
+use raft_core::{GroupId, Member, NodeId};
+use raft_net::{InboundHandler, Transport, TransportEvent};
+
+use crate::driver::peers::update_roster;
+use crate::driver::running::Running;
+use crate::shared::input::{HostEvent, panic_message};
+use crate::shared::input_queue::EventQueue;
+
+/// The time for each group of a node when another node is lost, of which it led a part.
+const TURN: Duration = Duration::from_micros(50);
+
+/// The logs of all groups keep so much in memory, besides what is not committed.
+const LOG_CACHES_BYTES_MAX: u64 = 256 << 20;
+
+/// The groups that run on a node.
+#[derive(Debug, Default)]
+pub(crate) struct Groups {
+    all: RwLock<BTreeMap<GroupId, Entry>>,
+    /// The members of all groups, as the transport knows them.
+    roster: Mutex<BTreeMap<NodeId, Member>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    events: Arc<EventQueue>,
+    /// For requests of other nodes. Not set while the group starts.
+    running: Weak<Running>,
+    members: BTreeMap<NodeId, Member>,
+}
+
+impl Groups {
+    /// Adds a group, whose queue gets events from now on. `false` if it runs already.
+    pub(crate) fn add(&self, id: GroupId, events: Arc<EventQueue>) -> bool {
+        let mut all = self.write();
+        if all.contains_key(&id) {
+            return false;
+        }
+        all.insert(id, Entry { events, running: Weak::new(), members: BTreeMap::new() });
+        true
+    }
+
+    /// The group has started: other nodes can send it requests.
+    pub(crate) fn started(&self, id: GroupId, running: &Arc<Running>) {
+        let mut all = self.write();
+        if let Some(group) = all.get_mut(&id) {
+            group.running = Arc::downgrade(running);
+        }
+    }
+
+    pub(crate) fn remove(&self, id: GroupId) {
+        self.write().remove(&id);
+    }
+
+    /// The handles of all groups.
+    pub(crate) fn running(&self) -> Vec<Arc<Running>> {
+        self.read().values().filter_map(|group| group.running.upgrade()).collect()
+    }
+
+    /// Whether a group runs, starts or is deleted.
+    pub(crate) fn contains(&self, id: GroupId) -> bool {
+        self.read().contains_key(&id)
+    }
+
+    /// The handle of a group.
+    pub(crate) fn get(&self, id: GroupId) -> Option<Arc<Running>> {
+        self.read().get(&id)?.running.upgrade()
+    }
+
+    /// Passes an event to a group. `false` if it does not run.
+    pub(crate) fn tell(&self, id: GroupId, event: HostEvent) -> bool {
+        self.read().get(&id).is_some_and(|group| group.events.push(event))
+    }
+
+    /// How long a group waits before it reacts to the loss of a node. With thousands of groups, the
+    /// elections would delay each other until their time is over and they begin anew. All members
+    /// of a group wait equally long.
+    pub(crate) fn turn(&self, id: GroupId) -> Duration {
+        let count = u32::try_from(self.read().len()).unwrap_or(u32::MAX);
+        // The multiplier spreads consecutive numbers evenly.
+        let spread = id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let place = (spread * u64::from(count)) >> 32;
+        TURN * u32::try_from(place).unwrap_or(u32::MAX)
+    }
+
+    /// How much of its log each group may keep in memory.
+    pub(crate) fn log_cache_bytes_max(&self) -> u64 {
+        LOG_CACHES_BYTES_MAX / self.read().len().max(1) as u64
+    }
+
+    /// Passes an event to every group.
+    pub(crate) fn tell_all(&self, event: impl Fn() -> HostEvent) {
+        for group in self.read().values() {
+            group.events.push(event());
+        }
+    }
+
+    /// Passes the members of a group to the transport, together with those of all others.
+    pub(crate) fn update_roster(
+        &self,
+        transport: &dyn Transport,
+        id: GroupId,
+        members: BTreeMap<NodeId, Member>,
+    ) {
+        // Held until the end, so that a later roster is not replaced by an earlier one.
+        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.write();
+        let is_only = all.len() == 1;
+        let Some(group) = all.get_mut(&id) else { return };
+        let before = std::mem::replace(&mut group.members, members);
+        let members = &group.members;
+        let is_known = |(node, member): (&NodeId, &Member)| {
+            let known = roster.get(node).filter(|known| known.address == member.address);
+            let incarnation = known.and_then(|known| known.incarnation);
+            known.is_some() && (member.incarnation.is_none() || member.incarnation == incarnation)
+        };
+        if !is_only
+            && members.iter().all(is_known)
+            && before.keys().all(|node| members.contains_key(node))
+        {
+            return;
+        }
+        roster.clear();
+        for (node, member) in all.values().flat_map(|group| &group.members) {
+            let known = roster.entry(*node).or_insert_with(|| member.clone());
+            known.incarnation = known.incarnation.or(member.incarnation);
+        }
+        drop(all);
+        update_roster(transport, &roster);
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<GroupId, Entry>> {
+        self.all.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<GroupId, Entry>> {
+        self.all.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl InboundHandler for Groups {
+    fn deliver(&self, arrivals: Vec<TransportEvent>) {
+        let groups = self.read();
+        let mut arrivals = arrivals.into_iter().peekable();
+        while let Some(arrival) = arrivals.next() {
+            let TransportEvent::Message { envelope, .. } = &arrival else {
+                for group in groups.values() {
+                    group.events.push(HostEvent::Arrived(Box::new(copy(&arrival))));
+                }
+                continue;
+            };
+            // Messages of one group that arrived together wake it once.
+            let id = envelope.group;
+            let rest = std::iter::from_fn(|| arrivals.next_if(|next| is_for(next, id)));
+            let own = std::iter::once(arrival).chain(rest);
+            let own = own.map(|arrival| HostEvent::Arrived(Box::new(arrival)));
+            if let Some(group) = groups.get(&id) {
+                group.events.extend(own);
+            } else {
+                tracing::debug!(group = %id, messages = own.count(), "the group does not run here");
+            }
+        }
+    }
+}
+
+fn is_for(arrival: &TransportEvent, group: GroupId) -> bool {
+    matches!(arrival, TransportEvent::Message { envelope, .. } if envelope.group == group)
+}
+
+/// Copies an event that concerns the node.
+fn copy(event: &TransportEvent) -> TransportEvent {
+    match event {
+        TransportEvent::PeerUp(peer) => TransportEvent::PeerUp(*peer),
+        TransportEvent::PeerDown(node) => TransportEvent::PeerDown(*node),
+        TransportEvent::Refused { node, refusal } => {
+            TransportEvent::Refused { node: *node, refusal: refusal.clone() }
+        }
+        TransportEvent::Message { .. } => unreachable!("a message is for one group"),
+    }
+}
+
+/// Runs the work of a thread that all groups share. A panic is reported to each of them, and ends
+/// the node.
+pub(crate) fn guarded(thread: &'static str, groups: &Groups, work: impl FnOnce()) {
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
+        let message = panic_message(&*panic);
+        groups.tell_all(|| HostEvent::Panicked(thread, message.clone()));
+    }
+}

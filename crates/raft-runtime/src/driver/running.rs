@@ -1,0 +1,51 @@
+//! `Running`: what all handles of a running group share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_core::{GroupId, NodeId, RaftConfig};
+use tokio::sync::watch;
+
+use crate::error::End;
+use crate::metrics::Metrics;
+use crate::shared::group_state::Shared;
+use crate::shared::input_queue::EventQueue;
+use crate::telemetry::traces::Sampling;
+
+/// The state that all handles of a node share.
+#[derive(Debug)]
+pub(crate) struct Running {
+    pub(crate) id: NodeId,
+    pub(crate) group: GroupId,
+    pub(crate) application_version: u32,
+    pub(crate) events: Arc<EventQueue>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) metrics: Metrics,
+    /// Set when the node has stopped.
+    pub(crate) ended: watch::Receiver<Option<End>>,
+    pub(crate) timeouts: Timeouts,
+}
+
+/// Time limits derived from the configuration, and the sampling of traces.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    pub(crate) retry_interval: Duration,
+    /// A command of a session is sent again after this time, because the leader may have changed.
+    pub(crate) attempt_timeout: Duration,
+    /// Time that a shutdown waits for the transfer of leadership.
+    pub(crate) handover_timeout: Duration,
+
+    pub(crate) sampling: Sampling,
+}
+
+impl Timeouts {
+    pub(crate) fn of(config: &RaftConfig, trace_one_in: u64) -> Self {
+        Self {
+            retry_interval: config.heartbeat_interval,
+            attempt_timeout: 2 * config.election_timeout_max,
+            handover_timeout: config.election_timeout_max,
+
+            sampling: Sampling { cluster: config.cluster, one_in: trace_one_in },
+        }
+    }
+}

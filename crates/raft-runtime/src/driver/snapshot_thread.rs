@@ -1,0 +1,275 @@
+//! The snapshot thread: writes snapshots of frozen states and starts fetches of snapshots from
+//! peers.
+//!
+//! * Snapshots are written in the background, one at a time, and by one member after the other.
+//! * The transport does the fetching. If a fetch is interrupted, the received chunks are kept, and
+//!   the next one fetches the rest.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raft_core::{
+    Capture, Chunk, ChunkSink, Fetch, FetchOutcome, GroupId, SnapshotError, SnapshotSource, Time,
+};
+use raft_net::Transport;
+use raft_storage::{Receiver, SnapshotManager, SnapshotWork};
+use tokio::sync::oneshot;
+
+use crate::clock::Clock;
+use crate::driver::registry::Groups;
+use crate::driver::registry::guarded;
+use crate::shared::input::HostEvent;
+use crate::shared::input_queue::EventQueue;
+use crate::shared::job_queue::Queue;
+
+/// A job of the snapshot thread.
+pub(crate) enum Job {
+    /// Write a frozen state.
+    Build(Build),
+    /// Fetch a snapshot that a peer offered.
+    Fetch(Fetch, GroupEvents),
+    /// A fetch has ended.
+    Fetched,
+    /// Write the waiting snapshot of a group now, because a caller waits for it or the disk is
+    /// full.
+    Hurry(GroupId),
+    /// Delete snapshots of a group that are older than the one that its log starts from.
+    RemoveOld(GroupId),
+    /// Delete all snapshots of a group that has stopped, and those that it still wanted.
+    RemoveGroup(GroupId, oneshot::Sender<Result<(), SnapshotError>>),
+    Stop,
+}
+
+/// The group that a job is for, and its queue, which gets the result.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupEvents {
+    pub(crate) id: GroupId,
+    pub(crate) events: Arc<EventQueue>,
+}
+
+/// A frozen state to write.
+pub(crate) struct Build {
+    pub(crate) to: GroupEvents,
+    pub(crate) capture: Capture,
+    pub(crate) source: Box<dyn SnapshotSource>,
+    /// Number of members that write their snapshot before this node.
+    pub(crate) turn: u32,
+}
+
+/// The job queue of the snapshot thread.
+#[derive(Clone)]
+pub(crate) struct Jobs(Arc<Queue<Job>>);
+
+impl Jobs {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Queue::new()))
+    }
+
+    pub(crate) fn submit(&self, job: Job) {
+        self.0.push(job);
+    }
+}
+
+/// The handle of the snapshot thread.
+pub(crate) struct Snapshots {
+    pub(crate) jobs: Jobs,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+const IDLE: Duration = Duration::from_hours(1);
+
+/// So many snapshots are fetched at the same time. A node that lacks those of thousands of groups
+/// gets them one after the other, and keeps room for the messages of groups that work.
+const FETCHES_MAX: usize = 4;
+
+/// Maximum delay before a frozen state is written, because it takes additional memory.
+const TURN_MAX: Duration = Duration::from_mins(1);
+
+impl Snapshots {
+    pub(crate) fn start(
+        (jobs, clock): (Jobs, Clock),
+        manager: Arc<SnapshotManager>,
+        groups: Arc<Groups>,
+        transport: Arc<dyn Transport>,
+    ) -> std::io::Result<Self> {
+        let worker = Worker { jobs: jobs.clone(), manager, transport, clock };
+        let builder = std::thread::Builder::new().name("raft-snapshot".into());
+        let left = jobs.clone();
+        let thread = builder.spawn(move || {
+            guarded("snapshot", &groups, || worker.run());
+            // Callers that wait for a job learn that it is not done.
+            left.0.close();
+        })?;
+        Ok(Self { jobs, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Waits until the thread has finished its current job.
+    pub(crate) fn stop(&self) {
+        self.jobs.submit(Job::Stop);
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(thread) = thread {
+            // A panic of the thread was reported when it happened.
+            let _ = thread.join();
+        }
+    }
+}
+
+struct Worker {
+    jobs: Jobs,
+    manager: Arc<SnapshotManager>,
+    transport: Arc<dyn Transport>,
+    clock: Clock,
+}
+
+impl Worker {
+    fn run(&self) {
+        let mut jobs = Vec::new();
+        // The frozen states, with the time at which each is written.
+        let mut waiting: Vec<(Time, Build)> = Vec::new();
+        let (mut wanted, mut fetching) = (VecDeque::new(), 0);
+        loop {
+            while fetching < FETCHES_MAX
+                && let Some((fetch, to)) = wanted.pop_front()
+            {
+                fetching += usize::from(self.fetch(fetch, to));
+            }
+            let now = self.clock.now();
+            if let Some(due) = waiting.iter().position(|(at, _)| *at <= now) {
+                self.build(waiting.swap_remove(due).1);
+            }
+            let next = waiting.iter().map(|(at, _)| *at).min();
+            let wait = next.map_or(IDLE, |at| at.since(self.clock.now()));
+            self.jobs.0.take(&mut jobs, wait);
+            for job in jobs.drain(..) {
+                match job {
+                    // Estimates the time of each other member by the duration of our last snapshot.
+                    Job::Build(build) => {
+                        let each = self.manager.stats().last_build.unwrap_or_default();
+                        let delay = each.saturating_mul(build.turn).min(TURN_MAX);
+                        let group = build.to.id;
+                        waiting.retain(|(_, earlier)| earlier.to.id != group);
+                        waiting.push((self.clock.now().after(delay), build));
+                    }
+                    Job::Fetch(fetch, to) => wanted.push_back((fetch, to)),
+                    Job::Fetched => fetching -= 1,
+                    Job::Hurry(group) => {
+                        let now = self.clock.now();
+                        let own = |(_, build): &&mut (Time, Build)| build.to.id == group;
+                        waiting.iter_mut().filter(own).for_each(|(at, _)| *at = now);
+                    }
+                    Job::RemoveOld(group) => self.manager.remove_old(group),
+                    Job::RemoveGroup(group, answer) => {
+                        waiting.retain(|(_, build)| build.to.id != group);
+                        wanted.retain(|(_, to)| to.id != group);
+                        // The caller may have dropped its future.
+                        let _ = answer.send(self.manager.remove_group(group));
+                    }
+                    Job::Stop => return,
+                }
+            }
+        }
+    }
+
+    fn build(&self, Build { to, capture, mut source, .. }: Build) {
+        let GroupEvents { id: group, events } = to;
+        let began = self.clock.now();
+        let captured = match self.manager.build(group, &capture, &mut *source) {
+            Ok(snapshot) => {
+                let time = began..self.clock.now();
+                self.manager.note_work(SnapshotWork::Build, (group, snapshot.id), time);
+                capture.into_captured(snapshot)
+            }
+            Err(error) => {
+                tracing::error!(%error, upto = %capture.last_included(), "cannot take a snapshot");
+                capture.into_failed()
+            }
+        };
+        events.push(HostEvent::Captured(Box::new(captured)));
+    }
+
+    /// Begins a fetch; `false` if it cannot be stored.
+    fn fetch(&self, fetch: Fetch, to: GroupEvents) -> bool {
+        let group = to.id;
+        let (from, snapshot) = (fetch.from(), fetch.snapshot());
+        let id = snapshot.id;
+        match self.manager.receive(group, snapshot) {
+            Ok(receiver) => {
+                tracing::info!(%from, upto = %snapshot.last_included, "fetching a snapshot");
+                let manager = Arc::clone(&self.manager);
+                let (clock, began) = (self.clock, self.clock.now());
+                let sink = Sink {
+                    receiver,
+                    fetch,
+                    manager,
+                    to,
+                    clock,
+                    began,
+                    _slot: Slot(self.jobs.clone()),
+                };
+                self.transport.fetch(from, group, id, Box::new(sink));
+                true
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot receive a snapshot");
+                to.events.push(HostEvent::Fetched(Box::new(fetch.into_failed())));
+                false
+            }
+        }
+    }
+}
+
+/// Stores the chunks of a fetch, and reports its result to the host.
+struct Sink {
+    receiver: Receiver,
+    fetch: Fetch,
+    manager: Arc<SnapshotManager>,
+    to: GroupEvents,
+    clock: Clock,
+    began: Time,
+    _slot: Slot,
+}
+
+/// One of the fetches that may be under way. Dropping it lets the next one begin.
+struct Slot(Jobs);
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.submit(Job::Fetched);
+    }
+}
+
+impl ChunkSink for Sink {
+    fn wanted(&self) -> Option<u32> {
+        self.receiver.wanted()
+    }
+
+    fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
+        self.receiver.accept(chunk)
+    }
+
+    fn close(self: Box<Self>, outcome: FetchOutcome) {
+        let Self { receiver, fetch, manager, to, clock, began, _slot } = *self;
+        let upto = fetch.snapshot().last_included;
+        let published = match outcome {
+            FetchOutcome::Complete => receiver.finish().map_err(|error| error.to_string()),
+            FetchOutcome::Broken => Err("connection lost".to_owned()),
+            FetchOutcome::Gone => Err("the peer no longer has this snapshot".to_owned()),
+            FetchOutcome::Failed(error) => Err(error.to_string()),
+        };
+        let fetched = match published {
+            Ok(()) => {
+                let id = fetch.snapshot().id;
+                manager.note_work(SnapshotWork::Receive, (to.id, id), began..clock.now());
+                tracing::info!(%upto, "snapshot received");
+                fetch.into_fetched()
+            }
+            Err(reason) => {
+                tracing::warn!(%upto, reason, "snapshot fetch interrupted; it will be continued");
+                fetch.into_failed()
+            }
+        };
+        to.events.push(HostEvent::Fetched(Box::new(fetched)));
+    }
+}

@@ -1,0 +1,8 @@
+//! What an application calls on a running group: proposals, reads, sessions and changes of members.
+
+pub(crate) mod change_codec;
+pub(crate) mod events;
+pub(crate) mod membership;
+pub(crate) mod propose;
+pub(crate) mod raft;
+pub(crate) mod session;

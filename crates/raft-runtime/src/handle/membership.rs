@@ -1,0 +1,250 @@
+//! Membership changes and leadership transfer.
+//!
+//! Read next: `leader_request.rs`, how a change reaches the leader from another node.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::{
+    Change, ChangeError as Reason, ChangeRequest, Incarnation, Membership, NodeId, Promotion,
+};
+use raft_net::{RequestError, RequestHandler};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::driver::registry::Groups;
+use crate::error::{ChangeError, TransferError};
+use crate::handle::change_codec::{
+    decode_command, decode_request, decode_response, encode_answer, encode_request, encode_response,
+};
+use crate::handle::raft::Raft;
+use crate::shared::input::HostEvent;
+use crate::shared::pending::Refusal;
+
+impl Raft {
+    /// Changes the membership (§6, thesis §4) and waits until the change is complete and applied on
+    /// this node. Returns the new membership.
+    ///
+    /// Only the leader accepts changes; [`reconfigure`](Self::reconfigure) works on every node. If
+    /// the leader has just been elected, or another change or a transfer is in progress, the
+    /// request is retried until the time limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeError`]; its [`outcome`](ChangeError::outcome) tells whether the change took effect.
+    pub async fn change_membership(
+        &self,
+        request: ChangeRequest,
+    ) -> Result<Membership, ChangeError> {
+        let deadline = self.deadline();
+        loop {
+            let asked = request.clone();
+            let change = |ticket| HostEvent::Change { request: asked, ticket };
+            let reason = match self.ask(deadline, change).await {
+                Ok(_) => return Ok(self.membership().await),
+                Err(Refusal::Change(reason)) => reason,
+                Err(Refusal::Stopped { accepted }) => {
+                    return Err(ChangeError::Stopped { accepted });
+                }
+                Err(Refusal::TimedOut) => {
+                    return Err(ChangeError::TimedOut { after: self.operation_timeout });
+                }
+                Err(_) => return Err(ChangeError::Dropped),
+            };
+            let is_passing = matches!(
+                reason,
+                Reason::NotReady | Reason::InProgress { .. } | Reason::Transferring
+            );
+            let again = Instant::now() + self.node.timeouts.retry_interval;
+            if !is_passing || again >= deadline {
+                return Err(ChangeError::Refused(reason));
+            }
+            tokio::time::sleep_until(again).await;
+        }
+    }
+
+    /// Like [`change_membership`](Self::change_membership), on any node: a follower sends the
+    /// request to the leader.
+    ///
+    /// # Errors
+    ///
+    /// As [`change_membership`](Self::change_membership). While the leader runs release 0.1.0,
+    /// other nodes get [`ChangeRefusal::NotLeader`](crate::ChangeRefusal::NotLeader).
+    pub async fn reconfigure(&self, request: ChangeRequest) -> Result<Membership, ChangeError> {
+        let deadline = self.deadline();
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let here = self.with_timeout(left);
+            let mut result = here.change_membership(request.clone()).await;
+            if let Err(ChangeError::Refused(Reason::NotLeader { leader: Some(leader) })) = result {
+                let sent = self.change_at(leader, &request, left);
+                result = match timeout_at(deadline, sent).await {
+                    Ok(result) => result,
+                    Err(_) => Err(ChangeError::TimedOut { after: self.operation_timeout }),
+                };
+            }
+            let has_no_leader =
+                matches!(result, Err(ChangeError::Refused(Reason::NotLeader { .. })));
+            if !has_no_leader || !self.wait_for_leader(deadline).await {
+                return result;
+            }
+        }
+    }
+
+    /// Sends a change to the leader, and waits until this node has applied it.
+    async fn change_at(
+        &self,
+        leader: NodeId,
+        request: &ChangeRequest,
+        limit: Duration,
+    ) -> Result<Membership, ChangeError> {
+        let transport = &self.node.metrics.transport;
+        let request = encode_request(self.node.group, request, limit);
+        let response = match transport.request(leader, request).await {
+            Ok(response) => response,
+            Err(RequestError::NotSent) => {
+                return Err(ChangeError::Refused(Reason::NotLeader { leader: Some(leader) }));
+            }
+            Err(RequestError::NoResponse | _) => return Err(ChangeError::Dropped),
+        };
+        let membership = decode_response(response).unwrap_or(Err(ChangeError::Dropped))?;
+        // A node that was removed may never hear of it.
+        if membership.members().contains_key(&self.id()) {
+            let applied = self.wait_applied(membership.id().index).await;
+            applied.map_err(|_| ChangeError::Stopped { accepted: true })?;
+        }
+        Ok(membership)
+    }
+
+    /// Adds a node, which gets the data first and votes once it has caught up. The new node starts
+    /// with [`RaftConfig::join_at`](crate::RaftConfig::join_at). Works on every node.
+    ///
+    /// # Errors
+    ///
+    /// As [`reconfigure`](Self::reconfigure).
+    pub async fn add_member(
+        &self,
+        node: NodeId,
+        address: impl Into<Bytes>,
+    ) -> Result<Membership, ChangeError> {
+        let (address, promotion) = (address.into(), Promotion::Automatic);
+        let change = Change::AddLearner { node, address, promotion };
+        self.reconfigure(ChangeRequest::new([change])).await
+    }
+
+    /// Adds a node that takes the place of another one when it has caught up, so that the quorum is
+    /// never weaker. Works on every node.
+    ///
+    /// # Errors
+    ///
+    /// As [`reconfigure`](Self::reconfigure).
+    pub async fn replace_member(
+        &self,
+        old: NodeId,
+        new: NodeId,
+        address: impl Into<Bytes>,
+    ) -> Result<Membership, ChangeError> {
+        let (address, promotion) = (address.into(), Promotion::Replaces(old));
+        let change = Change::AddLearner { node: new, address, promotion };
+        self.reconfigure(ChangeRequest::new([change])).await
+    }
+
+    /// Removes a node, which stops then. Works on every node.
+    ///
+    /// # Errors
+    ///
+    /// As [`reconfigure`](Self::reconfigure).
+    pub async fn remove_member(&self, node: NodeId) -> Result<Membership, ChangeError> {
+        self.reconfigure(ChangeRequest::new([Change::Remove { node }])).await
+    }
+
+    /// Readmits a member that lost its disk and was started with an empty one: it votes again once
+    /// it has caught up. Works on every other node. The member has to run, because its new
+    /// incarnation comes from the connection to it.
+    ///
+    /// # Errors
+    ///
+    /// As [`reconfigure`](Self::reconfigure), and
+    /// [`ChangeRefusal::AlreadySo`](crate::ChangeRefusal::AlreadySo) if no other disk was seen
+    /// within the time limit.
+    pub async fn readmit_member(&self, node: NodeId) -> Result<Membership, ChangeError> {
+        let deadline = self.deadline();
+        loop {
+            let membership = self.membership().await;
+            let Some(member) = membership.members().get(&node) else {
+                return Err(ChangeError::Refused(Reason::UnknownMember { node }));
+            };
+            let seen = self.seen_incarnation(node);
+            if let Some(incarnation) = seen.filter(|seen| member.incarnation != Some(*seen)) {
+                let left = deadline.saturating_duration_since(Instant::now());
+                let change = Change::Readmit { node, incarnation };
+                return self.with_timeout(left).reconfigure(ChangeRequest::new([change])).await;
+            }
+            let again = Instant::now() + self.node.timeouts.retry_interval;
+            if again >= deadline {
+                return Err(ChangeError::Refused(Reason::AlreadySo { node }));
+            }
+            tokio::time::sleep_until(again).await;
+        }
+    }
+
+    /// The incarnation of a node when this one last connected to it.
+    fn seen_incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        self.node.metrics.network().peers.get(&node)?.incarnation
+    }
+
+    /// The current membership, as known to this node.
+    pub async fn membership(&self) -> Membership {
+        match self.status_now().await {
+            Some(status) => status.membership,
+            None => self.node.metrics.status().membership,
+        }
+    }
+
+    /// Transfers leadership (thesis §3.10) to the given voter or, without one, to the most
+    /// up-to-date voter, and waits until it leads. Only the leader can do this. Proposals wait
+    /// during the transfer; reads are served.
+    ///
+    /// # Errors
+    ///
+    /// [`TransferError`], for example if another node became leader.
+    pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
+        let (answer, ended) = oneshot::channel();
+        self.node.events.push(HostEvent::Transfer { to, answer });
+        let after = self.operation_timeout;
+        match timeout(after, ended).await {
+            Ok(result) => result.unwrap_or(Err(TransferError::Stopped)),
+            Err(_) => Err(TransferError::TimedOut { after }),
+        }
+    }
+
+    /// Keeps this node from leading until it stops, or allows it again: for an application that
+    /// finds its state to be wrong. The node still votes, and campaigns only if the others cannot
+    /// elect a leader without it. As a leader it offers no snapshot, and hands over as soon as
+    /// another voter is fit to lead.
+    pub fn avoid_leading(&self, avoids: bool) {
+        self.node.events.push(HostEvent::AvoidLeading(avoids));
+    }
+}
+
+/// Handles the membership changes and the commands that other nodes send to this one.
+pub(crate) fn leader_requests(groups: &Arc<Groups>, operation_timeout: Duration) -> RequestHandler {
+    let groups = Arc::downgrade(groups);
+    Arc::new(move |request| Box::pin(handle(Weak::clone(&groups), request, operation_timeout)))
+}
+
+/// Handles a request that another node sent. The response is empty if the group does not run here,
+/// or the request cannot be decoded.
+async fn handle(groups: Weak<Groups>, request: Bytes, operation_timeout: Duration) -> Bytes {
+    let raft = |group, limit: Duration| {
+        Some(Raft::of(groups.upgrade()?.get(group)?, limit.min(operation_timeout)))
+    };
+    if let Ok((group, command, limit)) = decode_command(request.clone()) {
+        let Some(raft) = raft(group, limit) else { return Bytes::new() };
+        return encode_answer(&raft.try_propose(command).await);
+    }
+    let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
+    let Some(raft) = raft(group, limit) else { return Bytes::new() };
+    encode_response(&raft.change_membership(request).await)
+}

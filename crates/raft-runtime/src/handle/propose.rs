@@ -1,0 +1,262 @@
+//! Proposals: admission, the first attempt, and retries.
+//!
+//! Most proposals are answered at the first attempt. [`Proposing`] is the future of that attempt:
+//! it is small, because a server holds thousands of them and each step of a task reads all of it.
+//! Everything else happens in a boxed future.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use raft_core::{Payload, SessionError, Time};
+use raft_net::RequestError;
+use raft_storage::seal_command;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::WriteError;
+use crate::handle::change_codec::{decode_answer, encode_command};
+use crate::handle::raft::{PendingRequest, Raft};
+use crate::shared::admission::AdmissionPermit;
+use crate::shared::input::Proposal;
+use crate::shared::pending::{Refusal, Response};
+
+/// The future of [`Raft::propose`].
+struct Proposing<'a> {
+    raft: &'a Raft,
+    command: Bytes,
+    step: Step<'a>,
+}
+
+enum Step<'a> {
+    /// Not polled yet.
+    New,
+    /// The first attempt, which began at that time.
+    First(Time, AdmissionPermit<'a>, PendingRequest<'a>),
+    /// Waits for room, or for another attempt.
+    Again(Pin<Box<dyn Future<Output = Result<Response, WriteError>> + Send + 'a>>),
+}
+
+impl<'a> Proposing<'a> {
+    fn begin(&self, context: &Context<'_>) -> Step<'a> {
+        let (raft, clock) = (self.raft, self.raft.node.metrics.clock);
+        let (asked, only_in) = (clock.now(), raft.only_in);
+        let payload = seal_command(self.command.clone());
+        let Some(permit) = raft.node.shared.admission.try_enter(payload.cost()) else {
+            return Step::Again(Box::pin(raft.submit(payload, clock.instant(asked).into(), false)));
+        };
+        let propose = |ticket| Proposal { payload, ticket, asked, only_in };
+        let deadline = asked.after(raft.operation_timeout);
+        match PendingRequest::begin(&raft.node, deadline, context, propose) {
+            Ok(pending) => Step::First(asked, permit, pending),
+            Err(refusal) => self.again(asked, permit, refusal),
+        }
+    }
+
+    fn again(&self, asked: Time, permit: AdmissionPermit<'a>, refusal: Refusal) -> Step<'a> {
+        let payload = seal_command(self.command.clone());
+        let asked = self.raft.node.metrics.clock.instant(asked).into();
+        let refused = Some((permit, refusal));
+        Step::Again(Box::pin(self.raft.submit_after(refused, payload, asked, false)))
+    }
+}
+
+impl Future for Proposing<'_> {
+    type Output = Result<Bytes, WriteError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        if matches!(this.step, Step::New) {
+            this.step = this.begin(context);
+            if matches!(this.step, Step::First(..)) {
+                return Poll::Pending;
+            }
+        }
+        if let Step::First(_, _, pending) = &mut this.step {
+            match ready!(pending.poll(context)) {
+                Ok(answered) => {
+                    let node = &this.raft.node;
+                    node.timeouts.sampling.log_answered(node.id, answered.id);
+                    return Poll::Ready(Ok(answered.bytes));
+                }
+                Err(refusal) => {
+                    let first = std::mem::replace(&mut this.step, Step::New);
+                    if let Step::First(asked, permit, _) = first {
+                        this.step = this.again(asked, permit, refusal);
+                    }
+                }
+            }
+        }
+        match &mut this.step {
+            Step::Again(again) => again.as_mut().poll(context).map_ok(|answered| answered.bytes),
+            Step::New | Step::First(..) => unreachable!("the first attempt ended above"),
+        }
+    }
+}
+
+impl Raft {
+    /// Proposes a command, waits until it is applied on this node, and returns the answer of the
+    /// state machine.
+    ///
+    /// Any node accepts proposals; a follower forwards them to the leader. If a change of leader
+    /// prevented the proposal from being applied, it is retried until the time limit. If too many
+    /// proposals are pending, it waits for room.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`], whose [`outcome`](WriteError::outcome) says whether it may have been
+    /// applied.
+    pub fn propose(
+        &self,
+        command: impl Into<Bytes>,
+    ) -> impl Future<Output = Result<Bytes, WriteError>> + Send {
+        Proposing { raft: self, command: command.into(), step: Step::New }
+    }
+
+    /// Sends a command to the leader, and returns the answer of the leader's state machine. Unlike
+    /// [`propose`](Self::propose), it does not wait for the disk of this node, so a local read may
+    /// miss the command afterwards. Each call opens a connection: use it while this node is behind.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError::NotLeader`] if the leader cannot be reached, refuses the command, or runs a
+    /// release before 0.2.0. Otherwise as [`propose`](Self::propose), without its retries.
+    pub async fn propose_at_leader(&self, command: impl Into<Bytes>) -> Result<Bytes, WriteError> {
+        let (command, after) = (command.into(), self.operation_timeout);
+        let leader = self.leader().ok_or(WriteError::NoLeader)?;
+        if leader == self.id() || self.only_in.is_some() {
+            return self.propose(command).await;
+        }
+        let request = encode_command(self.node.group, &command, after);
+        let sent = self.node.metrics.transport.request(leader, request);
+        match timeout_at(self.deadline(), sent).await {
+            Ok(Ok(answer)) => decode_answer(&answer, leader),
+            Ok(Err(RequestError::NotSent)) => Err(WriteError::NotLeader { leader: Some(leader) }),
+            Ok(Err(RequestError::NoResponse | _)) => Err(WriteError::Dropped),
+            Err(_) => Err(WriteError::TimedOut { after }),
+        }
+    }
+
+    /// Proposes a payload until its outcome is known or the time limit, counted from `asked`, is
+    /// reached. In a session, attempts of unknown outcome are retried, too, because commands are
+    /// deduplicated. `is_doubtful`: an earlier attempt may have been applied.
+    pub(crate) async fn submit(
+        &self,
+        payload: Payload,
+        asked: Instant,
+        is_doubtful: bool,
+    ) -> Result<Response, WriteError> {
+        self.submit_after(None, payload, asked, is_doubtful).await
+    }
+
+    /// Like [`submit`](Self::submit), after a first attempt was refused.
+    async fn submit_after(
+        &self,
+        refused: Option<(AdmissionPermit<'_>, Refusal)>,
+        payload: Payload,
+        asked: Instant,
+        is_doubtful: bool,
+    ) -> Result<Response, WriteError> {
+        let result = self.submit_until_deadline(refused, payload, asked, is_doubtful).await;
+        result.map_err(|error| match (&error, self.node.shared.refusal()) {
+            (
+                WriteError::NoLeader | WriteError::Transferring | WriteError::TimedOut { .. },
+                Some(reason),
+            ) => WriteError::NotAdmitted { reason },
+            _ => error,
+        })
+    }
+
+    async fn submit_until_deadline(
+        &self,
+        refused: Option<(AdmissionPermit<'_>, Refusal)>,
+        payload: Payload,
+        asked: Instant,
+        mut is_doubtful: bool,
+    ) -> Result<Response, WriteError> {
+        let (mut began, deadline) = (asked, self.deadline_from(asked));
+        let (mut admitted, mut refusal) = refused.unzip();
+        if admitted.is_none() {
+            admitted = self.node.shared.admission.try_enter(payload.cost());
+        }
+        if admitted.is_none() && self.waits_for_room {
+            let room = self.node.shared.admission.enter(payload.cost());
+            admitted = timeout_at(deadline, room).await.ok();
+            began = Instant::now();
+        }
+        let Some(_admitted) = admitted else {
+            return Err(if is_doubtful { WriteError::Dropped } else { WriteError::Overloaded });
+        };
+        let is_repeatable = payload.session().is_some();
+        loop {
+            let attempt_ends = if is_repeatable {
+                deadline.min(began + self.node.timeouts.attempt_timeout)
+            } else {
+                deadline
+            };
+            let asked = self.node.metrics.clock.at(began.into_std());
+            let only_in = self.only_in;
+            let propose = |ticket| Proposal { payload: payload.clone(), ticket, asked, only_in };
+            let answered = match refusal.take() {
+                Some(refusal) => Err(refusal),
+                None => self.ask(attempt_ends, propose).await,
+            };
+            let refusal = match answered {
+                Ok(answered) => {
+                    self.node.timeouts.sampling.log_answered(self.node.id, answered.id);
+                    return Ok(answered);
+                }
+                Err(Refusal::TimedOut) if attempt_ends < deadline => Refusal::Dropped,
+                Err(refusal) => refusal,
+            };
+            let is_dropped = refusal == Refusal::Dropped;
+            let is_full = refusal == Refusal::Overloaded && self.waits_for_room;
+            if !(is_full || is_dropped && is_repeatable)
+                && let Some(error) = self.refused(&refusal, &payload, is_doubtful)
+            {
+                return Err(error);
+            }
+            is_doubtful |= is_dropped;
+            if !self.wait_for_leader(deadline).await {
+                let is_led = refusal == Refusal::TryAgain && self.leader().is_some();
+                let not_applied = match is_led {
+                    _ if is_full => WriteError::Overloaded,
+                    true => WriteError::Transferring,
+                    false => WriteError::NoLeader,
+                };
+                return Err(if is_doubtful { WriteError::Dropped } else { not_applied });
+            }
+            began = Instant::now();
+        }
+    }
+
+    /// The error of a refused proposal; `None` if it can be retried. `is_doubtful`: an earlier
+    /// attempt may have been applied, independent of this one.
+    fn refused(
+        &self,
+        refusal: &Refusal,
+        payload: &Payload,
+        is_doubtful: bool,
+    ) -> Option<WriteError> {
+        let error = match *refusal {
+            Refusal::TryAgain | Refusal::NoLeader | Refusal::LeaseDisabled | Refusal::Change(_) => {
+                return None;
+            }
+            Refusal::NotLeader { leader } => WriteError::NotLeader { leader },
+            Refusal::TooLarge { max } => {
+                WriteError::TooLarge { bytes: payload.bytes().len() as u64, max }
+            }
+            Refusal::Overloaded => WriteError::Overloaded,
+            Refusal::StorageFull => WriteError::StorageFull,
+            Refusal::Dropped => WriteError::Dropped,
+            Refusal::TimedOut => {
+                return Some(WriteError::TimedOut { after: self.operation_timeout });
+            }
+            Refusal::Stopped { accepted } => {
+                return Some(WriteError::Stopped { accepted: accepted || is_doubtful });
+            }
+            Refusal::Session(SessionError::Expired) if !is_doubtful => WriteError::NoSession,
+            Refusal::Session(error) => return Some(WriteError::Session(error)),
+        };
+        Some(if is_doubtful { WriteError::Dropped } else { error })
+    }
+}

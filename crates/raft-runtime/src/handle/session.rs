@@ -1,0 +1,208 @@
+//! `Session`: commands that take effect once, even if they are sent several times (thesis §6.3).
+//!
+//! * A request keeps its serial number. Sent again, it returns the answer of the first time.
+//! * Dropping a request abandons it: an attempt that is still in progress takes no effect once a
+//!   later request has.
+//! * The replicated state records which serials are done; the client records which are still in
+//!   use.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use raft_core::{Index, Payload, SessionTag};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::WriteError;
+use crate::handle::raft::Raft;
+
+/// A client session: every command proposed through it is applied exactly once, even if the leader
+/// changes or answers are lost. Cheap to clone; clones share the session.
+///
+/// The session is part of the replicated state. When there are too many sessions, the one that was
+/// idle longest is evicted ([`SessionLimits`](crate::SessionLimits)); its commands fail then.
+///
+/// ```
+/// # use raft_runtime::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let raft = Raft::builder(RaftConfig::new(1, vec![]))
+/// #     .storage(MemoryStorage::new())
+/// #     .state_machine(InMemoryStateMachine::new())
+/// #     .transport(Loopback::network().join())
+/// #     .start()?;
+/// let session = raft.open_session().await?;
+/// let before = session.propose("balance\0100").await?;
+/// assert!(before.is_empty());
+///
+/// // After an unknown outcome the same request may be sent again: it is applied once.
+/// let request = session.request("balance\0200");
+/// assert_eq!(request.send().await?, "100");
+/// assert_eq!(request.send().await?, "100");
+/// # raft.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Session {
+    raft: Raft,
+    client: Index,
+    serials: Arc<Serials>,
+}
+
+/// The serial numbers in use.
+#[derive(Debug)]
+struct Serials {
+    inner: Mutex<Inner>,
+    /// Maximum distance between a serial and the oldest one in use.
+    window: u64,
+    moved: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    last: u64,
+    open: BTreeSet<u64>,
+}
+
+impl Serials {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All requests up to this serial are answered or abandoned.
+    fn answered(&self) -> u64 {
+        let inner = self.lock();
+        inner.open.first().map_or(inner.last, |first| first - 1)
+    }
+
+    /// Waits until this serial is within the window.
+    async fn wait_for_room(&self, serial: u64) {
+        loop {
+            // Registered before the check, so that no change in between is missed.
+            let moved = self.moved.notified();
+            if serial - self.answered() <= self.window {
+                return;
+            }
+            moved.await;
+        }
+    }
+}
+
+impl Raft {
+    /// Opens a client session, for commands that must take effect exactly once.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]. If the outcome is unknown, a session may exist. It stays idle and is evicted
+    /// when its slot is needed.
+    pub async fn open_session(&self) -> Result<Session, WriteError> {
+        let limits = self.node.shared.session_limits;
+        let opened = self.submit(Payload::open_session(&limits), Instant::now(), false).await?;
+        // The rest is for other sessions and for retries.
+        let window = (limits.commands_max / 4).max(1);
+        let serials = Serials { inner: Mutex::default(), window, moved: Notify::new() };
+        Ok(Session { raft: self.clone(), client: opened.id.index, serials: Arc::new(serials) })
+    }
+
+    /// Proposes a command with a session tag that the caller manages, for remote clients that retry
+    /// through other nodes: a repeated tag returns the first answer. [`Session`] manages tags
+    /// automatically.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]. Unless the outcome is *applied*, the command can be sent again with the same
+    /// tag.
+    pub async fn propose_marked(
+        &self,
+        mark: SessionTag,
+        command: impl Into<Bytes>,
+    ) -> Result<Bytes, WriteError> {
+        let payload = Payload::in_session(mark, command);
+        Ok(self.submit(payload, Instant::now(), true).await?.bytes)
+    }
+}
+
+impl Session {
+    /// The same session, used through this handle and its time limit.
+    pub(crate) fn through(&self, raft: &Raft) -> Self {
+        Self { raft: raft.clone(), ..self.clone() }
+    }
+
+    /// The id of the session: the index of the entry that opened it.
+    pub const fn client(&self) -> Index {
+        self.client
+    }
+
+    /// Proposes a command and waits for its answer; retries as needed. If the future is dropped,
+    /// the command may or may not take effect.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]. To retry after an unknown outcome, use [`request`](Self::request) instead.
+    pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Bytes, WriteError> {
+        self.request(command).send().await
+    }
+
+    /// Prepares a command that can be sent repeatedly until its outcome is known.
+    pub fn request(&self, command: impl Into<Bytes>) -> Request {
+        let mut inner = self.serials.lock();
+        inner.last += 1;
+        let serial = inner.last;
+        inner.open.insert(serial);
+        drop(inner);
+        let (session, command) = (self.clone(), command.into());
+        Request { session, serial, command, is_sent: AtomicBool::new(false) }
+    }
+
+    /// Closes the session and removes it from the replicated state. Its requests fail from now on.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]. It can be ignored: an idle session is evicted when its slot is needed.
+    pub async fn close(self) -> Result<(), WriteError> {
+        let end = Payload::close_session(self.client);
+        self.raft.submit(end, Instant::now(), false).await?;
+        Ok(())
+    }
+}
+
+/// A command of a session: applied once, even if it is sent several times. Dropping it abandons it.
+#[derive(Debug)]
+#[must_use = "a request does nothing until it is sent"]
+pub struct Request {
+    session: Session,
+    serial: u64,
+    command: Bytes,
+    is_sent: AtomicBool,
+}
+
+impl Request {
+    /// Sends the command and waits for its answer. Can be called again after an error.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]. Unless the session ended, the request can be sent again.
+    pub async fn send(&self) -> Result<Bytes, WriteError> {
+        let Session { raft, client, serials } = &self.session;
+        let asked = Instant::now();
+        let deadline = raft.deadline_from(asked);
+        let room = timeout_at(deadline, serials.wait_for_room(self.serial)).await;
+        room.map_err(|_| WriteError::Overloaded)?;
+        let (client, serial, answered) = (*client, self.serial, serials.answered());
+        let mark = SessionTag { client, serial, answered };
+        let payload = Payload::in_session(mark, self.command.clone());
+        let is_doubtful = self.is_sent.swap(true, Ordering::Relaxed);
+        Ok(raft.submit(payload, asked, is_doubtful).await?.bytes)
+    }
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        let serials = &self.session.serials;
+        serials.lock().open.remove(&self.serial);
+        serials.moved.notify_waiters();
+    }
+}

@@ -1,0 +1,370 @@
+//! The list of all metrics.
+//!
+//! * A name ends with its unit; counters end with `_total`.
+//! * Every series exists from the start, and as long as its peer is a member. Values that only the
+//!   leader knows are zero on other nodes.
+//! * The label `peer` is a node id in hexadecimal, as etcd writes them.
+//!
+//! Read next: `metrics.rs`, the source of the values.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_core::{
+    ElectionCause, NodeId, ProgressMode, ProgressStatus, RoleName, Status, Trouble, Usage,
+};
+use raft_net::{NetStats, PeerStats, RoundTrips};
+use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats, SyncMode};
+
+use super::families::Family;
+use crate::metrics::Metrics;
+use crate::telemetry::histogram::DurationStats;
+use crate::telemetry::traces::Stage;
+
+impl Metrics {
+    /// All metric families with their current samples, for an exporter.
+    pub fn families(&self) -> Vec<Family> {
+        let (status, network, snapshots) = (self.status(), self.network(), self.snapshots());
+        let peers = peers(&status, &network);
+        let mut all = Vec::new();
+        all.extend(protocol(&status));
+        all.push(troubles(&self.shared.troubles()));
+        all.extend(self.proposals(&status));
+        all.extend(self.queues(&status, &network));
+        all.extend(replication(&status, &peers));
+        all.extend(connections(&peers));
+        all.extend(storage(&self.storage(), self.has_disk_room()));
+        all.extend(taken_snapshots(&snapshots, self.snapshot_age().unwrap_or_default()));
+        all.extend(sent_snapshots(&network));
+        all
+    }
+
+    fn proposals(&self, status: &Status) -> [Family; 5] {
+        let counters = &status.counters;
+        [
+            Family::histogram(
+                "raft_proposal_stage_seconds",
+                "Time that proposals spend in each stage, from the request to the response.",
+            )
+            .each(Stage::ALL, |family, stage| {
+                let times = self.stage(stage);
+                let counts = (&DurationStats::BOUNDS[..], &times.buckets[..]);
+                family.durations(&[("stage", stage.name())], counts, times.total)
+            }),
+            Family::gauge("raft_waiting_callers", "Proposals and reads in progress.")
+                .is(self.waiting() as u64),
+            Family::counter("raft_forwarded_total", "Proposals forwarded to the leader.")
+                .is(counters.forwarded),
+            Family::counter(
+                "raft_proposals_failed_total",
+                "Proposals that were refused, or whose outcome is unknown.",
+            )
+            .is(counters.proposals_failed),
+            Family::counter("raft_reads_total", "Linearizable reads that were confirmed.")
+                .is(counters.reads),
+        ]
+    }
+
+    /// The level and the limit of each queue.
+    fn queues(&self, status: &Status, network: &NetStats) -> [Family; 2] {
+        let queues = [
+            ("admission", self.admission()),
+            ("uncommitted", status.uncommitted),
+            ("forwarded", status.forwarded),
+            ("apply", status.apply_backlog),
+            ("inbox_control", network.inbox_control),
+            ("inbox_bulk", network.inbox_bulk),
+        ];
+        fills(
+            Family::gauge(
+                "raft_queue_bytes",
+                "Bytes in each queue: requests in progress (admission), uncommitted entries, \
+                 forwarded proposals, entries to apply, and messages from peers (inbox).",
+            ),
+            Family::gauge(
+                "raft_queue_bytes_max",
+                "Limit of each queue; beyond it requests are refused or peers are not read.",
+            ),
+            queues.map(|(queue, fill)| ([("queue", queue)], fill)),
+        )
+    }
+}
+
+fn troubles(troubles: &[Trouble]) -> Family {
+    let help = "1 while this node has, or knows a peer to have, a trouble of this kind.";
+    Family::gauge("raft_trouble", help).each(Trouble::NAMES, |family, kind| {
+        family.with(&[("kind", kind)], troubles.iter().any(|trouble| trouble.name() == *kind))
+    })
+}
+
+/// Adds levels and limits of queues to two families, with the same labels.
+fn fills<'a, const N: usize>(
+    level: Family,
+    limit: Family,
+    queues: impl IntoIterator<Item = ([(&'static str, &'a str); N], Usage)>,
+) -> [Family; 2] {
+    queues.into_iter().fold([level, limit], |[level, limit], (labels, fill)| {
+        [level.with(&labels, fill.bytes), limit.with(&labels, fill.bytes_max)]
+    })
+}
+
+fn protocol(status: &Status) -> [Family; 12] {
+    let counters = &status.counters;
+    let roles = [
+        RoleName::Follower,
+        RoleName::Learner,
+        RoleName::PreCandidate,
+        RoleName::Candidate,
+        RoleName::Leader,
+    ];
+    let elections = ElectionCause::ALL.into_iter().zip(counters.elections);
+    [
+        Family::gauge("raft_role", "Role of this node: 1 for the current one.")
+            .each(roles, |family, role| {
+                family.with(&[("role", &role.to_string())], role == status.role)
+            }),
+        Family::gauge("raft_has_leader", "1 if this node knows a leader.")
+            .is(status.leader.is_some()),
+        Family::gauge("raft_term", "The current term.").is(status.term.get()),
+        Family::gauge("raft_last_index", "Index of the last log entry.")
+            .is(status.last.index.get()),
+        Family::gauge(
+            "raft_durable_index",
+            "Index of the last entry that is synced to the disk of this node.",
+        )
+        .is(status.durable.get()),
+        Family::gauge("raft_commit_index", "Index of the last entry known to be committed.")
+            .is(status.commit_index.get()),
+        Family::gauge(
+            "raft_applied_index",
+            "Index of the last entry applied to the state machine.",
+        )
+        .is(status.last_applied.get()),
+        Family::gauge("raft_members", "Members of the group, voters and learners.").is(status
+            .membership
+            .members()
+            .len()
+            as u64),
+        Family::counter(
+            "raft_leader_changes_total",
+            "Changes of the known leader, including its loss.",
+        )
+        .is(counters.leader_changes),
+        Family::counter("raft_elections_total", "Elections started by this node, by cause.").each(
+            elections,
+            |family, (cause, times)| {
+                family.with(&[("cause", &cause.to_string().replace(' ', "_"))], times)
+            },
+        ),
+        Family::counter("raft_elections_won_total", "Elections won by this node.")
+            .is(counters.elections_won),
+        Family::counter("raft_messages_ignored_total", "Messages from peers that were ignored.")
+            .is(counters.dropped.values().sum::<u64>()),
+    ]
+}
+
+/// A peer: its replication progress, if this node leads, and its connection.
+struct Peer {
+    name: String,
+    progress: Option<ProgressStatus>,
+    link: PeerStats,
+}
+
+fn peers(status: &Status, network: &NetStats) -> Vec<Peer> {
+    let progress: BTreeMap<NodeId, ProgressStatus> = status.progress.iter().copied().collect();
+    let others = status.membership.members().keys().filter(|node| **node != status.id);
+    let peer = |node: &NodeId| Peer {
+        name: format!("{:x}", node.get()),
+        progress: progress.get(node).copied(),
+        link: network.peers.get(node).cloned().unwrap_or_default(),
+    };
+    others.map(peer).collect()
+}
+
+fn replication(status: &Status, peers: &[Peer]) -> [Family; 4] {
+    let modes = [ProgressMode::Probe, ProgressMode::Replicate, ProgressMode::Snapshot];
+    let last = status.last.index.get();
+    [
+        Family::gauge(
+            "raft_peer_lag_entries",
+            "Entries that are not yet on the disk of a follower; 0 unless leading.",
+        )
+        .each(peers, |family, peer| {
+            let lag = peer.progress.map_or(0, |progress| last - progress.match_index.get());
+            family.with(&[("peer", &peer.name)], lag)
+        }),
+        Family::gauge(
+            "raft_peer_inflight_bytes",
+            "Bytes sent to a follower and not yet acknowledged; 0 unless leading.",
+        )
+        .each(peers, |family, peer| {
+            let bytes = peer.progress.map_or(0, |progress| progress.inflight_bytes);
+            family.with(&[("peer", &peer.name)], bytes)
+        }),
+        Family::gauge(
+            "raft_peer_is_silent",
+            "1 for a follower that does not respond to the leader; 0 unless leading.",
+        )
+        .each(peers, |family, peer| {
+            let is_silent = peer.progress.is_some_and(|progress| !progress.in_contact);
+            family.with(&[("peer", &peer.name)], is_silent)
+        }),
+        Family::gauge(
+            "raft_peer_mode",
+            "Replication mode of a follower: 1 for the current one; 0 unless leading.",
+        )
+        .each(peers, |family, peer| {
+            family.each(modes, |family, mode| {
+                let is_present = peer.progress.is_some_and(|progress| progress.mode == mode);
+                family.with(&[("peer", &peer.name), ("mode", &mode.to_string())], is_present)
+            })
+        }),
+    ]
+}
+
+fn connections(peers: &[Peer]) -> Vec<Family> {
+    let queues = peers.iter().flat_map(|peer| {
+        let labels = |class| [("peer", peer.name.as_str()), ("class", class)];
+        [(labels("control"), peer.link.queued_control), (labels("bulk"), peer.link.queued_bulk)]
+    });
+    let queues = fills(
+        Family::gauge("raft_peer_queue_bytes", "Bytes of messages queued for a peer."),
+        Family::gauge(
+            "raft_peer_queue_bytes_max",
+            "Limit of this queue; beyond it messages are dropped.",
+        ),
+        queues,
+    );
+    let mut all = vec![
+        Family::gauge("raft_peer_is_connected", "1 if this node has a connection to the peer.")
+            .each(peers, |family, peer| {
+                family.with(&[("peer", &peer.name)], peer.link.is_connected)
+            }),
+        Family::counter("raft_peer_breaks_total", "Broken connections to a peer.")
+            .each(peers, |family, peer| family.with(&[("peer", &peer.name)], peer.link.breaks)),
+        Family::counter(
+            "raft_peer_dropped_total",
+            "Messages to a peer that were dropped, by reason.",
+        )
+        .each(peers, |family, peer| {
+            let dropped = peer.link.dropped;
+            let reasons = [
+                ("full", dropped.full),
+                ("down", dropped.down),
+                ("too_large", dropped.too_large),
+                ("broken", dropped.broken),
+            ];
+            family.each(reasons, |family, (reason, times)| {
+                family.with(&[("peer", &peer.name), ("reason", reason)], times)
+            })
+        }),
+        Family::histogram(
+            "raft_peer_round_trip_seconds",
+            "Round trips between this node and a peer.",
+        )
+        .each(peers, |family, peer| {
+            let trips = &peer.link.round_trips;
+            let counts = (&RoundTrips::BOUNDS[..], &trips.buckets()[..]);
+            family.durations(&[("peer", &peer.name)], counts, trips.total())
+        }),
+    ];
+    all.extend(queues);
+    all
+}
+
+fn storage(storage: &StorageStats, has_room: bool) -> [Family; 8] {
+    let sync = &storage.sync;
+    [
+        Family::histogram("raft_sync_seconds", "Duration of syncs of the log.").durations(
+            &[],
+            (&SYNC_BUCKETS, &sync.buckets),
+            sync.total,
+        ),
+        Family::counter("raft_storage_written_bytes_total", "Bytes written to the log.")
+            .is(storage.bytes_written),
+        Family::gauge("raft_storage_segments", "Segments of the log.").is(storage.segments),
+        Family::gauge("raft_storage_sync_mode", "Sync mode: 1 for the current one.")
+            .each([SyncMode::Full, SyncMode::Normal, SyncMode::None], |family, mode| {
+                family.with(&[("mode", mode.name())], mode == storage.sync_mode)
+            }),
+        Family::gauge(
+            "raft_storage_has_room",
+            "1 if the disk has enough free space; 0 while a leader refuses proposals.",
+        )
+        .is(has_room),
+        Family::gauge(
+            "raft_storage_damaged_segments",
+            "Damaged log segments found since the start; a restart repairs them.",
+        )
+        .is(storage.damaged_segments),
+        Family::gauge(
+            "raft_storage_unsynced_bytes",
+            "Acknowledged bytes of the log that are not synced yet.",
+        )
+        .is(storage.unsynced_bytes),
+        Family::counter(
+            "raft_storage_torn_tails_total",
+            "Writes cut short by a crash, found when the log was opened.",
+        )
+        .is(storage.torn_tails),
+    ]
+}
+
+fn taken_snapshots(snapshots: &SnapshotStats, age: Duration) -> [Family; 8] {
+    let newest = snapshots.newest;
+    let durations = [
+        ("build", snapshots.last_build),
+        ("receive", snapshots.last_receive),
+        ("install", snapshots.last_install),
+    ];
+    [
+        Family::gauge("raft_snapshots", "Snapshots on the disk.").is(snapshots.count),
+        Family::counter("raft_snapshots_built_total", "Snapshots taken by this node.")
+            .is(snapshots.built),
+        Family::counter(
+            "raft_snapshot_failures_total",
+            "Snapshots that could not be taken or received.",
+        )
+        .is(snapshots.failed),
+        Family::gauge(
+            "raft_snapshot_last_included_index",
+            "Index of the last entry in the newest snapshot.",
+        )
+        .is(newest.map_or(0, |newest| newest.last_included.index.get())),
+        Family::gauge("raft_snapshot_bytes", "Size of the newest snapshot before compression.")
+            .is(newest.map_or(0, |newest| newest.bytes)),
+        Family::gauge("raft_snapshot_stored_bytes", "Size of the newest snapshot on the disk.")
+            .is(newest.map_or(0, |newest| newest.stored_bytes)),
+        Family::gauge(
+            "raft_snapshot_age_seconds",
+            "Age of the newest snapshot, or the time since the start if that is less.",
+        )
+        .is(age),
+        Family::gauge(
+            "raft_snapshot_duration_seconds",
+            "Duration of the latest snapshot, by kind of work.",
+        )
+        .each(durations, |family, (work, took)| {
+            family.with(&[("work", work)], took.unwrap_or_default())
+        }),
+    ]
+}
+
+fn sent_snapshots(network: &NetStats) -> [Family; 3] {
+    let snapshots = &network.snapshots;
+    [
+        Family::gauge("raft_snapshots_fetching", "Snapshots that this node is receiving.")
+            .is(snapshots.fetching()),
+        Family::gauge(
+            "raft_snapshots_serving",
+            "Nodes that are receiving a snapshot from this one.",
+        )
+        .is(snapshots.serving),
+        Family::counter(
+            "raft_snapshot_chunk_bytes_total",
+            "Bytes of snapshots transferred between nodes, by direction.",
+        )
+        .with(&[("direction", "fetched")], snapshots.fetched.bytes)
+        .with(&[("direction", "served")], snapshots.served.bytes),
+    ]
+}

@@ -1,0 +1,337 @@
+//! Builds a node from its configuration, storage, transport and state machine.
+//!
+//! An empty storage gets an identity and the initial membership of the configuration. If the
+//! storage has data, its membership is used, and its identity must match the configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_core::{Founding, GroupId, RaftConfig, SessionLimits, StateMachine};
+use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
+use raft_storage::{Applier, SnapshotCompression, Storage};
+use tokio::sync::{oneshot, watch};
+
+use crate::driver::executor::NodeRuntime;
+use crate::driver::group_loop::HostLoop;
+use crate::driver::registry::Groups;
+use crate::error::{End, Halted, StartError};
+use crate::handle::membership::leader_requests;
+use crate::handle::raft::Raft;
+use crate::node::group_host::GroupHost;
+use crate::node::open::{CompareTypes, Recover, open_storage, read_log, recover};
+use crate::node::resources::{NodeParts, Opened, close_group, events_of};
+use crate::shared::admission::Admission;
+
+impl Raft {
+    /// Creates a builder for a node with this configuration.
+    pub fn builder(config: RaftConfig) -> Builder {
+        Builder::new(config)
+    }
+}
+
+/// Builds a node. Storage and state machine are required; see [`replicate`](Self::replicate) and
+/// [`start`](Self::start).
+///
+/// ```
+/// use std::time::Duration;
+/// use raft_runtime::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let raft = Raft::builder(RaftConfig::new(1, vec![]))
+///     .storage(MemoryStorage::new())
+///     .transport(Loopback::network().join())
+///     .operation_timeout(Duration::from_secs(2))
+///     .state_machine(InMemoryStateMachine::new())
+///     .start()?;
+/// # raft.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "a builder does nothing until it is built"]
+pub struct Builder {
+    pub(crate) settings: GroupSettings,
+    storage: Option<Box<dyn Storage>>,
+    pub(crate) compare_types: Option<CompareTypes>,
+    recover: Option<Recover>,
+    transport: Option<Arc<dyn Transport>>,
+    inbox: InboxLimits,
+    snapshot_compression: SnapshotCompression,
+}
+
+/// The settings of a group.
+#[derive(Clone, Debug)]
+pub(crate) struct GroupSettings {
+    pub(crate) config: RaftConfig,
+    pub(crate) operation_timeout: Duration,
+    pub(crate) admission_bytes_max: u64,
+    /// Shared by all groups of a node.
+    pub(crate) node_admission: Option<Arc<Admission>>,
+    pub(crate) session_limits: SessionLimits,
+    pub(crate) trace_one_in: u64,
+    pub(crate) application_version: u32,
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
+    pub(crate) logs_troubles: bool,
+}
+
+impl Builder {
+    pub(crate) fn new(mut config: RaftConfig) -> Self {
+        config.founding.get_or_insert(Founding::Majority);
+        let settings = GroupSettings {
+            operation_timeout: Duration::from_secs(5) + 2 * config.election_timeout_max,
+            config,
+            admission_bytes_max: 128 << 20,
+            node_admission: None,
+            session_limits: SessionLimits::default(),
+            trace_one_in: 0,
+            application_version: 0,
+            uses_reserve: None,
+            logs_troubles: true,
+        };
+        Self {
+            settings,
+            storage: None,
+            compare_types: None,
+            recover: None,
+            transport: None,
+            inbox: InboxLimits::default(),
+            snapshot_compression: SnapshotCompression::None,
+        }
+    }
+
+    /// Sets the storage of the log: [`FileStorage`](crate::FileStorage), or
+    /// [`MemoryStorage`](crate::MemoryStorage) for tests. Required.
+    pub fn storage(mut self, storage: impl Storage + 'static) -> Self {
+        self.storage = Some(Box::new(storage));
+        self
+    }
+
+    /// Sets the state machine that committed commands are applied to. Required.
+    pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
+        self.recover = Some(Box::new(|snapshot| Applier::recovered(machine, snapshot)));
+        self
+    }
+
+    /// Sets the transport for messages to other nodes. Default: TCP, listening at this node's
+    /// address in the configuration ([`RaftConfig::with_addresses`]), which must be a loopback
+    /// address. Between machines, pass a [`TcpTransport`] that is configured for TLS or,
+    /// explicitly, for plaintext.
+    pub fn transport(mut self, transport: impl Transport) -> Self {
+        self.transport = Some(Arc::new(transport));
+        self
+    }
+
+    /// Sets the time limit of proposals, reads and other requests. Default 5 s plus twice
+    /// `election_timeout_max`, which leaves time for an election.
+    pub fn operation_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.operation_timeout = timeout;
+        self
+    }
+
+    /// Limits the bytes of messages that were received from peers and not processed yet.
+    pub fn inbox_limits(mut self, limits: InboxLimits) -> Self {
+        self.inbox = limits;
+        self
+    }
+
+    /// Limits the bytes of pending proposals of this node's callers. Further proposals wait for
+    /// room, and fail with [`WriteError::Overloaded`](crate::WriteError::Overloaded) at their time
+    /// limit. Default 128 MiB. Of many groups, each can use a quarter.
+    pub fn admission_bytes_max(mut self, bytes: u64) -> Self {
+        self.settings.admission_bytes_max = bytes;
+        self
+    }
+
+    /// Sets the compression of the snapshots that this node takes, on disk and when peers fetch
+    /// them. Default [`SnapshotCompression::None`], which every version can read. Snapshots
+    /// received from peers are stored unchanged.
+    pub fn snapshot_compression(mut self, compression: SnapshotCompression) -> Self {
+        self.snapshot_compression = compression;
+        self
+    }
+
+    /// Limits the number of client sessions and the answers kept for them. All nodes use the limits
+    /// of the node that opened the latest session, so set the same on all nodes.
+    pub fn session_limits(mut self, limits: SessionLimits) -> Self {
+        self.settings.session_limits = limits;
+        self
+    }
+
+    /// Traces one in `entries` log entries with `tracing` spans of the target `raft::proposal`. All
+    /// nodes derive the same [`TraceId`](crate::TraceId) for an entry, so use the same value on all
+    /// nodes. Default 0: no tracing.
+    pub fn trace_one_in(mut self, entries: u64) -> Self {
+        self.settings.trace_one_in = entries;
+        self
+    }
+
+    /// Sets the version of the application, which this node announces to the others:
+    /// [`Raft::wait_for_version`] waits until all members have it. [`replicate`](Self::replicate)
+    /// sets it to [`State::VERSION`](crate::State::VERSION). Default 0.
+    pub fn application_version(mut self, version: u32) -> Self {
+        self.settings.application_version = version;
+        self
+    }
+
+    /// Selects the commands that are accepted while the disk of the leader is nearly full, such as
+    /// deletions. They use the space that the storage keeps free, until little of it is left; all
+    /// others fail with [`WriteError::StorageFull`](crate::WriteError::StorageFull). Default none.
+    pub fn reserve_for(mut self, uses_reserve: fn(&[u8]) -> bool) -> Self {
+        self.settings.uses_reserve = Some(uses_reserve);
+        self
+    }
+
+    /// Leaves it to the application to log the [troubles](Raft::troubles) of the node, for example
+    /// with remedies in its own commands.
+    pub fn without_trouble_log(mut self) -> Self {
+        self.settings.logs_troubles = false;
+        self
+    }
+
+    /// Recovers the node from its storage, and starts its transport and its threads.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] names the part that is missing or invalid, and what to do about it.
+    pub fn build(mut self) -> Result<Host, StartError> {
+        let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
+        let state = self.recover.take().ok_or(StartError::Missing("state machine"))?;
+        let settings = self.settings.clone();
+        let (opened, transport) = self.open(&mut *storage)?;
+        let restored = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;
+        let restored = (GroupId::ZERO, restored, storage.verifies_payloads());
+        let recovered = recover(&opened, restored, state, &settings.config)?;
+
+        let (groups, group) = (Arc::new(Groups::default()), events_of(GroupId::ZERO));
+        groups.add(group.id, Arc::clone(&group.events));
+        groups.update_roster(&*transport, group.id, recovered.node.roster());
+        // The only group bounds its log itself.
+        let log_bytes_max = u64::MAX;
+        let (parts, network) =
+            NodeParts::start(opened, storage, transport, groups, self.inbox, log_bytes_max)?;
+        let (raft, group, ended) = parts.group(group, recovered, &settings);
+        parts.transport.handle_requests(leader_requests(&parts.groups, settings.operation_timeout));
+        Ok(Host { raft, result: run(group, parts, network, ended)? })
+    }
+
+    /// Opens the storage, and prepares the transport: the peers can fetch snapshots, and hear the
+    /// version of the application.
+    fn open(
+        &mut self,
+        storage: &mut dyn Storage,
+    ) -> Result<(Opened, Arc<dyn Transport>), StartError> {
+        let config = &self.settings.config;
+        config.validate().map_err(StartError::Config)?;
+        let transport = transport_or_default(self.transport.take(), config)?;
+        let opened = open_storage(storage, config, self.snapshot_compression)?;
+        transport.serve(Arc::clone(&opened.manager) as _);
+        transport.set_application_version(self.settings.application_version);
+        Ok((opened, transport))
+    }
+
+    /// Starts a node without groups, which are created and started through the returned handle. The
+    /// initial members and the state machine of this builder are not used.
+    ///
+    /// # Errors
+    ///
+    /// As [`build`](Self::build).
+    pub fn start_host(mut self) -> Result<GroupHost, StartError> {
+        // Most groups of a host do nothing most of the time.
+        self.settings.config.idle_heartbeat_interval.get_or_insert(IDLE_HEARTBEAT_INTERVAL);
+        let bytes_max = self.settings.admission_bytes_max;
+        self.settings.node_admission = Some(Arc::new(Admission::new(bytes_max)));
+        self.settings.admission_bytes_max = bytes_max / GROUPS_TO_FILL_A_NODE;
+        let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
+        let (opened, transport) = self.open(&mut *storage)?;
+        let groups = Arc::new(Groups::default());
+        let log_bytes_max = self.settings.config.snapshots.pinned_bytes_max;
+        let (parts, network) =
+            NodeParts::start(opened, storage, transport, groups, self.inbox, log_bytes_max)?;
+        let timeout = self.settings.operation_timeout;
+        parts.transport.handle_requests(leader_requests(&parts.groups, timeout));
+        GroupHost::run(parts, network, self.settings)
+    }
+
+    /// Builds the node and runs it in the background; returns its handle.
+    ///
+    /// # Errors
+    ///
+    /// As [`build`](Self::build).
+    pub fn start(self) -> Result<Raft, StartError> {
+        Ok(self.build()?.handle())
+    }
+}
+
+/// A running node. Dropping it does not stop the node; [`Raft::shutdown`] does.
+#[derive(Debug)]
+pub struct Host {
+    raft: Raft,
+    result: oneshot::Receiver<Result<(), Halted>>,
+}
+
+impl Host {
+    /// A handle on the node.
+    pub fn handle(&self) -> Raft {
+        self.raft.clone()
+    }
+
+    /// Waits until the node stops.
+    ///
+    /// # Errors
+    ///
+    /// [`Halted`] if the node stopped because of an error, for example of its disk.
+    /// [`Raft::stopped`] returns the same result.
+    pub async fn run(self) -> Result<(), Halted> {
+        self.result.await.unwrap_or(Err(Halted::Panicked("host")))
+    }
+}
+
+/// The proposals of a group that hangs take a part of the room for all groups.
+const GROUPS_TO_FILL_A_NODE: u64 = 4;
+
+/// With a thousand groups of three members, a node sends about seventy heartbeats a second.
+const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs the only group of a node in a new thread, because closing the node may block. The receiver
+/// gets the reason when it has stopped.
+fn run(
+    group: Box<HostLoop>,
+    parts: NodeParts,
+    network: NodeRuntime,
+    ended: watch::Sender<Option<End>>,
+) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
+    let (sender, result) = oneshot::channel();
+    let work = move || {
+        let (group, outcome) = network.run(group.run_guarded());
+        let end = close_group(group, outcome, |group| {
+            parts.transport.stop();
+            drop(network);
+            group.application.stop();
+            parts.stop();
+        });
+        // The receivers may have been dropped.
+        let _ = sender.send(end.outcome.clone());
+        ended.send_replace(Some(end));
+    };
+    let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
+    thread.map_err(|error| StartError::System(error.to_string()))?;
+    Ok(result)
+}
+
+/// The given transport, or a TCP transport that listens at the node's address.
+fn transport_or_default(
+    given: Option<Arc<dyn Transport>>,
+    config: &RaftConfig,
+) -> Result<Arc<dyn Transport>, StartError> {
+    let own = || -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(TcpTransport::new(TcpConfig::listening(config.address()?))))
+    };
+    given.or_else(own).ok_or_else(|| {
+        let members = config.initial_members();
+        let known = members.iter().filter(|(_, member)| !member.address.is_empty());
+        StartError::NoAddress {
+            node: config.node_id(),
+            known: known.map(|(node, _)| *node).collect(),
+        }
+    })
+}

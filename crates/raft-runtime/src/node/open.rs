@@ -1,0 +1,185 @@
+//! Opens a storage and reads a group from it; creates storages from a state or from a survivor.
+
+use std::sync::Arc;
+
+use raft_core::{
+    ClusterId, FatalError, GroupId, Identity, Incarnation, Membership, Peer, RaftConfig, RaftNode,
+    Restored, SnapshotMeta, SnapshotSource, StateMachine, Term,
+};
+use raft_storage::{Applier, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage};
+
+use crate::clock::Clock;
+use crate::error::StartError;
+use crate::node::resources::{Opened, Recovered};
+
+/// Restores the state machine from the newest snapshot, if there is one.
+pub(crate) type Recover = Box<
+    dyn FnOnce(Option<(&SnapshotMeta, &mut dyn SnapshotSource)>) -> Result<Applier, FatalError>
+        + Send,
+>;
+
+/// Rejects stored data of other types; see [`Builder::replicate`].
+pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>;
+
+/// Identifies the storage, and opens its snapshots.
+pub(crate) fn open_storage(
+    storage: &mut dyn Storage,
+    config: &RaftConfig,
+    compression: SnapshotCompression,
+) -> Result<Opened, StartError> {
+    let identity = identify(storage, config)?;
+    let manager = storage.snapshots().map_err(|error| StartError::Snapshot(error.to_string()))?;
+    let manager = Arc::new(manager.with_compression(compression));
+    Ok(Opened { identity, manager, clock: Clock::start() })
+}
+
+/// Reads the log of a group. Damaged entries are fetched from other members later.
+pub(crate) fn read_log(
+    storage: &mut dyn Storage,
+    group: GroupId,
+    compare_types: Option<CompareTypes>,
+) -> Result<Restored, StartError> {
+    let restored = storage.restore(group).map_err(StartError::Storage)?;
+    if let Some(first) = restored.holes.first() {
+        let count = restored.holes.len();
+        tracing::warn!(%group, count, first = %first.id, "log entries are damaged on this disk");
+    }
+    if let Some(compare_types) = compare_types {
+        compare_types(storage, group, &restored)?;
+    }
+    Ok(restored)
+}
+
+/// Restores the state machine of a group, and makes its node.
+pub(crate) fn recover(
+    opened: &Opened,
+    (group, restored, is_verified): (GroupId, Restored, bool),
+    state: Recover,
+    config: &RaftConfig,
+) -> Result<Recovered, StartError> {
+    let applier = restore_state(state, opened, group, restored.snapshot.as_ref())?;
+    let applier = applier.with_verified_payloads(is_verified);
+    let config = config.clone().with_seed(random_u64()?);
+    let config = config.with_unix_seconds_at_zero(opened.clock.unix_seconds_at_zero());
+    let now = opened.clock.now();
+    let node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
+        .map_err(StartError::Config)?;
+    Ok(Recovered { applier, node })
+}
+
+/// Restores the state machine from the newest snapshot of the log, unless it is already newer.
+fn restore_state(
+    recover: Recover,
+    Opened { manager, clock, .. }: &Opened,
+    group: GroupId,
+    newest: Option<&SnapshotMeta>,
+) -> Result<Applier, StartError> {
+    let fault = |what: String| StartError::Snapshot(what);
+    let Some(meta) = newest else { return recover(None).map_err(|halt| fault(halt.to_string())) };
+    let mut source = manager.open_source(group, meta.id).map_err(|error| {
+        fault(format!("snapshot up to {}, which the log requires: {error}", meta.last_included))
+    })?;
+    manager.retain(group, meta.id);
+    let began = clock.now();
+    let applier = recover(Some((meta, &mut *source))).map_err(|halt| fault(halt.to_string()))?;
+    manager.note_work(SnapshotWork::Install, (group, meta.id), began..clock.now());
+    Ok(applier)
+}
+
+/// Reads the identity of the storage; an empty storage gets a new incarnation.
+fn identify(storage: &mut dyn Storage, config: &RaftConfig) -> Result<Identity, StartError> {
+    let incarnation = new_incarnation()?;
+    Ok(raft_storage::identify(storage, config.cluster, config.node_id(), incarnation)?)
+}
+
+/// Initializes an empty storage for a new cluster that starts from the state in `machine`, for
+/// example when restoring a backup. The members are those of `config`; every member has to be
+/// initialized with the same state, or the members refuse each other. The storage is durable on
+/// return, and a node that is built with it serves that state.
+///
+/// # Errors
+///
+/// [`StartError::ForeignDisk`] if the storage is not empty, which leaves it unchanged. After any
+/// other error the storage is incomplete: delete it.
+pub fn bootstrap(
+    storage: &mut dyn Storage,
+    config: &RaftConfig,
+    machine: &dyn StateMachine,
+) -> Result<SnapshotMeta, StartError> {
+    config.validate().map_err(StartError::Config)?;
+    let identity = Identity {
+        cluster: config.cluster,
+        peer: Peer { node: config.node_id(), incarnation: new_incarnation()? },
+    };
+    let membership = Membership::bootstrap(config.initial_members());
+    raft_storage::bootstrap(storage, identity, &membership, machine).map_err(|error| match error {
+        FoundError::NotBlank { disk } => {
+            let (node, cluster) = (config.node_id(), config.cluster);
+            StartError::ForeignDisk { disk, node, cluster }
+        }
+        FoundError::Storage(error) => StartError::Storage(error),
+        FoundError::Snapshot(_) | FoundError::StateMachine(_) | _ => {
+            StartError::Snapshot(error.to_string())
+        }
+    })
+}
+
+/// Earlier name of [`bootstrap`].
+///
+/// # Errors
+///
+/// As [`bootstrap`].
+#[deprecated(note = "use `bootstrap`")]
+pub fn found(
+    storage: &mut dyn Storage,
+    config: &RaftConfig,
+    machine: &dyn StateMachine,
+) -> Result<SnapshotMeta, StartError> {
+    bootstrap(storage, config, machine)
+}
+
+/// Starts a new cluster from the log of one surviving member, after a majority was lost for good.
+///
+/// Copies the log of `source` to the empty storage `target` and appends an entry of `term` that
+/// makes this node the only voter of `cluster`. `source` is only read; `target` is durable on
+/// return.
+///
+/// # Errors
+///
+/// [`StartError`] of either storage. If `target` was empty, it is incomplete then: delete it.
+pub fn force_new_cluster(
+    source: &mut dyn Storage,
+    target: &mut dyn Storage,
+    cluster: ClusterId,
+    term: Term,
+) -> Result<Refounded, StartError> {
+    let Some(old) = source.identity() else { return Err(StartError::Missing("survivor")) };
+    let peer = Peer { node: old.peer.node, incarnation: new_incarnation()? };
+    raft_storage::force_new_cluster(source, target, Identity { cluster, peer }, term)
+        .map_err(|error| StartError::Refound(Box::new(error)))
+}
+
+/// Earlier name of [`force_new_cluster`].
+///
+/// # Errors
+///
+/// As [`force_new_cluster`].
+#[deprecated(note = "use `force_new_cluster`")]
+pub fn refound(
+    source: &mut dyn Storage,
+    target: &mut dyn Storage,
+    cluster: ClusterId,
+    term: Term,
+) -> Result<Refounded, StartError> {
+    force_new_cluster(source, target, cluster, term)
+}
+
+fn new_incarnation() -> Result<Incarnation, StartError> {
+    let number = u128::from(random_u64()?) << 64 | u128::from(random_u64()?);
+    Ok(Incarnation::new(number))
+}
+
+fn random_u64() -> Result<u64, StartError> {
+    getrandom::u64()
+        .map_err(|error| StartError::System(format!("cannot get random numbers: {error}")))
+}

@@ -1,0 +1,117 @@
+//! Leaders and members of all groups of a node: where they are, and how they move.
+//!
+//! Nothing moves by itself. The functions act on the groups that run here, a few at a time, so that
+//! the groups go on meanwhile.
+
+use std::future::Future;
+
+use bytes::Bytes;
+use raft_core::{GroupId, NodeId};
+use tokio::task::JoinSet;
+
+use crate::error::ChangeError;
+use crate::handle::raft::Raft;
+use crate::node::group_host::GroupHost;
+
+/// So many groups change at the same time.
+const TOGETHER: usize = 32;
+
+/// The groups that run on a node, counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupCounts {
+    /// Groups that run here.
+    pub running: usize,
+    /// Groups that this node leads.
+    pub led: usize,
+    /// Groups of which this node knows no leader.
+    pub without_leader: usize,
+}
+
+impl GroupHost {
+    /// Counts the groups that run here, for metrics: they have no series for each group.
+    /// [`Raft::metrics`] has those of one.
+    pub fn counts(&self) -> GroupCounts {
+        let mut counts = GroupCounts::default();
+        for group in self.running() {
+            let leader = group.leader();
+            counts.running += 1;
+            counts.led += usize::from(leader == Some(self.id()));
+            counts.without_leader += usize::from(leader.is_none());
+        }
+        counts
+    }
+
+    /// Spreads leaders evenly over the nodes: hands over the groups that another node should lead.
+    /// Call it on each node, for example some minutes after one has started.
+    ///
+    /// The voters of a group lead by turns, in the order of the group ids, so all nodes agree
+    /// without asking each other. Returns how many groups were handed over. A group stays if the
+    /// other node is down or lacks entries.
+    pub async fn balance_leaders(&self) -> usize {
+        let moved = self.for_all(|me, group| async move {
+            let membership = group.membership().await;
+            let voters: Vec<NodeId> = membership.voters().iter().copied().collect();
+            let turn = group.group().get() % voters.len().max(1) as u64;
+            let wanted = usize::try_from(turn).ok().and_then(|turn| voters.get(turn).copied());
+            let is_moving = group.leader() == Some(me) && wanted != Some(me);
+            is_moving && group.transfer_leadership(wanted).await.is_ok()
+        });
+        moved.await.into_iter().filter(|(_, has_moved)| *has_moved).count()
+    }
+
+    /// Hands all groups that this node leads to other members, before maintenance. Returns how many
+    /// it still leads. [`shutdown`](Self::shutdown) does the same first.
+    pub async fn release_leaders(&self) -> usize {
+        let kept = self.for_all(|me, group| async move {
+            group.leader() == Some(me) && group.transfer_leadership(None).await.is_err()
+        });
+        kept.await.into_iter().filter(|(_, is_kept)| *is_kept).count()
+    }
+
+    /// Replaces a node in all groups that run here and have it as a member, as
+    /// [`Raft::replace_member`] does for one. The new node has to run these groups already
+    /// ([`group`](Self::group)), without having created them.
+    ///
+    /// Returns the groups where it failed; the call can be repeated.
+    pub async fn replace_node(
+        &self,
+        old: NodeId,
+        new: NodeId,
+        address: impl Into<Bytes>,
+    ) -> Vec<(GroupId, ChangeError)> {
+        let address = address.into();
+        let replaced = self.for_all(|_, group| {
+            let address = address.clone();
+            async move {
+                if !group.membership().await.members().contains_key(&old) {
+                    return Ok(());
+                }
+                group.replace_member(old, new, address).await.map(drop)
+            }
+        });
+        let failed = |(group, result): (GroupId, Result<(), _>)| Some((group, result.err()?));
+        replaced.await.into_iter().filter_map(failed).collect()
+    }
+
+    /// Does something with every group, in the order of their ids, a few at a time.
+    async fn for_all<F, T>(&self, work: impl Fn(NodeId, Raft) -> F) -> Vec<(GroupId, T)>
+    where
+        F: Future<Output = T> + Send + 'static,
+        T: Send + 'static,
+    {
+        let (mut begun, mut results) = (JoinSet::new(), Vec::new());
+        for group in self.running() {
+            if begun.len() >= TOGETHER {
+                results.extend(begun.join_next().await.and_then(Result::ok));
+            }
+            let (id, doing) = (group.group(), work(self.id(), group));
+            begun.spawn(async move { (id, doing.await) });
+        }
+        while let Some(result) = begun.join_next().await {
+            results.extend(result.ok());
+        }
+        results.sort_by_key(|(id, _)| *id);
+        results
+    }
+}

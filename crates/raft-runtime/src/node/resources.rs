@@ -1,0 +1,220 @@
+//! What the groups of a node share: its identity, its connections, its disk and its threads.
+//!
+//! Read next: `host.rs`, the main loop of one group.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use raft_core::{GroupId, Identity, RaftNode, Time};
+use raft_net::{Inbox, InboxLimits, Transport};
+use raft_storage::{Applier, SnapshotManager, Storage};
+use tokio::runtime::Builder;
+use tokio::sync::{Notify, watch};
+
+use crate::clock::Clock;
+use crate::driver::apply::Application;
+use crate::driver::disk_thread::Disk;
+use crate::driver::executor::NodeRuntime;
+use crate::driver::group_loop::HostLoop;
+use crate::driver::registry::Groups;
+use crate::driver::running::{Running, Timeouts};
+use crate::driver::snapshot_thread::{GroupEvents, Jobs, Snapshots};
+use crate::error::{End, Halted, StartError};
+use crate::handle::raft::Raft;
+use crate::metrics::Metrics;
+use crate::node::builder::GroupSettings;
+use crate::shared::admission::Admission;
+use crate::shared::group_state::Shared;
+use crate::shared::input_queue::EventQueue;
+use crate::shared::pending::Tickets;
+use crate::telemetry::event_log::EventLog;
+use crate::telemetry::stages::{StageTimes, Stages};
+
+/// The owner of a disk, its snapshots, and the clock of the node.
+#[derive(Clone)]
+pub(crate) struct Opened {
+    pub(crate) identity: Identity,
+    pub(crate) manager: Arc<SnapshotManager>,
+    pub(crate) clock: Clock,
+}
+
+/// A group that was read from the disk.
+pub(crate) struct Recovered {
+    pub(crate) applier: Applier,
+    pub(crate) node: RaftNode,
+}
+
+/// What the groups of a node share.
+pub(crate) struct NodeParts {
+    pub(crate) opened: Opened,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) snapshots: Snapshots,
+    /// Of all groups together.
+    stages: StageTimes,
+    /// Runs slow commands. It has no other tasks, because a state machine may hang.
+    pool: NodeRuntime,
+}
+
+/// Threads for slow commands: a state machine that hangs keeps one of them.
+const APPLY_THREADS_MAX: usize = 64;
+
+impl NodeParts {
+    /// Starts the connections, then the threads.
+    pub(crate) fn start(
+        opened: Opened,
+        storage: Box<dyn Storage>,
+        transport: Arc<dyn Transport>,
+        groups: Arc<Groups>,
+        inbox: InboxLimits,
+        log_bytes_max: u64,
+    ) -> Result<(Self, NodeRuntime), StartError> {
+        let system = |error: io::Error| StartError::System(error.to_string());
+        let inbox = Inbox::new(inbox, Arc::clone(&groups) as _);
+        let network = NodeRuntime::new(transport.home()).map_err(system)?;
+        network.enter(|| transport.start(opened.identity, inbox)).map_err(StartError::Transport)?;
+        let (manager, clock, jobs) = (Arc::clone(&opened.manager), opened.clock, Jobs::new());
+        let (theirs, connections) = (Arc::clone(&groups), Arc::clone(&transport));
+        let kept = (Arc::clone(&manager), jobs.clone());
+        let disk = Disk::start(storage, theirs, connections, kept, clock, log_bytes_max)
+            .map_err(system)?;
+        let (theirs, connections) = (Arc::clone(&groups), Arc::clone(&transport));
+        let snapshots =
+            Snapshots::start((jobs, clock), manager, theirs, connections).map_err(system)?;
+        let mut pool = Builder::new_current_thread();
+        pool.thread_name("raft-apply").max_blocking_threads(APPLY_THREADS_MAX);
+        let pool = NodeRuntime::Own(Some(pool.build().map_err(system)?));
+        let (disk, stages) = (Arc::new(disk), StageTimes::default());
+        Ok((Self { opened, groups, transport, disk, snapshots, stages, pool }, network))
+    }
+
+    /// Makes a group ready to run. The receiver of its handle is told when it has ended.
+    pub(crate) fn group(
+        &self,
+        group: GroupEvents,
+        Recovered { applier, mut node }: Recovered,
+        settings: &GroupSettings,
+    ) -> (Raft, Box<HostLoop>, watch::Sender<Option<End>>) {
+        let (id, events) = (group.id, Arc::clone(&group.events));
+        let Opened { manager, clock, .. } = &self.opened;
+        let timeouts = Timeouts::of(&settings.config, settings.trace_one_in);
+        node.reserve_for(settings.uses_reserve);
+        let (shared, status) = share(&node, &applier, settings, self.stages.clone());
+        let disk = self.disk.of_group(id, Arc::clone(&events));
+        let (ended_sender, ended) = watch::channel(None);
+        let running = Arc::new(Running {
+            id: node.id(),
+            group: id,
+            application_version: settings.application_version,
+            events: Arc::clone(&events),
+            shared: Arc::clone(&shared),
+            metrics: Metrics {
+                shared: Arc::clone(&shared),
+                transport: Arc::clone(&self.transport),
+                storage: disk.stats(),
+                snapshots: Arc::clone(manager),
+                clock: *clock,
+            },
+            ended,
+            timeouts,
+        });
+        self.groups.started(id, &running);
+        let application = Application::new(
+            applier,
+            group,
+            Arc::clone(&shared),
+            *clock,
+            (Arc::clone(manager), self.snapshots.jobs.clone()),
+            (self.pool.handle().clone(), settings.config.limits.apply_backlog_bytes_max),
+        );
+        let host_loop = HostLoop {
+            group: id,
+            groups: Arc::clone(&self.groups),
+            stages: Stages::new(shared.stages.clone(), timeouts.sampling, &node),
+            node,
+            clock: *clock,
+            events,
+            shared,
+            transport: Arc::clone(&self.transport),
+            disk,
+            application,
+            snapshots: self.snapshots.jobs.clone(),
+            reads: BTreeMap::new(),
+            status,
+            status_at: Time::ZERO,
+            transfers: Vec::new(),
+            wanted_snapshots: Vec::new(),
+            logs_troubles: settings.logs_troubles,
+            heartbeat_interval: timeouts.retry_interval,
+            uses_reserve: settings.uses_reserve,
+            lost: Vec::new(),
+            panic: None,
+            _running: Arc::clone(&running),
+        };
+        (Raft::of(running, settings.operation_timeout), Box::new(host_loop), ended_sender)
+    }
+
+    /// Stops the threads, after the network and all groups.
+    pub(crate) fn stop(&self) {
+        self.disk.stop();
+        self.snapshots.stop();
+    }
+}
+
+/// Closes a group whose loop has ended. `stop` runs when it gets no messages any more, before its
+/// callers are answered.
+pub(crate) fn close_group(
+    mut group: Box<HostLoop>,
+    outcome: Result<(), Halted>,
+    stop: impl FnOnce(&HostLoop),
+) -> End {
+    let end = End::new(outcome, group.panic.as_deref());
+    let (node, id, reason) = (group.node.id(), group.group, &end.reason);
+    if end.outcome.is_ok() {
+        tracing::info!(%node, group = %id, "the node stopped as requested");
+    } else {
+        tracing::error!(%node, group = %id, reason, "the node stopped");
+    }
+    let left = group.events.close();
+    group.groups.remove(id);
+    stop(&group);
+    group.end(left, &end.reason);
+    end
+}
+
+fn share(
+    node: &RaftNode,
+    applier: &Applier,
+    settings: &GroupSettings,
+    stages: StageTimes,
+) -> (Arc<Shared>, watch::Sender<raft_core::Status>) {
+    let status = watch::Sender::new(node.status());
+    let shared = Shared {
+        tickets: Tickets::new(),
+        admission: Admission::of_group(
+            settings.admission_bytes_max,
+            settings.node_admission.clone(),
+        ),
+        applied: AtomicU64::new(applier.applied().index.get()),
+        applies: Notify::new(),
+        term: AtomicU64::new(node.state().current_term().get()),
+        leader: AtomicU64::new(0),
+        committed: AtomicU64::new(node.state().commit_index().get()),
+        session_limits: settings.session_limits,
+        status: status.subscribe(),
+        event_log: EventLog::default(),
+        stages,
+        late_heartbeats: AtomicU64::new(0),
+        refusal: std::sync::Mutex::default(),
+        troubles: std::sync::Mutex::new(node.troubles()),
+    };
+    (Arc::new(shared), status)
+}
+
+/// A queue for the events of a group.
+pub(crate) fn events_of(id: GroupId) -> GroupEvents {
+    GroupEvents { id, events: Arc::new(EventQueue::new()) }
+}

@@ -1,0 +1,94 @@
+//! The input of the host loop: events from handles, the transport and the other threads.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use raft_core::{
+    Applied, Captured, ChangeRequest, EntryId, FatalError, Fetched, Loaded, NodeId, Payload,
+    Persisted, ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
+};
+use raft_net::TransportEvent;
+use raft_storage::{Query, StorageError};
+use tokio::sync::oneshot;
+
+use crate::error::TransferError;
+
+/// An input of the host loop.
+#[derive(Debug)]
+pub(crate) enum HostEvent {
+    Arrived(Box<TransportEvent>),
+    Read {
+        ticket: Ticket,
+        query: Query,
+        consistency: ReadMode,
+    },
+    StaleRead {
+        ticket: Ticket,
+        query: Query,
+    },
+    Forget(Ticket),
+    Change {
+        request: ChangeRequest,
+        ticket: Ticket,
+    },
+    Transfer {
+        to: Option<NodeId>,
+        answer: TransferAnswer,
+    },
+    /// With the time at which the write was durable.
+    Persisted(Persisted, Time),
+    Loaded(Loaded),
+    /// With the time at which the entries were applied.
+    Applied(Applied, Time),
+    Captured(Box<Captured>),
+    Fetched(Box<Fetched>),
+    Snapshot(SnapshotAnswer),
+    /// The log of this group has to get as short as possible.
+    Compact,
+    Inspect(Inspect),
+    Status(oneshot::Sender<Status>),
+    /// The disk got full (`false`), or has enough space again (`true`).
+    DiskRoom(bool),
+    /// The reserve of a full disk is used up (`false`), or there again (`true`).
+    DiskReserve(bool),
+    /// The application wants this node not to lead (`true`), or allows it again (`false`).
+    AvoidLeading(bool),
+    DiskFailed(Arc<StorageError>),
+    Halted(FatalError),
+    /// The name of the thread and the message of its panic.
+    Panicked(&'static str, String),
+    Stop,
+}
+
+/// A proposal on its way to the host loop.
+#[derive(Debug)]
+pub(crate) struct Proposal {
+    pub(crate) payload: Payload,
+    pub(crate) ticket: Ticket,
+    /// When the caller made the request.
+    pub(crate) asked: Time,
+    /// Refuses the proposal unless this node is the leader in this term.
+    pub(crate) only_in: Option<Term>,
+}
+
+/// Receives the result of a leadership transfer.
+pub(crate) type TransferAnswer = oneshot::Sender<Result<NodeId, TransferError>>;
+
+/// Receives the result of a snapshot.
+pub(crate) type SnapshotAnswer = oneshot::Sender<Result<SnapshotMeta, SnapshotError>>;
+
+/// Runs on the apply thread, with the id of the last applied entry.
+pub(crate) struct Inspect(pub(crate) Box<dyn FnOnce(EntryId) + Send>);
+
+impl std::fmt::Debug for Inspect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inspect")
+    }
+}
+
+/// The message of a panic.
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic without a message").to_owned()
+}

@@ -1,0 +1,526 @@
+//! The queue of a group's main loop.
+//!
+//! A turn of the loop costs more than most events do, so events that bring nothing about by
+//! themselves wait for others:
+//!
+//! * Receipts and acknowledgements, until there are as many as a commit needs
+//!   ([`RaftNode::answers_awaited`](raft_core::RaftNode::answers_awaited)).
+//! * Proposals, also those that followers forwarded, while the node writes: they go into its next
+//!   write, and into one message. The other members are writing, too. Once those are done, a slow
+//!   disk of this node holds up nothing.
+//! * Proposals, until the callers of those before them have their answers. Callers that propose
+//!   again at once then share one sync, where two halves of them would take turns.
+//! * What only frees memory.
+//!
+//! The loop takes all of them with the next urgent event, and all but proposals when a timer of the
+//! core is due: that is never later than the next heartbeat.
+//!
+//! Proposals have a lock of their own: the loop takes it once a turn, and the other one a dozen
+//! times. They are handled before the events that are taken with them, so no request of a caller
+//! overtakes its proposal.
+//!
+//! The queue is unbounded; the producers limit their events (admission, inbox permits, limits of
+//! the core).
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use raft_core::{AppendResult, Body};
+use raft_net::TransportEvent;
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use crate::shared::input::{HostEvent, Proposal};
+
+/// The events of a group, which its main loop takes.
+#[derive(Debug)]
+pub(crate) struct EventQueue {
+    inner: Mutex<Inner>,
+    proposals: Mutex<Proposals>,
+    callers: Callers,
+}
+
+/// The number of callers whose proposals the leader took, and which do not have their result yet.
+/// Only the time of a turn depends on it, so it may be wrong for a while.
+#[derive(Debug)]
+#[repr(align(64))]
+struct Callers(AtomicUsize);
+
+/// What a caller sends to the main loop, and waits for.
+pub(crate) trait Request {
+    const IS_PROPOSAL: bool;
+
+    /// Returns `false` and drops it if the queue is closed.
+    fn send(self, queue: &EventQueue) -> bool;
+}
+
+impl Request for HostEvent {
+    const IS_PROPOSAL: bool = false;
+
+    fn send(self, queue: &EventQueue) -> bool {
+        queue.push(self)
+    }
+}
+
+impl Request for Proposal {
+    const IS_PROPOSAL: bool = true;
+
+    fn send(self, queue: &EventQueue) -> bool {
+        queue.propose(self)
+    }
+}
+
+/// What the main loop takes for one turn.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    pub(crate) proposals: Vec<Proposal>,
+    pub(crate) events: Vec<HostEvent>,
+    /// Whether the next proposals wait for the callers of these.
+    pub(crate) is_awaited: bool,
+}
+
+/// Aligned, so that callers share no cache line with the main loop.
+#[derive(Debug)]
+#[repr(align(64))]
+struct Proposals {
+    waiting: Vec<Proposal>,
+    /// Their cost, in bytes.
+    bytes: u64,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "different threads set them independently")]
+struct Inner {
+    events: Vec<HostEvent>,
+    interest: Interest,
+    /// Whether one of the events does not wait.
+    is_urgent: bool,
+    /// Receipts and acknowledgements among them.
+    answers: usize,
+    /// The cost of the proposals when it last passed zero or [`HELD_BYTES_MAX`].
+    proposed_bytes: u64,
+    /// Proposals that followers forwarded, and their size in bytes.
+    forwarded: Vec<HostEvent>,
+    forwarded_bytes: u64,
+    is_writing: bool,
+    /// Whether proposals wait until [`Callers`] is zero.
+    has_callers: bool,
+    /// The loop, while it waits.
+    task: Option<Waker>,
+    is_closed: bool,
+}
+
+/// Which events the main loop handles at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Interest {
+    /// So many receipts and acknowledgements.
+    pub(crate) answers: usize,
+    /// Whether proposals wait for the end of a write.
+    pub(crate) awaits_write: bool,
+    /// Whether proposals wait for the callers of earlier ones.
+    pub(crate) awaits_callers: bool,
+    /// Whether the next event is urgent, whatever it is.
+    pub(crate) is_any_urgent: bool,
+}
+
+/// More proposals do not wait: to handle them takes as long as a sync, so that two rounds which
+/// overlap are faster than one.
+const HELD_BYTES_MAX: u64 = 128 << 10;
+
+/// Whether an event waits for others.
+enum Urgency {
+    Now,
+    Answer,
+    Forwarded(u64),
+    Later,
+}
+
+impl EventQueue {
+    pub(crate) const fn new() -> Self {
+        let interest = Interest {
+            answers: 1,
+            awaits_write: false,
+            awaits_callers: false,
+            is_any_urgent: true,
+        };
+        let inner = Inner {
+            events: Vec::new(),
+            interest,
+            is_urgent: false,
+            answers: 0,
+            proposed_bytes: 0,
+            forwarded: Vec::new(),
+            forwarded_bytes: 0,
+            is_writing: false,
+            has_callers: false,
+            task: None,
+            is_closed: false,
+        };
+        let proposals = Proposals { waiting: Vec::new(), bytes: 0, is_closed: false };
+        let callers = Callers(AtomicUsize::new(0));
+        Self { inner: Mutex::new(inner), proposals: Mutex::new(proposals), callers }
+    }
+
+    /// Adds a proposal. Returns `false` and drops it if the queue is closed.
+    fn propose(&self, proposal: Proposal) -> bool {
+        let mut proposals = locked(&self.proposals);
+        if proposals.is_closed {
+            return false;
+        }
+        let (before, after) = (proposals.bytes, proposals.bytes + proposal.payload.cost());
+        proposals.bytes = after;
+        proposals.waiting.push(proposal);
+        drop(proposals);
+        if before == 0 || (before..after).contains(&HELD_BYTES_MAX) {
+            let mut inner = self.lock();
+            inner.proposed_bytes = inner.proposed_bytes.max(after);
+            wake(inner);
+        }
+        true
+    }
+
+    /// The caller of a proposal has its result, or waits no longer.
+    pub(crate) fn caller_left(&self) {
+        let less = |callers: usize| callers.checked_sub(1);
+        if self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) == Ok(1) {
+            let mut inner = self.lock();
+            inner.has_callers = false;
+            wake(inner);
+        }
+    }
+
+    /// Proposals wait no longer for the callers that there are now.
+    pub(crate) fn forget_callers(&self) {
+        self.callers.0.store(0, Ordering::Relaxed);
+        self.lock().has_callers = false;
+    }
+
+    /// Adds an event. Returns `false` and drops it if the queue is closed.
+    pub(crate) fn push(&self, event: HostEvent) -> bool {
+        self.extend([event])
+    }
+
+    /// Like `push`, for several events.
+    pub(crate) fn extend(&self, events: impl IntoIterator<Item = HostEvent>) -> bool {
+        let mut inner = self.lock();
+        if inner.is_closed {
+            return false;
+        }
+        events.into_iter().for_each(|event| inner.add(event));
+        wake(inner);
+        true
+    }
+
+    /// The loop takes the events that are here without waiting for others.
+    pub(crate) fn hurry(&self) {
+        let mut inner = self.lock();
+        inner.is_urgent = true;
+        wake(inner);
+    }
+
+    /// A write of the group begins.
+    pub(crate) fn begin_write(&self) {
+        self.lock().is_writing = true;
+    }
+
+    /// A write of the group has ended, with this receipt.
+    pub(crate) fn end_write(&self, receipt: HostEvent) {
+        let mut inner = self.lock();
+        inner.is_writing = false;
+        if !inner.is_closed {
+            inner.add(receipt);
+        }
+        wake(inner);
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        self.lock().is_writing
+    }
+
+    /// Closes the queue, drops its events and returns the remaining proposals.
+    pub(crate) fn close(&self) -> Vec<Proposal> {
+        let mut inner = self.lock();
+        inner.is_closed = true;
+        let events = [std::mem::take(&mut inner.events), std::mem::take(&mut inner.forwarded)];
+        drop(inner);
+        drop(events);
+        let mut proposals = locked(&self.proposals);
+        proposals.is_closed = true;
+        std::mem::take(&mut proposals.waiting)
+    }
+
+    /// Moves everything into the empty batch `taken`, after at most `wait_max`. Always yields once,
+    /// so that other tasks on the thread run first and their events are included.
+    pub(crate) async fn take(&self, interest: Interest, taken: &mut Batch, wait_max: Duration) {
+        if wait_max.is_zero() || self.lock().set(interest).has_work() {
+            yield_now().await;
+        } else {
+            // After the timeout there may be no event.
+            let _ = timeout(wait_max, poll_fn(|context| self.poll_work(context))).await;
+        }
+        let mut inner = self.lock();
+        std::mem::swap(&mut inner.events, &mut taken.events);
+        let takes_proposals = inner.is_urgent || inner.has_due_proposals();
+        (inner.is_urgent, inner.answers, taken.is_awaited) = (false, 0, false);
+        drop(inner);
+        // The core cannot forget a proposal that it does not have yet.
+        if takes_proposals || taken.events.iter().any(|it| matches!(it, HostEvent::Forget(_))) {
+            self.take_proposals(taken);
+        }
+    }
+
+    /// Adds all proposals to a batch, also those that would wait.
+    pub(crate) fn take_proposals(&self, taken: &mut Batch) {
+        let mut inner = self.lock();
+        (inner.proposed_bytes, inner.forwarded_bytes) = (0, 0);
+        taken.events.append(&mut inner.forwarded);
+        let mut proposals = locked(&self.proposals);
+        let count = proposals.waiting.len();
+        if taken.proposals.is_empty() {
+            std::mem::swap(&mut proposals.waiting, &mut taken.proposals);
+        }
+        taken.proposals.append(&mut proposals.waiting);
+        proposals.bytes = 0;
+        drop(proposals);
+        if inner.interest.awaits_callers && count > 0 {
+            // A single caller meets no other, and is spared the timer.
+            inner.has_callers = self.callers.0.fetch_add(count, Ordering::Relaxed) + count > 1;
+            taken.is_awaited = inner.has_callers;
+        }
+    }
+
+    fn poll_work(&self, context: &Context<'_>) -> Poll<()> {
+        let mut inner = self.lock();
+        if inner.has_work() {
+            return Poll::Ready(());
+        }
+        inner.task = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        locked(&self.inner)
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Only `Vec::push` can panic under the locks, which leaves valid items.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Inner {
+    const fn set(&mut self, interest: Interest) -> &Self {
+        self.interest = interest;
+        self
+    }
+
+    fn add(&mut self, event: HostEvent) {
+        match urgency(&event) {
+            Urgency::Now => self.is_urgent = true,
+            Urgency::Answer => self.answers += 1,
+            Urgency::Forwarded(bytes) => {
+                self.forwarded_bytes += bytes;
+                return self.forwarded.push(event);
+            }
+            Urgency::Later => {}
+        }
+        self.events.push(event);
+    }
+
+    const fn has_work(&self) -> bool {
+        self.is_urgent
+            || self.answers >= self.interest.answers
+            || self.has_due_proposals()
+            || self.interest.is_any_urgent && !self.events.is_empty()
+    }
+
+    const fn has_due_proposals(&self) -> bool {
+        let Interest { awaits_write, awaits_callers, .. } = self.interest;
+        let are_held = self.is_writing && awaits_write || self.has_callers && awaits_callers;
+        self.proposed_bytes + self.forwarded_bytes > if are_held { HELD_BYTES_MAX } else { 0 }
+    }
+}
+
+fn wake(mut inner: MutexGuard<'_, Inner>) {
+    let task = if inner.has_work() { inner.task.take() } else { None };
+    drop(inner);
+    if let Some(task) = task {
+        task.wake();
+    }
+}
+
+fn urgency(event: &HostEvent) -> Urgency {
+    if let HostEvent::Arrived(arrival) = event
+        && let TransportEvent::Message { envelope, room } = &**arrival
+    {
+        let body = &envelope.message.body;
+        if matches!(body, Body::Propose(_)) {
+            return Urgency::Forwarded(room.bytes().max(1));
+        }
+        // All that a rejection says is urgent.
+        let is_acknowledgement = matches!(body, Body::AppendEntriesResponse(response)
+            if matches!(response.result, AppendResult::Matched { .. }));
+        if is_acknowledgement { Urgency::Answer } else { Urgency::Now }
+    } else if matches!(event, HostEvent::Persisted(..)) {
+        Urgency::Answer
+    } else if matches!(event, HostEvent::Forget(_) | HostEvent::Applied(..)) {
+        Urgency::Later
+    } else {
+        Urgency::Now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use raft_core::{
+        Envelope, Epoch, GroupId, Incarnation, Message, NodeId, Payload, Peer, Propose, Term,
+        Ticket, Time,
+    };
+    use raft_net::{Inbox, InboxLimits};
+
+    use super::*;
+    use crate::driver::registry::Groups;
+
+    const LEADER: Interest =
+        Interest { answers: 2, awaits_write: true, awaits_callers: false, is_any_urgent: false };
+
+    fn proposal(bytes: usize) -> Proposal {
+        let payload = Payload::command(vec![0; bytes]);
+        Proposal { payload, ticket: Ticket::new(1), asked: Time::ZERO, only_in: None }
+    }
+
+    fn forget() -> HostEvent {
+        HostEvent::Forget(Ticket::new(1))
+    }
+
+    /// How many events a loop with this interest takes now; `None` if it waits.
+    fn taken(queue: &EventQueue, interest: Interest) -> Option<usize> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            let mut taken = Batch::default();
+            let is_over = {
+                let mut taking = pin!(queue.take(interest, &mut taken, Duration::from_hours(1)));
+                tokio::select! {
+                    biased;
+                    () = &mut taking => true,
+                    () = async { for _ in 0..3 { yield_now().await } } => false,
+                }
+            };
+            is_over.then_some(taken.events.len() + taken.proposals.len())
+        })
+    }
+
+    /// Proposals that come while a node writes are taken together when the write has ended, and
+    /// earlier only if they are large.
+    #[test]
+    fn proposals_wait_for_the_end_of_a_write() {
+        let queue = EventQueue::new();
+        queue.begin_write();
+        assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
+        assert_eq!(taken(&queue, LEADER), None);
+        queue.end_write(forget());
+        assert_eq!(taken(&queue, LEADER), Some(3));
+
+        queue.begin_write();
+        queue.propose(proposal(70 << 10));
+        assert_eq!(taken(&queue, LEADER), None);
+        queue.propose(proposal(70 << 10));
+        assert_eq!(taken(&queue, LEADER), Some(2));
+    }
+
+    /// What followers forward during a write costs the leader one turn and one message to each.
+    #[test]
+    fn forwarded_proposals_wait_for_the_end_of_a_write() {
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Groups::default()));
+        let forwarded = |serial| {
+            let [node, to] = [2, 1].map(|id| NodeId::new(id).unwrap());
+            let from = Peer { node, incarnation: Incarnation::new(1) };
+            let body = Body::Propose(Propose { boot: 1, serial, payloads: Vec::new() });
+            let message = Message { from, to, term: Term::new(1), epoch: Epoch::ZERO, body };
+            let arrival = inbox.admit(Envelope { group: GroupId::ZERO, message }, 100);
+            HostEvent::Arrived(Box::new(arrival))
+        };
+        let queue = EventQueue::new();
+        queue.push(forwarded(1));
+        assert_eq!(taken(&queue, LEADER), Some(1));
+        queue.begin_write();
+        queue.extend([forwarded(2), forwarded(3)]);
+        assert_eq!(taken(&queue, LEADER), None);
+        queue.end_write(forget());
+        assert_eq!(taken(&queue, LEADER), Some(3));
+
+        queue.begin_write();
+        queue.push(forwarded(4));
+        let all_is_committed = Interest { awaits_write: false, ..LEADER };
+        assert_eq!(taken(&queue, all_is_committed), Some(1), "the others need not wait for it");
+    }
+
+    /// Proposals wait until the last caller of earlier ones has left, or the loop gives up on them.
+    #[test]
+    fn proposals_wait_for_the_callers_before_them() {
+        let (queue, patient) = (EventQueue::new(), Interest { awaits_callers: true, ..LEADER });
+        assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
+        assert_eq!(taken(&queue, patient), Some(2));
+        queue.caller_left();
+        queue.propose(proposal(10));
+        assert_eq!(taken(&queue, patient), None);
+        let timer_only = taken(&queue, Interest { answers: 0, ..patient });
+        assert_eq!(timer_only, Some(0), "a turn for something else leaves them");
+        queue.caller_left();
+        queue.propose(proposal(10));
+        assert_eq!(taken(&queue, patient), Some(2));
+
+        queue.propose(proposal(10));
+        assert_eq!(taken(&queue, patient), None);
+        queue.forget_callers();
+        assert_eq!(taken(&queue, patient), Some(1));
+        queue.propose(proposal(10));
+        assert_eq!(taken(&queue, patient), Some(1), "a single caller is not waited for");
+    }
+
+    /// A request to stop, or to forget a proposal, does not overtake one that waits.
+    #[test]
+    fn requests_of_callers_take_waiting_proposals_along() {
+        let queue = EventQueue::new();
+        queue.begin_write();
+        queue.propose(proposal(10));
+        queue.push(HostEvent::Stop);
+        assert_eq!(taken(&queue, LEADER), Some(2));
+        queue.propose(proposal(10));
+        queue.push(forget());
+        assert_eq!(taken(&queue, Interest { is_any_urgent: true, ..LEADER }), Some(2));
+    }
+
+    /// What only frees memory is taken with the next event, unless the loop waits for it.
+    #[test]
+    fn quiet_events_wait_for_an_urgent_one() {
+        let queue = EventQueue::new();
+        queue.push(forget());
+        assert_eq!(taken(&queue, LEADER), None);
+        assert_eq!(taken(&queue, Interest { is_any_urgent: true, ..LEADER }), Some(1));
+        queue.push(forget());
+        queue.push(HostEvent::Stop);
+        assert_eq!(taken(&queue, LEADER), Some(2));
+        queue.push(forget());
+        queue.hurry();
+        assert_eq!(taken(&queue, LEADER), Some(1));
+    }
+
+    /// A closed queue takes nothing, and returns the proposals that were left in it.
+    #[test]
+    fn a_closed_queue_takes_nothing() {
+        let queue = EventQueue::new();
+        assert!(queue.push(forget()) && queue.propose(proposal(10)));
+        assert_eq!(queue.close().len(), 1);
+        assert!(!queue.push(forget()) && !queue.propose(proposal(10)));
+        queue.end_write(forget());
+        assert!(queue.lock().events.is_empty() && queue.close().is_empty());
+    }
+}

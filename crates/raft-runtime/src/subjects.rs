@@ -1,0 +1,111 @@
+//! The public names that a first program does not need, in modules by subject.
+//!
+//! No module is called `metrics` or `config`: a program that imports `raft_runtime::*` and uses the
+//! crate of that name would not compile.
+
+/// What a state machine and its clients use beyond [`State`](crate::State): snapshots, requests of
+/// sessions, and the check of types before a release.
+pub mod application {
+    pub use raft_core::{
+        EntryId, InMemoryStateMachine, Index, SessionTag, SnapshotCursor, SnapshotItems,
+        SnapshotMeta, SnapshotSource, Term,
+    };
+
+    pub use crate::handle::session::Request;
+    #[cfg(feature = "serde")]
+    pub use crate::typed::{compatibility::check_types, state::TypedStateMachine};
+}
+
+/// The members of a group, their changes, and the nodes that run groups.
+pub mod cluster {
+    pub use raft_core::{
+        Change, ChangeRequest, ClusterId, History, HistoryId, Identity, Incarnation, Member,
+        Membership, Peer, Promotion, RemovalKind,
+    };
+
+    pub use crate::node::builder::Host;
+    pub use crate::node::group_host::GroupBuilder;
+    pub use crate::node::placement::GroupCounts;
+}
+
+/// The errors of operations other than starts, reads and writes, and the causes that errors carry.
+pub mod errors {
+    pub use raft_core::{
+        ChangeError as ChangeRefusal, ConfigError, FatalError, SessionError, SnapshotError,
+        TransferError as TransferRefusal,
+    };
+
+    pub use crate::error::{ChangeError, Halted, TransferError};
+}
+
+/// The status, the events and the metrics of a node.
+pub mod monitoring {
+    pub use raft_core::{
+        Counters, ElectionCause, Extent, ProgressMode, ProgressStatus, RoleCause, RoleName, Status,
+        Trouble, Usage,
+    };
+    pub use raft_net::{NetStats, PeerStats, RoundTrips};
+    pub use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats};
+
+    pub use crate::handle::events::{Events, EventsError};
+    pub use crate::metrics::Metrics;
+    pub use crate::metrics::families::{Family, FamilyKind, Sample};
+    pub use crate::telemetry::event_log::{EVENTS_MAX, Event, EventRecord};
+    pub use crate::telemetry::histogram::DurationStats;
+    pub use crate::telemetry::traces::{Stage, TraceId};
+}
+
+/// The connections between nodes: their settings, TLS, and the reasons why a peer is refused.
+pub mod network {
+    #[cfg(feature = "tls")]
+    pub use raft_net::{
+        CertificateName, Keyring, KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion,
+        Trust,
+    };
+    pub use raft_net::{
+        InboxLimits, LoopbackTransport, NetError, ProbeError, Protection, Refusal, RefusalCode,
+        TcpConfig, Transport, UnknownPeerPolicy, connect, probe, resolve, wanted_node,
+        wanted_node_at_any,
+    };
+}
+
+/// The parts of a [`RaftConfig`](crate::RaftConfig): limits, snapshots and the drift of clocks.
+pub mod options {
+    pub use raft_core::{ClockBound, Limits, SessionLimits, SnapshotPolicy};
+}
+
+/// The log and the snapshots on disk, and new groups from a backup or a surviving node.
+pub mod persistence {
+    pub use raft_core::Restored;
+    pub use raft_storage::disk::{Disk, DiskLock, RealDisk};
+    pub use raft_storage::{
+        Corruption, FileOptions, NewestSnapshot, RecoveryReport, RefoundError, Refounded,
+        SnapshotCompression, SnapshotManager, Storage, StorageError, SyncMode, inspect,
+    };
+
+    pub use crate::node::open::{bootstrap, force_new_cluster};
+}
+
+/// The names of earlier versions, for programs that use them.
+pub mod earlier_names {
+    #[expect(deprecated, reason = "programs use the earlier names")]
+    pub use raft_core::{Departure, Fill, Halt};
+    /// Earlier name of [`UnknownPeerPolicy`](crate::UnknownPeerPolicy).
+    #[doc(no_inline)]
+    pub use raft_net::UnknownPeerPolicy as Strangers;
+
+    #[expect(deprecated, reason = "programs use the earlier names")]
+    pub use crate::node::open::{found, refound};
+    /// Earlier name of [`Event`](crate::Event).
+    #[doc(no_inline)]
+    pub use crate::telemetry::event_log::Event as Happening;
+
+    /// Earlier name of [`EventRecord`](crate::EventRecord).
+    #[deprecated(note = "use `EventRecord`")]
+    pub type Happened = crate::telemetry::event_log::EventRecord;
+
+    /// Earlier name of [`TypedStateMachine`](crate::TypedStateMachine).
+    #[cfg(feature = "serde")]
+    #[deprecated(note = "use `TypedStateMachine`")]
+    pub type Typed<S> = crate::typed::state::TypedStateMachine<S>;
+}

@@ -1,0 +1,6 @@
+//! What a running group records about itself: its events, and the time that proposals take.
+
+pub(crate) mod event_log;
+pub(crate) mod histogram;
+pub(crate) mod stages;
+pub(crate) mod traces;

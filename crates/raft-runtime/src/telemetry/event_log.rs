@@ -1,0 +1,200 @@
+//! The event log of a node, for operators: changes of role with their causes, membership,
+//! snapshots, connections and disk problems.
+//!
+//! * The last [`EVENTS_MAX`] events are kept, so a new subscriber sees the recent history.
+//! * The node never waits for a subscriber. A slow one loses the oldest events and gets their
+//!   number.
+//! * The wall-clock time is for display only.
+//!
+//! Read next: `host.rs`, which records events; [`Raft::events`](crate::Raft::events), the
+//! subscription.
+
+use std::collections::VecDeque;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use raft_core::{
+    Body, EntryId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
+};
+use tokio::sync::watch;
+
+/// Number of events that are kept: some days of a healthy cluster, some minutes of a failing one.
+pub const EVENTS_MAX: usize = 256;
+
+/// An event of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// The role, the term or the known leader changed.
+    RoleChanged {
+        /// The current term.
+        term: Term,
+        /// The new role.
+        role: RoleName,
+        /// The leader of the term, if known.
+        leader: Option<NodeId>,
+        /// The cause of the change.
+        cause: RoleCause,
+    },
+    /// This node uses a new membership. Its entry may not be committed yet (§6).
+    MembershipChanged {
+        /// The membership, with the id of its entry.
+        membership: Membership,
+    },
+    /// This leader started to transfer leadership (thesis §3.10).
+    TransferBegun {
+        /// The node that is to become leader.
+        to: NodeId,
+    },
+    /// The transfer of leadership timed out: this node remains leader.
+    TransferFailed {
+        /// The node that did not take over.
+        to: NodeId,
+    },
+    /// A connection to a peer was established.
+    PeerConnected {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// The connection to a peer was lost.
+    PeerLost {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// A peer refuses the connections of this node.
+    Refused {
+        /// The peer.
+        by: NodeId,
+        /// The reason, and the remedy.
+        reason: String,
+    },
+    /// This node took a snapshot, which is durable.
+    SnapshotTaken {
+        /// The last entry it covers.
+        last_included: EntryId,
+    },
+    /// This node could not take a snapshot. It will retry.
+    SnapshotFailed,
+    /// This leader offers its snapshot to a peer that needs entries which are no longer in the log
+    /// (§7).
+    SnapshotOffered {
+        /// The peer.
+        to: NodeId,
+        /// The last entry it covers.
+        last_included: EntryId,
+    },
+    /// This node started to fetch a snapshot from a peer.
+    SnapshotFetched {
+        /// The peer that sends it.
+        from: NodeId,
+        /// The last entry it covers.
+        last_included: EntryId,
+    },
+    /// The state machine was restored from a snapshot of a peer.
+    SnapshotInstalled {
+        /// The last entry it covers.
+        last_included: EntryId,
+    },
+    /// This leader stepped down, because a disk write was pending for longer than the election
+    /// timeout.
+    DiskStalled,
+    /// The disk is nearly full: proposals are refused.
+    DiskFull,
+    /// The disk has enough free space again.
+    DiskHasRoom,
+    /// The node has found a new [trouble](crate::Raft::troubles).
+    Trouble(Trouble),
+    /// The node stopped. This is the last event.
+    Stopped {
+        /// The reason, with all causes.
+        reason: String,
+    },
+}
+
+/// An event with its sequence number and timestamp.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventRecord {
+    /// Sequence number, from zero at the start of the node.
+    pub number: u64,
+    /// Wall-clock time of the node, for display: it can jump.
+    pub at: SystemTime,
+    /// The event.
+    pub what: Event,
+}
+
+/// The newest events of a node.
+#[derive(Debug, Default)]
+pub(crate) struct EventLog {
+    kept: Mutex<VecDeque<EventRecord>>,
+    pub(crate) count: watch::Sender<u64>,
+}
+
+impl EventLog {
+    /// All events that are kept, oldest first.
+    pub(crate) fn kept(&self) -> Vec<EventRecord> {
+        self.lock().iter().cloned().collect()
+    }
+
+    pub(crate) fn record(&self, what: Event) {
+        self.add(&mut self.lock(), what);
+    }
+
+    /// Records an event unless the same one is still kept: for messages that are repeated until a
+    /// peer responds.
+    pub(crate) fn record_once(&self, what: Event) {
+        let mut kept = self.lock();
+        if kept.iter().all(|told| told.what != what) {
+            self.add(&mut kept, what);
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "shown to people; it decides nothing")]
+    fn add(&self, kept: &mut VecDeque<EventRecord>, what: Event) {
+        let number = *self.count.borrow();
+        if kept.len() == EVENTS_MAX {
+            kept.pop_front();
+        }
+        kept.push_back(EventRecord { number, at: SystemTime::now(), what });
+        self.count.send_replace(number + 1);
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, VecDeque<EventRecord>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The event for a message that offers a snapshot.
+pub(crate) fn offered(message: &Message) -> Option<Event> {
+    let Body::InstallSnapshot(offer) = &message.body else { return None };
+    let last_included = offer.snapshot.last_included;
+    Some(Event::SnapshotOffered { to: message.to, last_included })
+}
+
+/// The event for a notice of the core; `None` for notices about a single request or message.
+pub(crate) fn of_notice(notice: &Notice) -> Option<Event> {
+    Some(match notice {
+        Notice::RoleChanged { term, role, leader, cause } => {
+            Event::RoleChanged { term: *term, role: *role, leader: *leader, cause: *cause }
+        }
+        Notice::MembershipChanged { membership } => {
+            Event::MembershipChanged { membership: membership.clone() }
+        }
+        Notice::TransferFailed { to } => Event::TransferFailed { to: *to },
+        Notice::DiskStalled => Event::DiskStalled,
+        Notice::SnapshotTaken { snapshot } => {
+            Event::SnapshotTaken { last_included: snapshot.last_included }
+        }
+        Notice::SnapshotFailed => Event::SnapshotFailed,
+        // Reported to the caller, or only logged.
+        Notice::ReadReady { .. }
+        | Notice::ReadFailed { .. }
+        | Notice::Dropped { .. }
+        | Notice::Refused { .. }
+        | Notice::MembershipCommitted { .. }
+        | Notice::RosterChanged
+        | Notice::EntryRepaired { .. }
+        | Notice::PeerRefused { .. }
+        | Notice::Violation(_) => return None,
+    })
+}

@@ -1,0 +1,8 @@
+//! The API for a state with Rust types instead of bytes, and the check that the types of a program
+//! can read the data that it finds.
+
+pub(crate) mod compatibility;
+pub(crate) mod replicated;
+pub(crate) mod schema;
+pub(crate) mod state;
+pub(crate) mod state_lock;

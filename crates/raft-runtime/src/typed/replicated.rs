@@ -1,0 +1,232 @@
+//! `Replicated`: the typed handle of a node.
+//!
+//! Read next: `session.rs`, which makes every command take effect once.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_core::{SessionError, Term};
+use tokio::sync::Mutex;
+use tokio::time::timeout_at;
+
+use crate::error::{ReadError, StartError, WriteError};
+use crate::handle::raft::{Consistency, Raft};
+use crate::handle::session::Session;
+use crate::node::builder::Builder;
+use crate::node::group_host::GroupBuilder;
+use crate::typed::compatibility::{compare_group_types, compare_types};
+use crate::typed::state::{State, TypedStateMachine, decode};
+
+/// A handle on a [`State`] that is replicated to every node of a group. Cheap to clone.
+///
+/// Each proposal takes effect at most once: it is retried when the leader changes, in a [`Session`]
+/// that this handle manages.
+///
+/// ```
+/// use std::collections::BTreeMap;
+/// use raft_runtime::{Consistency, Loopback, MemoryStorage, Raft, RaftConfig, State};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Clone, Default, Serialize, Deserialize)]
+/// struct Ages(BTreeMap<String, u8>);
+///
+/// impl State for Ages {
+///     type Command = (String, u8);
+///     type Answer = Option<u8>;
+///     fn apply(&mut self, (name, age): (String, u8)) -> Option<u8> {
+///         self.0.insert(name, age)
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let ages = Raft::builder(RaftConfig::new(1, vec![]))
+///     .storage(MemoryStorage::new())
+///     .transport(Loopback::network().join())
+///     .replicate(Ages::default())?;
+/// ages.propose(("Ada".into(), 36)).await?;
+/// let age = ages.read(Consistency::Linearizable, |ages| ages.0.get("Ada").copied()).await?;
+/// assert_eq!(age, Some(36));
+/// ages.raft().shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Replicated<S> {
+    raft: Raft,
+    state: TypedStateMachine<S>,
+    /// Opened by the first proposal, and shared by all clones.
+    session: Arc<Mutex<Option<Session>>>,
+}
+
+impl<S> fmt::Debug for Replicated<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replicated").field("raft", &self.raft).finish_non_exhaustive()
+    }
+}
+
+impl Builder {
+    /// Builds a node with `state` as its state machine and runs it in the background. The initial
+    /// state must be the same on every node.
+    ///
+    /// # Errors
+    ///
+    /// As [`start`](Self::start), and [`StartError::Types`] if the stored data was written by a
+    /// program with an incompatible `S` or `S::Command`.
+    pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
+        self.compare_types = Some(compare_types::<S>);
+        let state = TypedStateMachine::new(state);
+        let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;
+        Ok(Replicated { raft, state, session: Arc::default() })
+    }
+}
+
+impl GroupBuilder {
+    /// Starts the group with `state` as its state machine. The initial state must be the same on
+    /// every member.
+    ///
+    /// # Errors
+    ///
+    /// As [`start`](Self::start), and [`StartError::Types`] if the stored data of the group was
+    /// written by a program with an incompatible `S` or `S::Command`.
+    pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
+        self.compare_types = Some(compare_group_types::<S>);
+        let state = TypedStateMachine::new(state);
+        let raft = self.state_machine(state.clone()).start()?;
+        Ok(Replicated { raft, state, session: Arc::default() })
+    }
+}
+
+/// Attempts to send a command if its session has ended.
+const SESSIONS_TRIED_MAX: usize = 3;
+
+impl<S: State> Replicated<S> {
+    /// Proposes a command and waits for its answer. It takes effect at most once. If the future is
+    /// dropped, the command may or may not take effect.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
+    pub async fn propose(&self, command: S::Command) -> Result<S::Answer, WriteError> {
+        let command = TypedStateMachine::<S>::command(&command);
+        for _ in 0..SESSIONS_TRIED_MAX {
+            let session = self.session().await?;
+            let answer = session.propose(command.clone()).await;
+            if answer != Err(WriteError::NoSession) {
+                // An answer of another version of this program may not be decodable.
+                return decode(&answer?).ok_or(WriteError::Session(SessionError::AnswerGone));
+            }
+            // The session was idle and has been evicted.
+            self.session.lock().await.take_if(|last| last.client() == session.client());
+        }
+        Err(WriteError::NoSession)
+    }
+
+    /// Like [`propose`](Self::propose), but fails with [`WriteError::Overloaded`] at once if too
+    /// many proposals are pending.
+    ///
+    /// # Errors
+    ///
+    /// As [`propose`](Self::propose).
+    pub async fn try_propose(&self, command: S::Command) -> Result<S::Answer, WriteError> {
+        let raft = self.raft.without_waiting();
+        Self { raft, ..self.clone() }.propose(command).await
+    }
+
+    /// Waits until `look` finds something in the state of this node, and returns it. `look` is
+    /// called after each command, so keep it short. There is no time limit.
+    ///
+    /// ```
+    /// # use raft_runtime::{Loopback, MemoryStorage, Raft, RaftConfig, State};
+    /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Jobs(Vec<String>);
+    /// # impl State for Jobs {
+    /// #     type Command = String;
+    /// #     type Answer = ();
+    /// #     fn apply(&mut self, job: String) { self.0.push(job) }
+    /// # }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let jobs = Raft::builder(RaftConfig::new(1, vec![]))
+    /// #     .storage(MemoryStorage::new())
+    /// #     .transport(Loopback::network().join())
+    /// #     .replicate(Jobs::default())?;
+    /// let waiting = jobs.wait_for(|jobs| jobs.0.first().cloned());
+    /// let (job, pushed) = tokio::join!(waiting, jobs.propose("sweep".to_owned()));
+    /// pushed?;
+    /// assert_eq!(job?, "sweep");
+    /// # jobs.raft().shutdown().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::Stopped`] if the node stops first.
+    pub async fn wait_for<T>(&self, mut look: impl FnMut(&S) -> Option<T>) -> Result<T, ReadError> {
+        let mut ended = self.raft.node.ended.clone();
+        loop {
+            // Registered before the look, so that no change in between is missed.
+            let changed = self.state.changed();
+            let found = self.state.read().await.map(|state| look(&state));
+            if let Some(found) = found.ok_or(ReadError::Stopped)? {
+                return Ok(found);
+            }
+            tokio::select! {
+                () = changed => {}
+                _ = ended.wait_for(Option::is_some) => return Err(ReadError::Stopped),
+            }
+        }
+    }
+
+    /// Calls `look` with the state of this node, with this consistency. Commands wait while `look`
+    /// runs, so keep it short.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError`]; the read can be retried.
+    pub async fn read<T>(
+        &self,
+        consistency: Consistency,
+        look: impl FnOnce(&S) -> T,
+    ) -> Result<T, ReadError> {
+        let deadline = self.raft.deadline();
+        self.raft.barrier(consistency).await?;
+        let after = self.raft.operation_timeout;
+        let state = timeout_at(deadline, self.state.read()).await;
+        let state = state.map_err(|_| ReadError::TimedOut { after })?;
+        // `None` after a command panicked: the state is incomplete, and the node stops.
+        state.map(|state| look(&state)).ok_or(ReadError::Stopped)
+    }
+
+    /// A handle on the same state with another time limit for its requests.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        let raft = self.raft.with_timeout(timeout);
+        Self { raft, state: self.state.clone(), session: Arc::clone(&self.session) }
+    }
+
+    /// A handle whose proposals succeed only while this node is the leader in this term; see
+    /// [`Raft::while_leading_in`].
+    #[must_use]
+    pub fn while_leading_in(&self, term: Term) -> Self {
+        Self { raft: self.raft.while_leading_in(term), ..self.clone() }
+    }
+
+    /// The untyped handle: status, membership, shutdown. Commands proposed through it must be
+    /// encoded with [`TypedStateMachine::command`].
+    pub const fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    async fn session(&self) -> Result<Session, WriteError> {
+        // Another task may hold the lock while it opens the session, with a longer time limit.
+        let session = timeout_at(self.raft.deadline(), self.session.lock()).await;
+        let mut session = session.map_err(|_| WriteError::NoLeader)?;
+        if let Some(session) = &*session {
+            return Ok(session.through(&self.raft));
+        }
+        Ok(session.insert(self.raft.open_session().await?).clone())
+    }
+}

@@ -1,0 +1,308 @@
+//! `Shape`: a description of a type as serde sees it: names of variants and fields, and kinds of
+//! values.
+//!
+//! * `postcard` writes no names, so a changed type may decode old data to wrong values without an
+//!   error. The shape stored with the log detects such changes.
+//! * serde describes a type only to a deserializer. So dummy values are deserialized until each
+//!   variant was visited. Parts that a type refuses to read stay unknown, and unknown parts are
+//!   compatible.
+//!
+//! Read next: `shape/reader.rs`, the deserializer.
+
+mod tracer;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::typed::state::State;
+
+/// The kinds of all parts of a type, by path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shape(BTreeMap<String, NamedKind>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct NamedKind {
+    /// The path for error messages, such as `command::Buy.amount`.
+    label: String,
+    kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Value(String),
+    /// The fields, in order; empty if unknown.
+    Struct(Vec<String>),
+    /// The variants, in order; empty if unknown.
+    Enum(Vec<String>),
+}
+
+/// Integer types with the same `postcard` encoding, in ascending size.
+const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
+
+impl Shape {
+    /// The parts of a state and its commands.
+    pub(crate) fn of<S: State>() -> Self {
+        let mut shape = Self::default();
+        shape.add::<S::Command>("command");
+        shape.add::<S>("state");
+        shape
+    }
+
+    /// Adds the parts of a type under this name.
+    pub(crate) fn add<T: DeserializeOwned>(&mut self, name: &str) {
+        tracer::record_parts::<T>(&mut self.0, name);
+    }
+
+    /// Removes the parts of a type.
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.retain(|place, _| !place.starts_with(name));
+    }
+
+    /// The first part that is incompatible between the stored types and `program`. Either side may
+    /// have additional variants at the end of an enum: an older program can run if they are not
+    /// used yet.
+    pub(crate) fn difference(&self, program: &Self) -> Option<String> {
+        self.0.iter().find_map(|(place, stored)| {
+            let found = &program.0.get(place)?.kind;
+            let (what, before, now) = stored.kind.difference(found)?;
+            let label = &stored.label;
+            Some(format!(
+                "{label}: {what} is {before} in the stored data and {now} in this program"
+            ))
+        })
+    }
+
+    /// Adds parts that only `program` has; returns whether anything changed.
+    pub(crate) fn learn(&mut self, program: &Self) -> bool {
+        let before = self.clone();
+        for (place, found) in &program.0 {
+            let known = self.0.entry(place.clone()).or_insert_with(|| found.clone());
+            let is_more = match (&known.kind, &found.kind) {
+                (Kind::Enum(known), Kind::Enum(found)) => found.len() > known.len(),
+                (Kind::Struct(known), Kind::Struct(_)) => known.is_empty(),
+                (known, found) => known != found,
+            };
+            if is_more {
+                known.clone_from(found);
+            }
+        }
+        *self != before
+    }
+}
+
+impl Kind {
+    /// The difference between a stored kind and the one of the program.
+    fn difference(&self, found: &Self) -> Option<(String, String, String)> {
+        match (self, found) {
+            (Self::Enum(stored), Self::Enum(found)) => {
+                let at = stored.iter().zip(found).position(|(stored, found)| stored != found)?;
+                Some((format!("variant {at}"), quote(&stored[at]), quote(&found[at])))
+            }
+            (Self::Struct(stored), Self::Struct(found)) => {
+                if stored == found || stored.is_empty() || found.is_empty() {
+                    return None;
+                }
+                let same = stored.iter().zip(found).take_while(|(stored, found)| stored == found);
+                let at = same.count();
+                let name = |fields: &[String]| {
+                    fields.get(at).map_or_else(|| "missing".into(), |it| quote(it))
+                };
+                Some((format!("field {at}"), name(stored), name(found)))
+            }
+            (Self::Value(stored), Self::Value(found)) if stored == found => None,
+            (Self::Value(stored), Self::Value(found)) if is_widened(stored, found) => None,
+            (stored, found) => Some(("it".to_owned(), stored.to_string(), found.to_string())),
+        }
+    }
+}
+
+fn quote(name: &str) -> String {
+    format!("{name:?}")
+}
+
+fn is_widened(stored: &str, found: &str) -> bool {
+    NUMBERS.iter().any(|numbers| {
+        let rank = |kind| numbers.iter().position(|number| *number == kind);
+        rank(stored).is_some_and(|stored| rank(found).is_some_and(|found| stored < found))
+    })
+}
+
+/// A line for each part.
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for NamedKind { label, kind } in self.0.values() {
+            match kind {
+                Kind::Value(kind) => writeln!(f, "{label}: {kind}")?,
+                Kind::Struct(names) => writeln!(f, "{label}: struct {}", names.join(", "))?,
+                Kind::Enum(names) => writeln!(f, "{label}: enum {}", names.join(", "))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Value(kind) => f.write_str(kind),
+            Self::Struct(_) => f.write_str("a struct"),
+            Self::Enum(_) => f.write_str("an enum"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(dead_code, reason = "serde is told of these types, and nothing reads them")]
+
+    use super::*;
+
+    /// What is stored as `Old`, and read by a program as `New`.
+    fn difference<Old: DeserializeOwned, New: DeserializeOwned>() -> Option<String> {
+        let [mut stored, mut program] = [Shape::default(), Shape::default()];
+        stored.add::<Old>("command");
+        program.add::<New>("command");
+        assert_eq!(stored.difference(&stored), None);
+        stored.difference(&program)
+    }
+
+    mod first {
+        #[derive(serde::Deserialize)]
+        pub(super) enum Command {
+            Buy(u64),
+            Sell(u64),
+            Name { name: String, parts: Vec<Part> },
+        }
+
+        #[derive(serde::Deserialize)]
+        pub(super) enum Part {
+            Leaf(u8),
+            Branch(Box<Self>, Option<Box<Self>>),
+        }
+    }
+
+    /// A variant at the end fits both ways; one in the middle, another order, another field and
+    /// another kind of value are named.
+    #[test]
+    fn what_would_be_misread_is_named() {
+        #[derive(Deserialize)]
+        enum Longer {
+            Buy(u64),
+            Sell(u64),
+            Name { name: String, parts: Vec<first::Part> },
+            Clear,
+        }
+        #[derive(Deserialize)]
+        enum Middle {
+            Buy(u64),
+            Lose(u64),
+            Sell(u64),
+        }
+        #[derive(Deserialize)]
+        enum Field {
+            Buy(u64),
+            Sell(u64),
+            Name {
+                name: String,
+                parts: Vec<first::Part>,
+                #[serde(default)]
+                title: Option<String>,
+            },
+        }
+        #[derive(Deserialize)]
+        enum Narrower {
+            Buy(u64),
+            Sell(u32),
+        }
+        assert_eq!(difference::<first::Command, Longer>(), None);
+        assert_eq!(difference::<Longer, first::Command>(), None);
+        let said = difference::<first::Command, Middle>().unwrap();
+        let expected =
+            "command: variant 1 is \"Sell\" in the stored data and \"Lose\" in this program";
+        assert_eq!(said, expected);
+        let said = difference::<first::Command, Field>().unwrap();
+        assert!(said.starts_with("command::Name: field 2 is missing in"), "{said}");
+        let said = difference::<first::Command, Narrower>().unwrap();
+        assert!(said.starts_with("command::Sell: it is u64 in"), "{said}");
+    }
+
+    /// Every variant is looked at, also of an enum inside of a late variant of another one.
+    #[test]
+    fn every_variant_is_looked_at() {
+        let mut shape = Shape::default();
+        shape.add::<first::Command>("command");
+        let kind = |label: &str| {
+            shape.0.values().find(|noted| noted.label == label).map(|noted| noted.kind.clone())
+        };
+        let leaf = kind("command::Name.parts[]::Leaf");
+        assert_eq!(leaf, Some(Kind::Value("u8".to_owned())), "{shape:#?}");
+        assert!(kind("command::Name.parts[]::Branch.1").is_some(), "{shape:#?}");
+    }
+
+    /// Another name that is read as well, and a wider number, change no byte.
+    #[test]
+    fn what_reads_the_same_fits() {
+        #[derive(Deserialize)]
+        enum Wider {
+            #[serde(alias = "Acquire", alias = "Take")]
+            Buy(u64),
+            Sell(u128),
+            Name {
+                #[serde(alias = "title")]
+                name: String,
+                parts: Vec<first::Part>,
+            },
+        }
+        assert_eq!(difference::<first::Command, Wider>(), None);
+        let said = difference::<Wider, first::Command>().unwrap();
+        assert!(said.contains("it is u128 in the stored data and u64 in this program"), "{said}");
+    }
+
+    /// Types of one name in several modules are told apart, as versions of a command often are.
+    #[test]
+    fn versions_of_one_name_are_looked_into() {
+        mod second {
+            #[derive(serde::Deserialize)]
+            pub(super) enum Command {
+                Buy(u32),
+            }
+        }
+        #[derive(Deserialize)]
+        enum Command {
+            V1(first::Command),
+            V2(second::Command),
+        }
+        #[derive(Deserialize)]
+        enum Other {
+            V1(first::Command),
+            V2(first::Command),
+        }
+        assert_eq!(difference::<Command, Command>(), None);
+        let said = difference::<Other, Command>().unwrap();
+        assert!(said.starts_with("command::V2::Buy: it is u64"), "{said}");
+    }
+
+    /// A type that refuses what it is given, and one that never ends, are as good as unknown.
+    #[test]
+    fn a_type_that_cannot_be_read_from_nothing_fits() {
+        #[derive(Deserialize)]
+        struct Endless(Box<Self>);
+        #[derive(Deserialize)]
+        struct Nonzero(std::num::NonZeroU64, u8);
+        #[derive(Deserialize)]
+        #[serde(from = "u8")]
+        struct Never;
+        impl From<u8> for Never {
+            fn from(number: u8) -> Self {
+                assert_ne!(number, 0, "a value that is never stored");
+                Self
+            }
+        }
+        assert_eq!(difference::<Never, Never>(), None);
+        assert_eq!(difference::<Endless, Endless>(), None);
+        assert_eq!(difference::<Nonzero, Nonzero>(), None);
+    }
+}

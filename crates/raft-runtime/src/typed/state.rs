@@ -1,0 +1,203 @@
+//! `State`, a state machine with typed commands, and `TypedStateMachine`, which implements
+//! `StateMachine` for it.
+//!
+//! * Commands, answers and snapshots are encoded with serde in the `postcard` format. It is compact
+//!   and has no field names: add variants only at the end of an enum, and never change a type that
+//!   is stored in a log.
+//! * A command that cannot be decoded stops the node. If it were skipped, this node would diverge
+//!   from nodes that can decode it.
+//!
+//! Read next: `replicated.rs`, the handle.
+
+use std::sync::{Arc, RwLockReadGuard};
+
+use bytes::Bytes;
+use raft_core::{
+    Checksum, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine, StateMachineCodec,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::typed::state_lock::StateLock;
+
+/// The replicated data of an application, and the commands that change it.
+///
+/// `apply` must be deterministic: its result may depend only on the state and the command, never on
+/// a clock, random numbers or the iteration order of a hash map. Otherwise the nodes diverge.
+///
+/// ```
+/// use raft_runtime::State;
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Clone, Serialize, Deserialize)]
+/// struct Account {
+///     balance: u64,
+/// }
+///
+/// #[derive(Serialize, Deserialize)]
+/// enum Command {
+///     Deposit(u64),
+///     Withdraw(u64),
+/// }
+///
+/// impl State for Account {
+///     type Command = Command;
+///     type Answer = Result<u64, String>;
+///
+///     fn apply(&mut self, command: Command) -> Self::Answer {
+///         self.balance = match command {
+///             Command::Deposit(amount) => self.balance + amount,
+///             Command::Withdraw(amount) => {
+///                 self.balance.checked_sub(amount).ok_or("not enough money")?
+///             }
+///         };
+///         Ok(self.balance)
+///     }
+/// }
+/// ```
+///
+/// A snapshot is a clone of the state, taken between two commands and written in the background.
+/// Use types that are cheap to clone, such as `Arc`, in a large state. For a state larger than
+/// memory, implement [`StateMachine`] instead.
+pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// A command that changes the state.
+    type Command: Serialize + DeserializeOwned + Send;
+
+    /// The result returned to the caller of [`propose`](crate::Replicated::propose).
+    type Answer: Serialize + DeserializeOwned + Send;
+
+    /// The version of this program. Increase it with each new command, and propose that command
+    /// only after [`Raft::wait_for_version`](crate::Raft::wait_for_version): members that run an
+    /// earlier version would stop at it.
+    const VERSION: u32 = 0;
+
+    /// Applies a command and returns its answer. Return errors of the application as part of the
+    /// answer.
+    fn apply(&mut self, command: Self::Command) -> Self::Answer;
+}
+
+/// Implements [`StateMachine`] for a [`State`], for the simulator and for use with
+/// [`Builder::state_machine`](crate::Builder::state_machine). Clones share the state.
+///
+/// The answer to every query is the encoded state.
+#[derive(Clone, Debug, Default)]
+pub struct TypedStateMachine<S> {
+    state: Arc<StateLock<S>>,
+}
+
+impl<S: State> TypedStateMachine<S> {
+    /// Creates a state machine with this initial state, which must be the same on every node.
+    pub fn new(state: S) -> Self {
+        Self { state: Arc::new(StateLock::new(state)) }
+    }
+
+    /// Calls `look` with the current state.
+    ///
+    /// # Panics
+    ///
+    /// If a command panicked, which leaves no valid state.
+    pub fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
+        look(&self.whole())
+    }
+
+    /// Encodes a command for [`Raft::propose`](crate::Raft::propose).
+    pub fn command(command: &S::Command) -> Bytes {
+        encode(command)
+    }
+
+    /// Waits for the command that is being applied, then locks the state for reading. `None` if a
+    /// command panicked.
+    pub(crate) async fn read(&self) -> Option<RwLockReadGuard<'_, S>> {
+        self.state.read().await
+    }
+
+    /// Waits for the next command. Commands count from this call on, not from the first poll.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> {
+        self.state.changed()
+    }
+
+    fn whole(&self) -> RwLockReadGuard<'_, S> {
+        self.state.look().expect("no command panicked")
+    }
+}
+
+impl<S: State> StateMachine for TypedStateMachine<S> {
+    fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
+        let command = decode(command).ok_or_else(|| {
+            let bytes = command.len();
+            FatalError::new(format!(
+                "entry {id}: cannot decode its {bytes} bytes as a command; a later version of this \
+                 program may have written it"
+            ))
+        })?;
+        Ok(encode(&self.state.change(|state| state.apply(command))))
+    }
+
+    fn query(&self, _query: &[u8]) -> Bytes {
+        encode(&*self.whole())
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        Ok(Box::new(Frozen(Some(self.whole().clone()))))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        let bytes = snapshot.read_all()?;
+        let state = decode(&bytes)
+            .ok_or_else(|| SnapshotError::malformed("the state as this program writes it"))?;
+        self.state.replace(state);
+        Ok(())
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(Checksum::of(&self.query(&[])).get().into())
+    }
+}
+
+impl<S: State> StateMachineCodec for TypedStateMachine<S> {
+    type Command = S::Command;
+    type Answer = S::Answer;
+    type State = S;
+
+    fn encode_command(command: &S::Command) -> Bytes {
+        encode(command)
+    }
+
+    fn decode_command(bytes: &[u8]) -> Option<S::Command> {
+        decode(bytes)
+    }
+
+    fn decode_answer(bytes: &[u8]) -> Option<S::Answer> {
+        decode(bytes)
+    }
+
+    fn decode_state(bytes: &[u8]) -> Option<S> {
+        decode(bytes)
+    }
+
+    fn look_at_state<T>(&self, look: impl FnOnce(&S) -> T) -> T {
+        self.look(look)
+    }
+}
+
+/// A cloned state, encoded when the snapshot is read.
+struct Frozen<S>(Option<S>);
+
+impl<S: State> SnapshotSource for Frozen<S> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        Ok(self.0.take().map(|state| encode(&state)))
+    }
+}
+
+/// # Panics
+///
+/// If serialization fails, which only a hand-written `Serialize` does.
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    postcard::to_allocvec(value).expect("the type can be written by serde").into()
+}
+
+/// `None` if the bytes are not exactly one encoded value of this type.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(value)
+}
