@@ -10,27 +10,28 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::check::CheckCommand;
-use crate::completion::CompletionArgs;
-use crate::elect::ElectArgs;
+use crate::client::options::Global;
+use crate::client::options::first_set;
+use crate::commands::auth::{AuthCommand, RoleCommand, UserCommand};
+use crate::commands::check::CheckCommand;
+use crate::commands::completion::CompletionArgs;
+use crate::commands::elect::ElectArgs;
+use crate::commands::endpoint::{EndpointArgs, StatusArgs};
+use crate::commands::kv::{CompactArgs, DelArgs, GetArgs, PutArgs};
+use crate::commands::leader::{MoveArgs, TransferArgs};
+use crate::commands::lease::LeaseCommand;
+use crate::commands::lock::LockArgs;
+use crate::commands::maintenance::{AlarmCommand, DefragArgs, DowngradeCommand};
+use crate::commands::manual::ManualArgs;
+use crate::commands::member::MemberCommand;
+use crate::commands::mirror::MirrorArgs;
+use crate::commands::snapshot::SnapshotCommand;
+use crate::commands::txn::TxnArgs;
+use crate::commands::wal::WalCommand;
+use crate::commands::watch::WatchArgs;
 use crate::endpoint::Endpoint;
-use crate::global::Global;
-use crate::kv::{CompactArgs, DelArgs, GetArgs, PutArgs};
-use crate::leader::{MoveArgs, TransferArgs};
-use crate::lease::LeaseCommand;
-use crate::lock::LockArgs;
-use crate::maintenance::{AlarmCommand, DefragArgs, DowngradeCommand};
-use crate::manual::ManualArgs;
-use crate::member::MemberCommand;
-use crate::mirror::MirrorArgs;
 use crate::output::remark;
-use crate::snapshot::SnapshotCommand;
-use crate::status::{EndpointArgs, StatusArgs};
 use crate::switches;
-use crate::txn::TxnArgs;
-use crate::users::{AuthCommand, RoleCommand, UserCommand};
-use crate::wal::WalCommand;
-use crate::watch::WatchArgs;
 
 /// Command-line client for raftd: keys, leases, members, users and backups.
 ///
@@ -165,16 +166,6 @@ fn print_settings(matches: &ArgMatches) {
         let text = if is_secret { "(hidden)".to_owned() } else { values.join(",") };
         remark(format_args!("debug: {name}={text}"));
     }
-}
-
-/// The first variable that is set to something; an empty one counts as unset.
-fn first_set(names: [&'static str; 2]) -> Option<&'static str> {
-    names.into_iter().find(|name| env::var_os(name).is_some_and(|value| !value.is_empty()))
-}
-
-/// The value of the first variable of a pair that is set to something.
-pub(crate) fn variable(names: [&'static str; 2]) -> Option<OsString> {
-    first_set(names).and_then(env::var_os)
 }
 
 macro_rules! variables {

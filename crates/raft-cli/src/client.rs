@@ -10,6 +10,12 @@
 //! Connections are made anew per command; there is nothing to keep. Read next: `dial.rs`,
 //! `error.rs`.
 
+pub(crate) mod dial;
+pub(crate) mod discovery;
+pub(crate) mod options;
+pub(crate) mod password;
+pub(crate) mod tls;
+
 use core::fmt;
 use core::time::Duration;
 
@@ -35,11 +41,11 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tower::ServiceExt as _;
 
-use crate::dial::{Dialer, Limits};
+use self::dial::{Dialer, Limits};
+use self::options::Global;
+use self::tls::TlsArgs;
 use crate::endpoint::Endpoint;
 use crate::error::{CallError, Effect, Failure};
-use crate::global::Global;
-use crate::tls::TlsArgs;
 
 /// The endpoints of a cluster and how patient to be with them.
 #[derive(Clone, Debug)]

@@ -16,10 +16,9 @@ use raft_api::EtcdError;
 use raft_storage::StorageError;
 use tonic::{Code, Status};
 
-use crate::discovery::DiscoveryError;
+use crate::backup_file::Unusable;
 use crate::endpoint::Endpoint;
 use crate::input::InputError;
-use crate::snapshot::Unusable;
 
 /// Why a command failed.
 #[derive(Debug)]
@@ -405,6 +404,21 @@ pub(crate) fn innermost(error: &dyn Error) -> Option<&dyn Error> {
     let first = error.source();
     core::iter::successors(first, |&error| error.source()).last()
 }
+
+/// A domain does not say where its cluster is.
+#[derive(Debug)]
+pub(crate) struct DiscoveryError {
+    pub(crate) domain: String,
+    pub(crate) reason: String,
+}
+
+impl fmt::Display for DiscoveryError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "--discovery-srv {}: {}", self.domain, self.reason)
+    }
+}
+
+impl Error for DiscoveryError {}
 
 #[cfg(test)]
 mod tests {

@@ -6,51 +6,31 @@
 //! * an error names its endpoint and, after a write, whether the write may have been applied;
 //! * the exit code distinguishes a refusal by the cluster (1) from an invalid command (2).
 //!
-//! Read next: `args.rs` (the command line), `client.rs` (failover), `output.rs` (formats); then a
-//! file per family of commands: `kv.rs`, `txn.rs`, `member.rs`, `leader.rs`,
-//! `status.rs`, `maintenance.rs`, `lease.rs`, `lock.rs`, `elect.rs`, `watch.rs`, `users.rs`,
-//! `snapshot.rs`, `mirror.rs`, `check.rs`, `wal.rs`.
+//! `args.rs` has the command line, `commands/` a file for each family of commands, `client/` the
+//! connections and their failover, and `output/` the formats. A folder imports only those after it.
 
-mod answers;
 mod args;
-mod check;
+mod backup_file;
 mod client;
-mod completion;
-mod dial;
-mod discovery;
-mod elect;
+mod commands;
 mod endpoint;
 mod error;
-mod global;
 mod input;
-mod json;
-mod kv;
-mod leader;
-mod lease;
-mod lock;
-mod maintenance;
-mod manual;
-mod member;
-mod mirror;
 mod output;
-mod password;
-mod quote;
 mod range;
-mod session;
-mod snapshot;
-mod status;
 mod switches;
-mod tls;
-mod txn;
-mod users;
-mod wal;
-mod watch;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
+
 use crate::args::{Cli, Command};
-use crate::client::{Client, User};
+use crate::client::{Client, User, discovery, password};
+use crate::commands::{
+    auth, check, completion, elect, kv, leader, lease, lock, maintenance, manual, member, mirror,
+    snapshot, txn, wal, watch,
+};
 use crate::error::CliError;
 use crate::output::{Report, remark};
 
@@ -88,25 +68,25 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
         Command::Member(command) => member::run(&client, format, command).await,
         Command::TransferLeader(args) => leader::transfer(&client, format, args).await,
         Command::MoveLeader(args) => leader::move_leader(&client, format, args).await,
-        Command::Endpoint(args) => status::run(&client, format, &args).await,
-        Command::Status(args) => status::status(&client, format, &args).await,
+        Command::Endpoint(args) => commands::endpoint::run(&client, format, &args).await,
+        Command::Status(args) => commands::endpoint::status(&client, format, &args).await,
         Command::Alarm(command) => maintenance::alarm(&client, format, &command).await,
         Command::Defrag(args) => maintenance::defrag(&client, &args).await,
         Command::Downgrade(command) => maintenance::downgrade(&client, format, command).await,
         Command::Lock(args) => lock::run(&client, format, args).await,
         Command::Elect(args) => elect::run(&client, format, &args).await,
-        Command::Auth(command) => users::auth(&client, format, command).await,
+        Command::Auth(command) => auth::auth(&client, format, command).await,
         Command::User(command) => {
-            users::user(&client, format, command, &mut io::stdin().lock()).await
+            auth::user(&client, format, command, &mut io::stdin().lock()).await
         }
-        Command::Role(command) => users::role(&client, format, command).await,
+        Command::Role(command) => auth::role(&client, format, command).await,
         Command::Snapshot(command) => snapshot::run(&client, format, command).await,
         Command::MakeMirror(args) => mirror::run(&client, args, &mut io::stdin().lock()).await,
         Command::Check(command) => check::run(&client, command).await,
         Command::Wal(command) => wal::run(format, &command),
-        Command::Completion(args) => Ok(completion::run(&args)),
-        Command::Manual(args) => manual::run(args),
-        Command::Version => Ok(Report::of(&answers::Version, format)),
+        Command::Completion(args) => Ok(completion::run(&args, Cli::command())),
+        Command::Manual(args) => manual::run(args, Cli::command()),
+        Command::Version => Ok(Report::of(&output::responses::Version, format)),
     }
 }
 

@@ -7,6 +7,10 @@
 //!
 //! Read next: `answers.rs`, the formats of every answer.
 
+pub(crate) mod json;
+pub(crate) mod quote;
+pub(crate) mod responses;
+
 use core::fmt;
 use std::io::{self, Write as _};
 
@@ -14,8 +18,8 @@ use clap::ValueEnum;
 use raft_api::etcdserverpb::ResponseHeader;
 use serde_json::Value;
 
+use self::quote::quoted;
 use crate::error::CliError;
-use crate::quote::quoted;
 
 /// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,0 +1,167 @@
+//! What a backup file says of itself, in either format: the one of raftd or a database of etcd.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use raft_backup::{Backup, Fault, HASH_BYTES, Hash, Header, Member, verify};
+use raft_core::{ClusterId, EntryId, Index, Term};
+use raft_etcd::{Contents, Database, DatabaseError, bucket, check_path, status, verify_hash};
+use serde_json::Value;
+
+/// The facts about a backup.
+#[derive(Debug)]
+pub(crate) struct Facts {
+    pub(crate) header: Header,
+    /// The SHA-256 at the end of the file; `None` for a copy of etcd's database, which has none.
+    pub(crate) hash: Option<Hash>,
+    /// The hash that `etcdutl snapshot status` shows; for raftd's format, the begin of the SHA-256.
+    pub(crate) short_hash: u32,
+    /// The length of the file, without the hash of a database: as etcdutl counts.
+    pub(crate) bytes: u64,
+}
+
+/// Why a file cannot be used as a backup.
+#[derive(Debug)]
+pub(crate) enum Unusable {
+    Raftd(Fault),
+    Etcd(DatabaseError),
+}
+
+impl Unusable {
+    /// Whether the file is damaged; otherwise it is another one, or cannot be read.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Raftd(fault) => matches!(fault, Fault::Damaged { .. }),
+            Self::Etcd(error) => error.is_damage(),
+        }
+    }
+}
+
+impl fmt::Display for Unusable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Raftd(fault @ Fault::Io { error, .. }) => write!(formatter, "{fault}: {error}"),
+            Self::Raftd(fault) => fault.fmt(formatter),
+            Self::Etcd(error) => error.fmt(formatter),
+        }
+    }
+}
+
+impl From<Fault> for Unusable {
+    fn from(fault: Fault) -> Self {
+        Self::Raftd(fault)
+    }
+}
+
+impl From<DatabaseError> for Unusable {
+    fn from(error: DatabaseError) -> Self {
+        if matches!(error, DatabaseError::Foreign) {
+            return Self::Raftd(Fault::Foreign { is_of_etcd: false });
+        }
+        Self::Etcd(error)
+    }
+}
+
+/// Reads and verifies a whole backup.
+pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
+    match verify(open(path)?) {
+        Ok((header, hash)) => Ok(Facts::of_raftd(header, hash)),
+        // A database whose first page is damaged does not begin like one.
+        Err(Fault::Foreign { .. }) => {
+            check_path(path)?;
+            // The hash says nothing of a file that is no database, or is cut off.
+            let database = Database::open(open(path)?)?;
+            let hash = verify_hash(open(path)?)?;
+            Ok(Facts { hash: Some(Hash(hash)), ..read_database(database)? })
+        }
+        Err(fault) => {
+            // This format is verified from a pipe as well, but not from a directory.
+            if path.is_dir() {
+                check_path(path)?;
+            }
+            Err(fault.into())
+        }
+    }
+}
+
+/// Reads the two ends of a backup of raftd, or a whole database, which has no header.
+pub(crate) fn inspect(path: &Path) -> Result<Facts, Unusable> {
+    check_path(path)?;
+    let mut input = open(path)?;
+    let header = match Backup::open(&input) {
+        Ok(backup) => backup.header().clone(),
+        Err(Fault::Foreign { .. }) => {
+            let database = Database::open(open(path)?)?;
+            let hash = match verify_hash(&input) {
+                Ok(hash) => Some(Hash(hash)),
+                Err(DatabaseError::Hash { is_missing: true }) => None,
+                Err(error) => return Err(error.into()),
+            };
+            return Ok(Facts { hash, ..read_database(database)? });
+        }
+        Err(fault) => return Err(fault.into()),
+    };
+    let unread = |error| Fault::Io { at: 0, error };
+    let (found, expected) = (input.metadata().map_err(unread)?.len(), header.file_bytes());
+    if found != expected {
+        let what = format!("the file has {found} bytes, expected {expected}");
+        return Err(Fault::Damaged { at: found.min(expected), what }.into());
+    }
+    let mut hash = Hash([0; HASH_BYTES]);
+    let at = expected - HASH_BYTES as u64;
+    let read = input.seek(SeekFrom::Start(at)).and_then(|_| input.read_exact(&mut hash.0));
+    read.map_err(|error| Fault::Io { at, error })?;
+    Ok(Facts::of_raftd(header, hash))
+}
+
+fn open(path: &Path) -> Result<File, Fault> {
+    File::open(path).map_err(|error| Fault::Io { at: 0, error })
+}
+
+impl Facts {
+    fn of_raftd(header: Header, hash: Hash) -> Self {
+        let [a, b, c, d, ..] = hash.0;
+        let (short_hash, bytes) = (u32::from_be_bytes([a, b, c, d]), header.file_bytes());
+        Self { header, hash: Some(hash), short_hash, bytes }
+    }
+}
+
+fn read_database(mut database: Database<File>) -> Result<Facts, Unusable> {
+    let contents = Contents::read(&mut database)?;
+    let status = status(&mut database)?;
+    let mut members = Vec::new();
+    if let Some(bucket) = database.bucket(bucket::MEMBERS)? {
+        for entry in database.entries(&bucket) {
+            let (_, value) = entry?;
+            members.extend(serde_json::from_slice(&value).ok().as_ref().map(member));
+        }
+    }
+    let header = Header {
+        cluster: ClusterId::new(contents.raftd_cluster),
+        applied: EntryId::new(Term::new(contents.term), Index::new(contents.consistent_index)),
+        revision: status.revision.unsigned_abs(),
+        keys: status.keys,
+        state_bytes: status.bytes,
+        server_version: contents.raftd_version,
+        members,
+    };
+    Ok(Facts { header, hash: None, short_hash: status.hash, bytes: status.bytes })
+}
+
+/// A member as etcd stores it.
+fn member(json: &Value) -> Member {
+    let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
+    let urls = |name: &str| {
+        let urls = json[name].as_array().into_iter().flatten();
+        urls.filter_map(Value::as_str).map(str::to_owned).collect()
+    };
+    Member {
+        id: json["id"].as_u64().unwrap_or_default(),
+        name: text("name"),
+        is_learner: json["isLearner"].as_bool().unwrap_or_default(),
+        peer_urls: urls("peerURLs"),
+        client_urls: urls("clientURLs"),
+    }
+}

@@ -1,0 +1,173 @@
+//! Connections to one endpoint, over TCP, TLS or a unix socket.
+//!
+//! A connection counts once the server has spoken. The system accepts connections for a process
+//! that hangs, and a request that was sent into one could not be sent elsewhere.
+
+use core::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::io::InspectReader;
+use tonic::transport::{self, Channel, Endpoint as Target};
+use tower::service_fn;
+
+use crate::client::options::Global;
+use crate::client::tls::{self, TlsArgs};
+use crate::endpoint::{Endpoint, Scheme};
+use crate::error::{Failure, innermost};
+use crate::output::remark;
+
+/// How to connect.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialer {
+    tls: TlsArgs,
+    dial_timeout: Duration,
+    /// Time without data until a ping asks whether the server is there; zero for never.
+    keepalive_time: Duration,
+    /// Time for its answer.
+    keepalive_timeout: Duration,
+    pub(crate) limits: Limits,
+    is_debug: bool,
+}
+
+/// Sizes of messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) request_bytes_max: usize,
+    pub(crate) answer_bytes_max: usize,
+}
+
+impl Dialer {
+    /// Takes the options of the command line.
+    pub(crate) fn new(global: &Global) -> Self {
+        let limit = |bytes: usize| if bytes == 0 { usize::MAX } else { bytes };
+        // The names of all endpoints are looked up at once, so that a slow name server costs its
+        // delay once and not for each endpoint.
+        for address in global.endpoints.iter().filter_map(address) {
+            drop(raft_net::resolve(&address, Duration::ZERO));
+        }
+        Self {
+            tls: global.tls.clone(),
+            dial_timeout: match global.dial_timeout {
+                Duration::ZERO => Duration::MAX,
+                limit => limit,
+            },
+            keepalive_time: global.keepalive_time,
+            keepalive_timeout: global.keepalive_timeout,
+            limits: Limits {
+                request_bytes_max: limit(global.max_request_bytes),
+                answer_bytes_max: limit(global.max_recv_bytes),
+            },
+            is_debug: global.debug,
+        }
+    }
+
+    /// The same with other certificates.
+    pub(crate) fn with_tls(&self, tls: TlsArgs) -> Self {
+        Self { tls, ..self.clone() }
+    }
+
+    /// Connects, and waits until the server speaks.
+    pub(crate) async fn dial(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
+        let connected = self.resolve_and_connect(to, most).await;
+        if self.is_debug {
+            match &connected {
+                Ok(_) => remark(format_args!("debug: {to}: connected")),
+                Err(failure) => remark(format_args!("debug: {to}: {failure}")),
+            }
+        }
+        connected
+    }
+
+    /// The lookup of a name counts towards the time of the command, not towards `--dial-timeout`.
+    async fn resolve_and_connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
+        let start = Instant::now();
+        if let Some(address) = address(to) {
+            let resolved = raft_net::resolve(&address, most).await;
+            resolved.map_err(|error| Failure::Dial(error.to_string()))?;
+        }
+        let left = most.saturating_sub(start.elapsed()).min(self.dial_timeout);
+        match timeout(left, self.connect(to, left)).await {
+            Ok(connected) => connected.map_err(Failure::Dial),
+            Err(_elapsed) => Err(Failure::DialTimeout(most.min(self.dial_timeout))),
+        }
+    }
+
+    async fn connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, String> {
+        let scheme = self.tls.scheme(to);
+        let mut target = Target::from_shared(to.uri(scheme)).map_err(|error| reason(&error))?;
+        if !self.keepalive_time.is_zero() {
+            // Pings detect that the server of a long stream is gone.
+            target = target
+                .http2_keep_alive_interval(self.keepalive_time.max(PING_INTERVAL_MIN))
+                .keep_alive_timeout(self.keepalive_timeout);
+        }
+        match scheme {
+            Scheme::Https => {
+                tls::connect(&self.tls, target, most).await.map_err(|error| error.to_string())
+            }
+            Scheme::Http => over_tcp(target, address(to).unwrap_or_default()).await,
+            Scheme::Unix => over_socket(target, to.socket().unwrap_or_default()).await,
+        }
+    }
+}
+
+/// The host and port of an endpoint; `None` for a unix socket.
+fn address(of: &Endpoint) -> Option<String> {
+    let uri = of.socket().is_none().then(|| of.uri(Scheme::Http))?;
+    uri.strip_prefix("http://").map(str::to_owned)
+}
+
+async fn over_tcp(target: Target, address: String) -> Result<Channel, String> {
+    let (spoken, speech) = watch::channel(None);
+    let connector = service_fn(move |_: http::Uri| {
+        let (address, spoken) = (address.clone(), spoken.clone());
+        async move { raft_net::connect(&address).await.map(|stream| heard(stream, spoken)) }
+    });
+    speaking(target.connect_with_connector(connector).await, speech).await
+}
+
+async fn over_socket(target: Target, path: &str) -> Result<Channel, String> {
+    let (spoken, speech) = watch::channel(None);
+    let path = path.to_owned();
+    let connector = service_fn(move |_: http::Uri| {
+        let (path, spoken) = (path.clone(), spoken.clone());
+        async move { UnixStream::connect(path).await.map(|stream| heard(stream, spoken)) }
+    });
+    speaking(target.connect_with_connector(connector).await, speech).await
+}
+
+/// The length of what the server said first; 0 if it closed the connection instead.
+type Spoken = Option<usize>;
+
+/// A stream that reports what the server says first.
+fn heard<S: AsyncRead + AsyncWrite>(
+    stream: S,
+    spoken: watch::Sender<Spoken>,
+) -> TokioIo<InspectReader<S, impl FnMut(&[u8])>> {
+    let report = move |bytes: &[u8]| {
+        spoken.send_if_modified(|spoken| spoken.is_none() && spoken.replace(bytes.len()).is_none());
+    };
+    TokioIo::new(InspectReader::new(stream, report))
+}
+
+async fn speaking(
+    connected: Result<Channel, transport::Error>,
+    mut speech: watch::Receiver<Spoken>,
+) -> Result<Channel, String> {
+    let channel = connected.map_err(|error| reason(&error))?;
+    match speech.wait_for(Option::is_some).await.as_deref() {
+        Ok(Some(1..)) => Ok(channel),
+        Ok(_) | Err(_) => Err("the server closed the connection".to_owned()),
+    }
+}
+
+fn reason(error: &transport::Error) -> String {
+    innermost(error).map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+/// Servers of gRPC end connections with more frequent pings; etcdctl has the same limit.
+const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -1,0 +1,203 @@
+//! Options of all commands, and how times are written in them.
+
+use core::error::Error;
+use core::fmt;
+use core::time::Duration;
+
+use clap::Args;
+
+use crate::client::tls::TlsArgs;
+use crate::endpoint::{Endpoint, parse_listed};
+use crate::output::{Format, WriteOut};
+use std::env;
+use std::ffi::OsString;
+
+/// Options of all commands.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Options of all commands")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
+pub(crate) struct Global {
+    /// Client addresses of the cluster, comma-separated, tried in this order
+    #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(default_value = "127.0.0.1:2379", value_parser = parse_listed)]
+    pub(crate) endpoints: Vec<Endpoint>,
+
+    /// Find the endpoints in the SRV records of this domain
+    #[arg(short, long, global = true, value_name = "DOMAIN", hide_short_help = true)]
+    pub(crate) discovery_srv: Option<String>,
+
+    /// Suffix of the service in these records, as in _etcd-client-NAME
+    #[arg(long, global = true, value_name = "NAME", hide_short_help = true)]
+    pub(crate) discovery_srv_name: Option<String>,
+
+    /// Also use endpoints of the domain that have no TLS
+    #[arg(long, global = true, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true", hide_short_help = true)]
+    #[arg(action = clap::ArgAction::Set)]
+    pub(crate) insecure_discovery: bool,
+
+    /// Output format
+    #[arg(short, long, global = true, value_enum, value_name = "FORMAT")]
+    #[arg(default_value = "simple", ignore_case = true)]
+    pub(crate) write_out: WriteOut,
+
+    /// Print keys and values as \x61\x62, and ids in hexadecimal
+    #[arg(long, global = true)]
+    pub(crate) hex: bool,
+
+    /// Time limit for the whole command, such as 500ms, 5s or 1m30s. Reads divide it among the
+    /// endpoints
+    #[arg(long, global = true, value_name = "TIME", default_value = "5s")]
+    #[arg(value_parser = parse_duration)]
+    pub(crate) command_timeout: Duration,
+
+    /// Time limit for connecting to one endpoint, 0 for none
+    #[arg(long, global = true, value_name = "TIME", default_value = "2s")]
+    #[arg(value_parser = parse_pause)]
+    pub(crate) dial_timeout: Duration,
+
+    /// Time without data after which a connection is checked, at least 10s; 0 for never
+    #[arg(long, global = true, value_name = "TIME", default_value = "10s")]
+    #[arg(value_parser = parse_pause, hide_short_help = true)]
+    pub(crate) keepalive_time: Duration,
+
+    /// Time limit for the answer to this check
+    #[arg(long, global = true, value_name = "TIME", default_value = "5s")]
+    #[arg(value_parser = parse_duration, hide_short_help = true)]
+    pub(crate) keepalive_timeout: Duration,
+
+    /// Maximum size of a request, 0 for no limit
+    #[arg(long, global = true, value_name = "BYTES", default_value_t = 0, hide_short_help = true)]
+    pub(crate) max_request_bytes: usize,
+
+    /// Maximum size of an answer, 0 for no limit
+    #[arg(long, global = true, value_name = "BYTES", default_value_t = 0, hide_short_help = true)]
+    pub(crate) max_recv_bytes: usize,
+
+    /// Print settings and connections on standard error
+    #[arg(long, global = true)]
+    pub(crate) debug: bool,
+
+    /// Certificates, and which servers are trusted.
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
+    /// User name, or NAME:PASSWORD. Prompts for the password if it is omitted
+    #[arg(long, global = true, value_name = "NAME[:PASSWORD]", hide_env_values = true)]
+    pub(crate) user: Option<String>,
+
+    /// Password; --user is then only the name
+    #[arg(long, global = true, value_name = "PASSWORD", hide_env_values = true)]
+    pub(crate) password: Option<String>,
+
+    /// Whether `--command-timeout` was given, as an option or a variable.
+    #[arg(skip)]
+    pub(crate) is_timeout_given: bool,
+}
+
+impl Global {
+    /// How answers are printed.
+    pub(crate) fn format(&self) -> Format {
+        Format { write_out: self.write_out, is_hex: self.hex }
+    }
+}
+
+/// Parses a duration that may be nothing.
+fn parse_pause(text: &str) -> Result<Duration, DurationError> {
+    if matches!(text.trim(), "0" | "0s") { Ok(Duration::ZERO) } else { parse_duration(text) }
+}
+
+/// Parses durations the way Go writes them, since that is what users of etcd have in their scripts:
+/// numbers with units, largest first by habit only.
+fn parse_duration(text: &str) -> Result<Duration, DurationError> {
+    let mut rest = text.trim();
+    let mut total = Duration::ZERO;
+    while !rest.is_empty() {
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let (number, after) = rest.split_at(end);
+        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
+        let (unit, after) = after.split_at(end);
+        let seconds = match unit {
+            "h" => 3600.0,
+            "m" => 60.0,
+            "s" => 1.0,
+            "ms" => 1e-3,
+            // Go writes either of two letters that look like a mu.
+            "us" | "\u{b5}s" | "\u{3bc}s" => 1e-6,
+            "ns" => 1e-9,
+            _ => return Err(DurationError::Unit),
+        };
+        let number: f64 = number.parse().map_err(|_| DurationError::Number)?;
+        let part = Duration::try_from_secs_f64(number * seconds);
+        let part = part.map_err(|_| DurationError::Number)?;
+        total = total.checked_add(part).ok_or(DurationError::Number)?;
+        rest = after;
+    }
+    // Also stops sums that a clock could not add to "now".
+    if total.is_zero() || total > DURATION_MAX { Err(DurationError::Range) } else { Ok(total) }
+}
+
+/// Why a text is not a duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DurationError {
+    Unit,
+    Number,
+    Range,
+}
+
+impl fmt::Display for DurationError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Unit => "missing or unknown unit: expected h, m, s, ms, us or ns, as in 5s",
+            Self::Number => "invalid number before the unit, expected a duration such as 5s",
+            Self::Range => "out of range: expected more than 0 and at most 24h",
+        })
+    }
+}
+
+impl Error for DurationError {}
+
+/// Upper limit of all durations; larger values are taken for typing errors.
+const DURATION_MAX: Duration = Duration::from_hours(24);
+
+/// The first variable that is set to something; an empty one counts as unset.
+pub(crate) fn first_set(names: [&'static str; 2]) -> Option<&'static str> {
+    names.into_iter().find(|name| env::var_os(name).is_some_and(|value| !value.is_empty()))
+}
+
+/// The value of the first variable of a pair that is set to something.
+pub(crate) fn variable(names: [&'static str; 2]) -> Option<OsString> {
+    first_set(names).and_then(env::var_os)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_written_as_in_go() {
+        let check = |text, millis| {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        };
+        check("5s", 5_000);
+        check("500ms", 500);
+        check("1m30s", 90_000);
+        check("1.5s", 1_500);
+        check("2h", 7_200_000);
+        check(" 1s ", 1_000);
+    }
+
+    #[test]
+    fn a_time_without_unit_or_number_or_end_is_refused() {
+        let check = |text, error| assert_eq!(parse_duration(text), Err(error), "{text}");
+        check("5", DurationError::Unit);
+        check("5 s", DurationError::Unit);
+        check("-5s", DurationError::Unit);
+        check("5days", DurationError::Unit);
+        check("s", DurationError::Number);
+        check("1.2.3s", DurationError::Number);
+        check("", DurationError::Range);
+        check("0s", DurationError::Range);
+        check("25h", DurationError::Range);
+        check("99999999999999999999999h", DurationError::Number);
+    }
+}

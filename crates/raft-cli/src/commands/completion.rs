@@ -1,0 +1,24 @@
+//! `completion`: what a shell needs to complete raftctl's commands and options.
+
+use clap::{Args, Command};
+use clap_complete::{Shell, generate};
+
+use crate::output::Report;
+
+/// Print a script that completes raftctl's commands in a shell.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  source <(raftctl completion bash)                          for this shell
+  raftctl completion bash >/etc/bash_completion.d/raftctl    for all new ones")]
+pub(crate) struct CompletionArgs {
+    /// The shell
+    #[arg(value_enum)]
+    shell: Shell,
+}
+
+/// Runs `completion`.
+pub(crate) fn run(args: &CompletionArgs, mut command: Command) -> Report {
+    let mut output = Vec::new();
+    generate(args.shell, &mut command, "raftctl", &mut output);
+    Report { output, ..Report::default() }
+}

@@ -1,0 +1,105 @@
+//! `elect`: candidates of which one leads at a time.
+//!
+//! Read next: `session.rs`, `lock.rs`.
+
+use core::cell::Cell;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt as _;
+
+use clap::Args;
+use raft_api::bytes::Bytes;
+use raft_api::etcdserverpb::RangeResponse;
+use raft_api::v3electionpb::{CampaignRequest, LeaderRequest};
+use tokio::time::sleep;
+use tonic::Response;
+
+use crate::client::{Client, Connection};
+use crate::commands::lease::keep_alive::{PAUSE, Stop, persist, with_lease};
+use crate::commands::lock::show_key;
+use crate::error::CliError;
+use crate::output::responses::{Got, Shape};
+use crate::output::{Format, Report, say};
+
+/// Take part in an election, or watch it.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Waits until elected, prints the key and the proposal, and leads until interrupted.
+
+Examples:
+  raftctl elect scheduler host-1
+  raftctl elect --listen scheduler      prints each leader, takes no part")]
+pub(crate) struct ElectArgs {
+    /// Name of the election
+    name: OsString,
+    /// What the others see of the leader
+    #[arg(required_unless_present = "listen", conflicts_with = "listen")]
+    proposal: Option<OsString>,
+    /// Print each leader instead of taking part
+    #[arg(short, long)]
+    listen: bool,
+}
+
+/// Runs `elect`.
+pub(crate) async fn run(
+    client: &Client,
+    format: Format,
+    args: &ElectArgs,
+) -> Result<Report, CliError> {
+    let name = Bytes::copy_from_slice(args.name.as_bytes());
+    let mut stop = Stop::new()?;
+    let Some(proposal) = &args.proposal else {
+        return tokio::select! {
+            ended = observe(client, format, &name) => ended,
+            () = stop.asked() => Ok(Report::default()),
+        };
+    };
+    let value = Bytes::copy_from_slice(proposal.as_bytes());
+    with_lease(client, LEASE_SECONDS, &Cell::new(false), async |lease| {
+        let request = CampaignRequest { name, lease, value };
+        let call = async |to: Connection| {
+            to.election().campaign(request.clone()).await.map(Response::into_inner)
+        };
+        let elected = tokio::select! {
+            elected = persist(client, call) => elected?,
+            () = stop.asked() => {
+                return Err(CliError::Interrupted { what: "the election was not won" });
+            }
+        };
+        let key = elected.leader.map(|leader| leader.key).unwrap_or_default();
+        if show_key(client, format, key).await? {
+            stop.asked().await;
+        }
+        Ok(Report::default())
+    })
+    .await
+}
+
+/// Time after which another candidate wins if this program or its machine fails, as in etcdctl.
+const LEASE_SECONDS: i64 = 60;
+
+/// Prints each leader until standard output is closed.
+async fn observe(client: &Client, format: Format, name: &Bytes) -> Result<Report, CliError> {
+    let mut last = None;
+    loop {
+        let request = LeaderRequest { name: name.clone() };
+        let call = async |to: Connection| {
+            to.election().observe(request.clone()).await.map(Response::into_inner)
+        };
+        let mut leaders = persist(client, call).await?;
+        // A broken stream is followed by another one, which begins with the present leader.
+        while let Ok(Some(leader)) = leaders.message().await {
+            let Some(kv) = leader.kv else { continue };
+            let seen = (kv.key.clone(), kv.mod_revision);
+            if last.as_ref() == Some(&seen) {
+                continue;
+            }
+            last = Some(seen);
+            let response =
+                RangeResponse { header: leader.header, kvs: vec![kv], more: false, count: 1 };
+            if !say(&Got { response, shape: Shape::Pairs }, format)? {
+                return Ok(Report::default());
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,183 @@
+//! `endpoint`: status, health and hash of all endpoints, asked concurrently.
+//!
+//! Each answer is about its own endpoint, so there is no failover. Read next: `client.rs`.
+
+use clap::{Args, Subcommand};
+use raft_api::bytes::Bytes;
+use raft_api::etcdserverpb::alarm_request::AlarmAction;
+use raft_api::etcdserverpb::{
+    AlarmMember, AlarmRequest, HashKvRequest, RangeRequest, StatusRequest,
+};
+use tonic::{Code, Response, Status};
+
+use crate::client::{Asked, Client, Connection};
+use crate::commands::kv::Consistency;
+use crate::commands::member;
+use crate::endpoint::Endpoint;
+use crate::error::CliError;
+use crate::output::responses::{Hashes, Health, Healths, Statuses, alarm_name};
+use crate::output::{Format, Report};
+
+/// Show the status and health of endpoints.
+#[derive(Args, Debug)]
+pub(crate) struct EndpointArgs {
+    /// Ask all members of the cluster instead of the given endpoints
+    #[arg(long, global = true)]
+    cluster: bool,
+    #[command(subcommand)]
+    command: EndpointCommand,
+}
+
+/// The commands about endpoints.
+#[derive(Debug, Subcommand)]
+enum EndpointCommand {
+    /// Show version, size, role and progress of each endpoint
+    #[command(after_help = "Example:
+  raftctl --endpoints db1:2379,db2:2379 endpoint status -w table")]
+    Status,
+    /// Check each endpoint: a linearizable read succeeds and no alarm is active
+    #[command(after_help = "Exits with 0 only if all endpoints are healthy.
+
+Example:
+  raftctl endpoint health --cluster")]
+    Health,
+    /// Show the hash of all keys and their history, equal on all members for the same revision
+    Hashkv(HashArgs),
+}
+
+/// Show the status of endpoints.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:
+  raftctl status --cluster -w table")]
+pub(crate) struct StatusArgs {
+    /// Ask all members of the cluster instead of the given endpoints
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// Show the hash of all keys and their history.
+#[derive(Args, Debug)]
+struct HashArgs {
+    /// Last revision that counts, 0 for the latest
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    rev: i64,
+}
+
+/// Runs `endpoint`.
+pub(crate) async fn run(
+    client: &Client,
+    format: Format,
+    args: &EndpointArgs,
+) -> Result<Report, CliError> {
+    let cluster = args.cluster;
+    match args.command {
+        EndpointCommand::Status => status(client, format, &StatusArgs { cluster }).await,
+        EndpointCommand::Health => health(client, format, cluster).await,
+        EndpointCommand::Hashkv(HashArgs { rev }) => hash(client, format, cluster, rev).await,
+    }
+}
+
+/// Runs `endpoint status`.
+pub(crate) async fn status(
+    client: &Client,
+    format: Format,
+    args: &StatusArgs,
+) -> Result<Report, CliError> {
+    let Targets { client, mut problems } = targets(client, args.cluster).await?;
+    let statuses = answered(client.each(ask_status).await, &mut problems);
+    Ok(Report::with_problems(&Statuses(statuses), format, problems))
+}
+
+/// The answers with their endpoints; failures become problems.
+fn answered<T>(asked: Vec<Asked<T>>, problems: &mut Vec<String>) -> Vec<(Endpoint, T)> {
+    let mut answers = Vec::with_capacity(asked.len());
+    for Asked { endpoint, result, .. } in asked {
+        match result {
+            Ok(answer) => answers.push((endpoint, answer)),
+            Err(failure) => problems.push(format!("{endpoint}: {failure}")),
+        }
+    }
+    answers
+}
+
+async fn ask_status(to: Connection) -> Result<raft_api::etcdserverpb::StatusResponse, Status> {
+    to.maintenance().status(StatusRequest {}).await.map(Response::into_inner)
+}
+
+async fn hash(
+    client: &Client,
+    format: Format,
+    is_for_all: bool,
+    revision: i64,
+) -> Result<Report, CliError> {
+    let Targets { client, mut problems } = targets(client, is_for_all).await?;
+    let ask = move |to: Connection| async move {
+        to.maintenance().hash_kv(HashKvRequest { revision }).await.map(Response::into_inner)
+    };
+    let hashes = answered(client.each(ask).await, &mut problems);
+    Ok(Report::with_problems(&Hashes(hashes), format, problems))
+}
+
+async fn health(client: &Client, format: Format, is_for_all: bool) -> Result<Report, CliError> {
+    let Targets { client, mut problems } = targets(client, is_for_all).await?;
+    let judge = |Asked { endpoint, result, took }: Asked<Vec<AlarmMember>>| {
+        let error = match result {
+            Ok(alarms) if alarms.is_empty() => None,
+            Ok(alarms) => Some(format!("active alarms: {}", alarm_names(&alarms))),
+            Err(failure) => Some(failure.to_string()),
+        };
+        Health { endpoint, took, error }
+    };
+    let healths: Vec<_> = client.each(ask_health).await.into_iter().map(judge).collect();
+    let sick = healths.iter().filter(|health| health.error.is_some()).count();
+    if sick > 0 {
+        problems.push(format!("{sick} of {} endpoints are not healthy", healths.len()));
+    }
+    Ok(Report::with_problems(&Healths(healths), format, problems))
+}
+
+/// A linearizable read shows that the node reaches a leader and the leader a quorum. The key need
+/// not exist, and being forbidden to read it is an answer, too.
+async fn ask_health(to: Connection) -> Result<Vec<AlarmMember>, Status> {
+    let key = Bytes::from_static(b"health");
+    let read = to.again().kv().range(RangeRequest { key, ..RangeRequest::default() }).await;
+    match read {
+        Ok(_) => {}
+        Err(status) if status.code() == Code::PermissionDenied => {}
+        Err(status) => return Err(status),
+    }
+    let request = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
+    Ok(to.maintenance().alarm(request).await?.into_inner().alarms)
+}
+
+fn alarm_names(alarms: &[AlarmMember]) -> String {
+    let name = |alarm: &AlarmMember| format!("{} at {:x}", alarm_name(alarm), alarm.member_id);
+    alarms.iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+/// The endpoints to ask, and the members without one.
+pub(crate) struct Targets {
+    pub(crate) client: Client,
+    pub(crate) problems: Vec<String>,
+}
+
+/// All members of the cluster, or the given endpoints.
+pub(crate) async fn targets(client: &Client, is_for_all: bool) -> Result<Targets, CliError> {
+    if !is_for_all {
+        return Ok(Targets { client: client.clone(), problems: Vec::new() });
+    }
+    let list = member::members(client, Consistency::Linearizable).await?;
+    let (mut endpoints, mut problems) = (Vec::new(), Vec::new());
+    for member in list.members {
+        if member.client_urls.is_empty() {
+            problems.push(format!("member {:x} has no client address yet", member.id));
+        }
+        for url in member.client_urls {
+            match url.parse::<Endpoint>() {
+                Ok(endpoint) => endpoints.push(endpoint),
+                Err(error) => problems.push(format!("member {:x} at {url}: {error}", member.id)),
+            }
+        }
+    }
+    Ok(Targets { client: client.with_endpoints(endpoints), problems })
+}

@@ -1,0 +1,366 @@
+//! `put`, `get`, `del` and `compact`: one request each.
+//!
+//! The arguments also serve the lines of a transaction. Read next: `range.rs`, `txn.rs`.
+
+use core::num::ParseIntError;
+use std::ffi::OsString;
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt as _;
+
+use clap::{Args, ValueEnum};
+use raft_api::bytes::Bytes;
+use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raft_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse,
+};
+use tonic::{Response, Status};
+
+use crate::client::{Client, Connection};
+use crate::error::CliError;
+use crate::input::{self, InputError};
+use crate::output::responses::{Compacted, Got, Shape};
+use crate::output::{Format, Report};
+use crate::range::KeyRange;
+
+/// Store a key.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl put colour green
+  raftctl put -- --starts-with-dashes value
+  raftctl put config <config.json     the value is standard input, byte for byte
+  raftctl put colour --ignore-value --lease 32695410dcc0ca06")]
+pub(crate) struct PutArgs {
+    /// The key
+    key: OsString,
+    /// The value. Default: standard input, which must not be empty
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Attach the key to this lease
+    #[arg(long, value_name = "HEX", value_parser = parse_lease)]
+    lease: Option<i64>,
+    /// Also print the previous key-value pair
+    #[arg(long)]
+    prev_kv: bool,
+    /// Keep the current value; the key must exist
+    #[arg(long, conflicts_with = "value")]
+    ignore_value: bool,
+    /// Keep the current lease; the key must exist
+    #[arg(long, conflicts_with = "lease")]
+    ignore_lease: bool,
+}
+
+/// The keys that a command is for.
+#[derive(Args, Debug)]
+pub(crate) struct SpanArgs {
+    /// The key, or the first key of the range
+    key: OsString,
+    /// End of the range (exclusive)
+    #[arg(conflicts_with_all = ["prefix", "from_key"])]
+    range_end: Option<OsString>,
+    /// All keys that begin with KEY; with an empty KEY, all keys
+    #[arg(long, conflicts_with = "from_key")]
+    prefix: bool,
+    /// All keys greater than or equal to KEY; with an empty KEY, all keys
+    #[arg(long)]
+    from_key: bool,
+}
+
+/// What to read.
+#[derive(Args, Debug)]
+struct RangeArgs {
+    #[command(flatten)]
+    span: SpanArgs,
+    /// Maximum number of keys, 0 for all
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    limit: i64,
+    /// Read at this revision, 0 for the latest
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    rev: i64,
+    /// Sort by this field, ascending unless --order is given
+    #[arg(long, value_enum, value_name = "TARGET", ignore_case = true)]
+    sort_by: Option<SortBy>,
+    /// Sort order, by key unless --sort-by is given
+    #[arg(long, value_enum, value_name = "ORDER", ignore_case = true)]
+    order: Option<Order>,
+    /// l: linearizable; s: serializable, from the local data of the endpoint, which may be stale
+    #[arg(long, value_enum, value_name = "l|s", default_value = "l")]
+    consistency: Consistency,
+    /// Only keys created at this revision or later
+    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_short_help = true)]
+    min_create_rev: i64,
+    /// Only keys created at this revision or earlier, 0 for all
+    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_short_help = true)]
+    max_create_rev: i64,
+    /// Only keys last changed at this revision or later
+    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_short_help = true)]
+    min_mod_rev: i64,
+    /// Only keys last changed at this revision or earlier, 0 for all
+    #[arg(long, value_name = "REVISION", default_value_t = 0, hide_short_help = true)]
+    max_mod_rev: i64,
+    /// Print only keys
+    #[arg(long)]
+    keys_only: bool,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with = "keys_only")]
+    count_only: bool,
+}
+
+/// Read a key or a range of keys.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl get colour
+  raftctl get user/ --prefix --keys-only
+  raftctl get a c --limit 10 --sort-by modify --order descend
+  raftctl get colour --rev 7 --print-value-only
+  raftctl get '' --prefix --count-only")]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Print only values; needs the output format simple
+    #[arg(long, conflicts_with_all = ["keys_only", "count_only"])]
+    print_value_only: bool,
+    /// Receive the keys in parts, for a range that is too large for one message
+    #[arg(long)]
+    stream: bool,
+}
+
+/// Delete a key or a range of keys.
+#[derive(Args, Debug)]
+#[command(after_help = "Prints the number of deleted keys.
+
+Examples:
+  raftctl del colour --prev-kv
+  raftctl del user/ --prefix
+  raftctl del a c")]
+pub(crate) struct DelArgs {
+    #[command(flatten)]
+    span: SpanArgs,
+    /// Also print the deleted key-value pairs
+    #[arg(long)]
+    prev_kv: bool,
+    /// No effect: etcdctl waits two seconds before it deletes a range, unless this is given
+    #[arg(long = "range", hide_short_help = true)]
+    _range: bool,
+}
+
+/// Compact the history: delete all revisions before this one.
+#[derive(Args, Debug)]
+#[command(after_help = "Keys can still be read at this revision and later ones.
+
+Example:
+  raftctl compact 1000 --physical")]
+pub(crate) struct CompactArgs {
+    /// The oldest revision that stays readable
+    revision: i64,
+    /// Wait until the old revisions are deleted from the store
+    #[arg(long)]
+    physical: bool,
+}
+
+/// How current a read must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Consistency {
+    /// Linearizable
+    #[value(name = "l")]
+    Linearizable,
+    /// Serializable
+    #[value(name = "s")]
+    Serializable,
+}
+
+/// What to sort by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum SortBy {
+    Create,
+    Key,
+    Modify,
+    Value,
+    Version,
+}
+
+/// How to sort.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Order {
+    Ascend,
+    Descend,
+}
+
+/// Runs `put`.
+pub(crate) async fn put(
+    client: &Client,
+    format: Format,
+    args: PutArgs,
+    stdin: &mut dyn Read,
+) -> Result<Report, CliError> {
+    let request = if let Some(request) = args.request() {
+        request
+    } else {
+        let value = input::read_all(stdin)?;
+        if value.is_empty() {
+            let expected = "the value; for an empty one write raftctl put KEY ''";
+            return Err(CliError::Input(InputError::Empty { expected }));
+        }
+        PutRequest { value: value.into(), ..args.without_value() }
+    };
+    let call = async |to: Connection| to.kv().put(request.clone()).await.map(Response::into_inner);
+    Ok(Report::of(&client.write(call).await?, format))
+}
+
+/// Runs `get`.
+pub(crate) async fn get(
+    client: &Client,
+    format: Format,
+    args: &GetArgs,
+) -> Result<Report, CliError> {
+    let request = args.request();
+    let call = async |to: Connection| {
+        if args.stream {
+            return range_in_parts(to, request.clone()).await;
+        }
+        to.kv().range(request.clone()).await.map(Response::into_inner)
+    };
+    let response = client.read(call).await?;
+    Ok(Report::of(&Got { response, shape: args.shape() }, format))
+}
+
+/// Joins the parts of `RangeStream`, of which the last has the header and the count.
+async fn range_in_parts(to: Connection, request: RangeRequest) -> Result<RangeResponse, Status> {
+    let mut parts = to.kv().range_stream(request).await?.into_inner();
+    let mut whole = RangeResponse::default();
+    while let Some(part) = parts.message().await? {
+        let mut part = part.range_response.unwrap_or_default();
+        whole.kvs.append(&mut part.kvs);
+        whole = RangeResponse { kvs: whole.kvs, ..part };
+    }
+    Ok(whole)
+}
+
+/// Runs `del`.
+pub(crate) async fn del(
+    client: &Client,
+    format: Format,
+    args: &DelArgs,
+) -> Result<Report, CliError> {
+    let request = args.request();
+    let call = async |to: Connection| {
+        to.kv().delete_range(request.clone()).await.map(Response::into_inner)
+    };
+    Ok(Report::of(&client.write(call).await?, format))
+}
+
+/// Runs `compact`.
+pub(crate) async fn compact(
+    client: &Client,
+    format: Format,
+    args: &CompactArgs,
+) -> Result<Report, CliError> {
+    let request = CompactionRequest { revision: args.revision, physical: args.physical };
+    let call = async |to: Connection| to.kv().compact(request).await.map(Response::into_inner);
+    let response = client.write(call).await?;
+    Ok(Report::of(&Compacted { revision: args.revision, response }, format))
+}
+
+impl PutArgs {
+    /// The request, if the value is known from the arguments.
+    pub(crate) fn request(&self) -> Option<PutRequest> {
+        let request = self.without_value();
+        match &self.value {
+            Some(value) => Some(PutRequest { value: bytes(value), ..request }),
+            None => self.ignore_value.then_some(request),
+        }
+    }
+
+    fn without_value(&self) -> PutRequest {
+        PutRequest {
+            key: bytes(&self.key),
+            value: Bytes::new(),
+            lease: self.lease.unwrap_or(0),
+            prev_kv: self.prev_kv,
+            ignore_value: self.ignore_value,
+            ignore_lease: self.ignore_lease,
+        }
+    }
+}
+
+impl SpanArgs {
+    pub(crate) fn range(&self) -> KeyRange {
+        let end = self.range_end.as_ref().map(|end| end.as_bytes());
+        KeyRange::named(self.key.as_bytes(), end, self.prefix, self.from_key)
+    }
+}
+
+impl RangeArgs {
+    fn request(&self) -> RangeRequest {
+        let KeyRange { key, range_end } = self.span.range();
+        RangeRequest {
+            key,
+            range_end,
+            limit: self.limit,
+            revision: self.rev,
+            sort_order: self.sort_order().into(),
+            sort_target: self.sort_by.map_or(SortTarget::Key, SortTarget::from).into(),
+            serializable: self.consistency == Consistency::Serializable,
+            keys_only: self.keys_only,
+            count_only: self.count_only,
+            min_create_revision: self.min_create_rev,
+            max_create_revision: self.max_create_rev,
+            min_mod_revision: self.min_mod_rev,
+            max_mod_revision: self.max_mod_rev,
+        }
+    }
+
+    /// Ascending by key is how the store holds its keys; asking for it would make it sort again.
+    fn sort_order(&self) -> SortOrder {
+        match (self.order, self.sort_by) {
+            (Some(Order::Descend), _) => SortOrder::Descend,
+            (None | Some(Order::Ascend), None | Some(SortBy::Key)) => SortOrder::None,
+            (None | Some(Order::Ascend), Some(_)) => SortOrder::Ascend,
+        }
+    }
+}
+
+impl GetArgs {
+    /// The request.
+    pub(crate) fn request(&self) -> RangeRequest {
+        self.range.request()
+    }
+
+    fn shape(&self) -> Shape {
+        if self.range.count_only {
+            Shape::Count
+        } else if self.print_value_only {
+            Shape::Values
+        } else {
+            Shape::Pairs
+        }
+    }
+}
+
+impl DelArgs {
+    /// The request.
+    pub(crate) fn request(&self) -> DeleteRangeRequest {
+        let KeyRange { key, range_end } = self.span.range();
+        DeleteRangeRequest { key, range_end, prev_kv: self.prev_kv }
+    }
+}
+
+impl From<SortBy> for SortTarget {
+    fn from(sort_by: SortBy) -> Self {
+        match sort_by {
+            SortBy::Create => Self::Create,
+            SortBy::Key => Self::Key,
+            SortBy::Modify => Self::Mod,
+            SortBy::Value => Self::Value,
+            SortBy::Version => Self::Version,
+        }
+    }
+}
+
+/// Lease ids are written in hexadecimal, everywhere.
+pub(crate) fn parse_lease(text: &str) -> Result<i64, ParseIntError> {
+    u64::from_str_radix(text, 16).map(u64::cast_signed)
+}
+
+fn bytes(text: &OsString) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
+}

@@ -1,0 +1,81 @@
+//! A lease that is renewed while something is done with it, and signals that end that.
+//!
+//! Read next: `lock.rs`, `elect.rs`.
+
+use core::cell::Cell;
+use std::io;
+use std::pin::pin;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{Duration, sleep};
+use tonic::Status;
+
+use crate::client::{Client, Connection};
+use crate::commands::lease;
+use crate::error::CliError;
+use crate::output::remark;
+
+/// Does `work` with the id of a lease of `ttl` seconds, and revokes it afterwards.
+///
+/// If the lease ends, so does the work, unless `is_unstoppable` says that it has to end by itself.
+pub(crate) async fn with_lease<T>(
+    client: &Client,
+    ttl: i64,
+    is_unstoppable: &Cell<bool>,
+    work: impl AsyncFnOnce(i64) -> Result<T, CliError>,
+) -> Result<T, CliError> {
+    let id = lease::grant(client, ttl, 0).await?.id;
+    let mut work = pin!(work(id));
+    let ended = tokio::select! {
+        ended = &mut work => ended,
+        Err(lost) = lease::keep(client, id, |_| Ok(true)) => {
+            if is_unstoppable.get() {
+                remark(format_args!("warning: {lost}"));
+                work.await
+            } else {
+                Err(lost)
+            }
+        }
+    };
+    // Its keys go with it. If it cannot be revoked, it ends by itself.
+    _ = lease::revoke(client, id).await;
+    ended
+}
+
+/// Waits for the answer to a call that may be repeated, at one endpoint after the other.
+pub(crate) async fn persist<T>(
+    client: &Client,
+    call: impl AsyncFn(Connection) -> Result<T, Status>,
+) -> Result<T, CliError> {
+    loop {
+        match client.wait(&call).await {
+            Err(error) if error.is_passing() => sleep(PAUSE).await,
+            answered => return Ok(answered?),
+        }
+    }
+}
+
+/// Time between two searches for a server.
+pub(crate) const PAUSE: Duration = Duration::from_millis(500);
+
+/// The signals that ask the program to end. While this exists, they do not end it by themselves.
+pub(crate) struct Stop([Signal; 2]);
+
+impl Stop {
+    pub(crate) fn new() -> Result<Self, CliError> {
+        let signals = || -> io::Result<_> {
+            Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
+        };
+        signals()
+            .map_err(|error| CliError::Program { name: "signals".into(), error: error.to_string() })
+    }
+
+    /// Waits for one of them.
+    pub(crate) async fn asked(&mut self) {
+        let [interrupt, terminate] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! `lock`: one holder at a time, across all machines that ask the cluster.
+//!
+//! The lock lasts as long as a lease, which is renewed until the command ends. Read next:
+//! `session.rs`.
+
+use core::cell::Cell;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Stdio;
+
+use clap::Args;
+use raft_api::bytes::Bytes;
+use raft_api::etcdserverpb::RangeRequest;
+use raft_api::v3lockpb::{LockRequest, LockResponse};
+use tokio::process::Command;
+use tonic::Response;
+
+use crate::client::{Client, Connection};
+use crate::commands::lease::keep_alive::{Stop, persist, with_lease};
+use crate::error::CliError;
+use crate::output::responses::{Got, Shape};
+use crate::output::{Format, Report, say};
+
+/// Take a lock, and hold it while a command runs or until interrupted.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The command finds the key of the lock in ETCD_LOCK_KEY and its revision in ETCD_LOCK_REV.
+raftctl ends with the exit code of the command.
+
+Examples:
+  raftctl lock backup ./backup.sh
+  raftctl lock backup -- sh -c 'date; sleep 5'
+  raftctl lock backup                       prints the key, holds the lock until interrupted")]
+pub(crate) struct LockArgs {
+    /// Name of the lock
+    name: OsString,
+    /// Command to run while the lock is held. Write -- before one with options
+    #[arg(value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// Seconds after which the lock is free if this program or its machine fails
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    ttl: i64,
+}
+
+/// Runs `lock`.
+pub(crate) async fn run(
+    client: &Client,
+    format: Format,
+    args: LockArgs,
+) -> Result<Report, CliError> {
+    let LockArgs { name, command, ttl } = args;
+    let mut stop = Stop::new()?;
+    // The command would go on without raftctl, so it is waited for.
+    let is_running = Cell::new(false);
+    with_lease(client, ttl, &is_running, async |lease| {
+        let request = LockRequest { name: Bytes::copy_from_slice(name.as_bytes()), lease };
+        let call =
+            async |to: Connection| to.lock().lock(request.clone()).await.map(Response::into_inner);
+        let lock = tokio::select! {
+            locked = persist(client, call) => locked?,
+            () = stop.asked() => {
+                return Err(CliError::Interrupted { what: "the lock was not taken" });
+            }
+        };
+        if let Some((program, arguments)) = command.split_first() {
+            is_running.set(true);
+            return execute(program, arguments, &lock).await;
+        }
+        if show_key(client, format, lock.key).await? {
+            stop.asked().await;
+        }
+        Ok(Report::default())
+    })
+    .await
+}
+
+/// Prints a key that belongs to a lease. Returns false if standard output was closed.
+pub(crate) async fn show_key(
+    client: &Client,
+    format: Format,
+    key: Bytes,
+) -> Result<bool, CliError> {
+    let request = RangeRequest { key, ..RangeRequest::default() };
+    let call =
+        async |to: Connection| to.kv().range(request.clone()).await.map(Response::into_inner);
+    let response = client.read(call).await?;
+    say(&Got { response, shape: Shape::Pairs }, format)
+}
+
+async fn execute(
+    program: &OsStr,
+    arguments: &[OsString],
+    lock: &LockResponse,
+) -> Result<Report, CliError> {
+    let revision = lock.header.map_or(0, |header| header.revision);
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null());
+    command.env("ETCD_LOCK_KEY", OsStr::from_bytes(&lock.key));
+    command.env("ETCD_LOCK_REV", revision.to_string());
+    let status = command.status().await.map_err(|error| CliError::Program {
+        name: program.to_owned(),
+        error: error.to_string(),
+    })?;
+    // As shells report a command that a signal ended.
+    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
+    let exit_code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
+    Ok(Report { exit_code, ..Report::default() })
+}

@@ -1,0 +1,130 @@
+//! `alarm`, `defrag` and `downgrade`: what etcd's operators do to a running cluster.
+//!
+//! Read next: `status.rs`, `answers/maintenance.rs`.
+
+use clap::{Args, Subcommand};
+use raft_api::etcdserverpb::alarm_request::AlarmAction;
+use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
+use raft_api::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, DefragmentRequest, DowngradeRequest,
+};
+use tonic::{Response, Status};
+
+use crate::client::{Asked, Client, Connection};
+use crate::commands::endpoint::{Targets, targets};
+use crate::error::CliError;
+use crate::output::responses::Downgraded;
+use crate::output::{Format, Report};
+
+/// The commands about alarms.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AlarmCommand {
+    /// List the alarms
+    List,
+    /// Disarm all alarms, after their cause is gone
+    Disarm,
+}
+
+/// Defragment the store of each endpoint.
+///
+/// Members of raftd give space back by themselves; the command exists for scripts.
+#[derive(Args, Debug)]
+pub(crate) struct DefragArgs {
+    /// Ask all members of the cluster instead of the given endpoints
+    #[arg(long)]
+    cluster: bool,
+}
+
+/// The steps of a downgrade.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DowngradeCommand {
+    /// Check whether the cluster can be downgraded
+    Validate(VersionArgs),
+    /// Allow members of an earlier version
+    Enable(VersionArgs),
+    /// Cancel the downgrade
+    Cancel,
+}
+
+/// The version that a downgrade leads to.
+#[derive(Args, Debug)]
+pub(crate) struct VersionArgs {
+    /// Version to downgrade to, such as 3.5
+    target_version: String,
+}
+
+/// Runs `alarm`.
+pub(crate) async fn alarm(
+    client: &Client,
+    format: Format,
+    command: &AlarmCommand,
+) -> Result<Report, CliError> {
+    let listed = client.read(async |to: Connection| list(to).await).await?;
+    match command {
+        AlarmCommand::List => Ok(Report::of(&listed, format)),
+        AlarmCommand::Disarm => {
+            let mut disarmed = AlarmResponse::default();
+            for alarm in listed.alarms {
+                let call = async |to: Connection| disarm(to, alarm).await;
+                disarmed.alarms.append(&mut client.change(call).await?.alarms);
+            }
+            Ok(Report::of(&disarmed, format))
+        }
+    }
+}
+
+async fn list(to: Connection) -> Result<AlarmResponse, Status> {
+    let request = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
+    to.maintenance().alarm(request).await.map(Response::into_inner)
+}
+
+async fn disarm(to: Connection, alarm: AlarmMember) -> Result<AlarmResponse, Status> {
+    let AlarmMember { member_id, alarm } = alarm;
+    let request = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
+    to.maintenance().alarm(request).await.map(Response::into_inner)
+}
+
+/// Runs `defrag`.
+pub(crate) async fn defrag(client: &Client, args: &DefragArgs) -> Result<Report, CliError> {
+    let Targets { client, mut problems } = targets(client, args.cluster).await?;
+    let mut lines = Vec::new();
+    // One after the other: a member of etcd does not answer while it works.
+    for endpoint in client.endpoints() {
+        let one = client.with_endpoints(vec![endpoint.clone()]);
+        for Asked { endpoint, result, took } in one.each(defragment).await {
+            match result {
+                Ok(()) => lines.push(format!(
+                    "Finished defragmenting etcd member[{endpoint}]. took {took:?}\n"
+                )),
+                Err(failure) => problems.push(format!(
+                    "failed to defragment etcd member[{endpoint}]. took {took:?}: {failure}"
+                )),
+            }
+        }
+    }
+    Ok(Report { output: lines.concat().into(), problems, exit_code: 0 })
+}
+
+/// Asks one member to defragment its store.
+pub(crate) async fn defragment(to: Connection) -> Result<(), Status> {
+    to.maintenance().defragment(DefragmentRequest {}).await.map(|_| ())
+}
+
+/// Runs `downgrade`.
+pub(crate) async fn downgrade(
+    client: &Client,
+    format: Format,
+    command: DowngradeCommand,
+) -> Result<Report, CliError> {
+    let (action, version) = match command {
+        DowngradeCommand::Validate(args) => (DowngradeAction::Validate, args.target_version),
+        DowngradeCommand::Enable(args) => (DowngradeAction::Enable, args.target_version),
+        DowngradeCommand::Cancel => (DowngradeAction::Cancel, String::new()),
+    };
+    let request = DowngradeRequest { action: action.into(), version };
+    let call = async |to: Connection| {
+        to.maintenance().downgrade(request.clone()).await.map(Response::into_inner)
+    };
+    let response = client.change(call).await?;
+    Ok(Report::of(&Downgraded { action, response }, format))
+}

@@ -1,0 +1,268 @@
+//! `make-mirror`: copies the keys of one cluster into another one, then every change.
+//!
+//! Keys and values are copied; leases, revisions and users are not, unless the other cluster was
+//! restored from a snapshot of this one (`mirror/revisions.rs`). Read next: `watch/follow.rs`.
+
+mod leases;
+mod link;
+mod revisions;
+
+use core::cell::Cell;
+use core::time::Duration;
+use std::io::BufRead;
+use std::path::PathBuf;
+
+use clap::Args;
+use raft_api::bytes::Bytes;
+use raft_api::etcdserverpb::request_op::Request;
+use raft_api::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+};
+use raft_api::mvccpb::KeyValue;
+use raft_api::mvccpb::event::EventType;
+use raft_api::prost::Message as _;
+use tokio::time::sleep;
+use tonic::Response;
+
+use crate::client::password;
+use crate::client::tls::TlsArgs;
+use crate::client::{Client, Connection};
+use crate::commands::watch::{Progress, follow};
+use crate::endpoint::{Endpoint, parse_listed};
+use crate::error::{CallError, CliError};
+use crate::output::{Report, say_line};
+use crate::range::KeyRange;
+
+/// Copy all keys to another cluster, then every change.
+///
+/// Runs until it is interrupted, and prints the number of copied keys every 30 seconds. Leases,
+/// revisions and users are not copied.
+///
+/// With --same-revisions, the other cluster has to be raftd, restored from a snapshot of this one.
+/// It then gets each revision as it is, and leases, which do not expire there until the mirror
+/// ends. Every two seconds, the last copied revision and the newest one of this cluster are
+/// printed; they are equal only if the keys and leases of both clusters are.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl --endpoints db1:2379 make-mirror other1:2379
+  raftctl make-mirror --prefix user/ --dest-prefix copy/user/ other1:2379
+  raftctl --endpoints etcd1:2379 make-mirror --same-revisions raftd1:2379")]
+pub(crate) struct MirrorArgs {
+    /// Client addresses of the other cluster, comma-separated
+    #[arg(value_name = "DESTINATION", value_delimiter = ',', required = true)]
+    #[arg(value_parser = parse_listed, num_args = 1)]
+    destination: Vec<Endpoint>,
+    /// Copy only keys that begin with this
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// What replaces the prefix in the other cluster. Default: the same
+    #[arg(long, value_name = "PREFIX", conflicts_with = "no_dest_prefix")]
+    dest_prefix: Option<String>,
+    /// Remove the prefix in the other cluster
+    #[arg(long)]
+    no_dest_prefix: bool,
+    /// Copy only changes since this revision. Default: all keys, then changes
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    rev: i64,
+    /// Maximum number of changes in one transaction
+    #[arg(long, value_name = "N", default_value_t = 128)]
+    max_txn_ops: usize,
+    /// Continue a restored snapshot of this cluster, with equal revisions
+    #[arg(long, conflicts_with_all = ["prefix", "dest_prefix", "no_dest_prefix", "rev"])]
+    same_revisions: bool,
+    /// CA certificates for the other cluster, in PEM
+    #[arg(long, value_name = "FILE")]
+    dest_cacert: Option<PathBuf>,
+    /// Client certificate for the other cluster, in PEM
+    #[arg(long, value_name = "FILE", requires = "dest_key")]
+    dest_cert: Option<PathBuf>,
+    /// Private key for --dest-cert, in PEM
+    #[arg(long, value_name = "FILE", requires = "dest_cert")]
+    dest_key: Option<PathBuf>,
+    /// Use plaintext for destinations without a scheme; with =false, TLS
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    dest_insecure_transport: bool,
+    /// User in the other cluster. Prompts for the password if it is omitted
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    dest_user: Option<String>,
+    /// Password in the other cluster; --dest-user is then only the name
+    #[arg(long, value_name = "PASSWORD")]
+    dest_password: Option<String>,
+}
+
+/// Runs `make-mirror`.
+pub(crate) async fn run(
+    client: &Client,
+    args: MirrorArgs,
+    input: &mut dyn BufRead,
+) -> Result<Report, CliError> {
+    let tls = TlsArgs {
+        cacert: args.dest_cacert,
+        cert: args.dest_cert,
+        key: args.dest_key,
+        insecure_transport: args.dest_insecure_transport,
+        ..TlsArgs::default()
+    };
+    let user = args.dest_user.filter(|user| !user.is_empty()).map(|user| {
+        password::user(&user, args.dest_password.as_deref(), "Destination password: ", input)
+    });
+    let destination: Vec<_> = args.destination.into_iter().filter(Endpoint::is_given).collect();
+    if destination.is_empty() {
+        return Err(CliError::Usage(
+            "make-mirror needs a destination, such as db4:2379".to_owned(),
+        ));
+    }
+    let destination = client.of_another(destination, tls, user.transpose()?);
+    if args.same_revisions {
+        // Boxed, because commands share one future, which is as large as the largest.
+        Box::pin(revisions::run(client, &destination)).await?;
+        return Ok(Report::default());
+    }
+    let copied = Cell::new(0);
+    let mut mirror = Mirror {
+        source: client,
+        destination,
+        replacement: match (args.no_dest_prefix, args.dest_prefix) {
+            (true, _) => String::new(),
+            (false, Some(prefix)) => prefix,
+            (false, None) => args.prefix.clone(),
+        },
+        prefix: args.prefix,
+        operations_max: args.max_txn_ops.max(1),
+        waiting: Vec::new(),
+        waiting_bytes: 0,
+        copied: &copied,
+    };
+    tokio::select! {
+        ended = mirror.run(args.rev) => ended?,
+        ended = report(&copied) => ended?,
+    }
+    Ok(Report::default())
+}
+
+/// Prints the number of copied keys until standard output is closed.
+async fn report(copied: &Cell<u64>) -> Result<(), CliError> {
+    loop {
+        sleep(REPORT_INTERVAL).await;
+        if !say_line(&copied.get().to_string())? {
+            return Ok(());
+        }
+    }
+}
+
+struct Mirror<'a> {
+    source: &'a Client,
+    destination: Client,
+    prefix: String,
+    replacement: String,
+    operations_max: usize,
+    /// The next transaction.
+    waiting: Vec<RequestOp>,
+    waiting_bytes: usize,
+    copied: &'a Cell<u64>,
+}
+
+impl Mirror<'_> {
+    async fn run(&mut self, first: i64) -> Result<(), CliError> {
+        let start_revision = if first > 0 { first } else { self.copy_all().await? + 1 };
+        let KeyRange { key, range_end } = self.range();
+        let request =
+            WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let source = self.source;
+        follow(source, request, Progress::NEVER, async |response| {
+            let mut revision = 0;
+            for event in &response.events {
+                let Some(kv) = &event.kv else { continue };
+                // What was one transaction stays one, if it is not too large.
+                if kv.mod_revision != revision {
+                    self.send().await?;
+                }
+                revision = kv.mod_revision;
+                self.add(event.r#type(), kv).await?;
+            }
+            self.send().await?;
+            Ok(true)
+        })
+        .await
+    }
+
+    fn range(&self) -> KeyRange {
+        KeyRange::named(self.prefix.as_bytes(), None, true, false)
+    }
+
+    /// Copies all keys as they are at one revision, which is returned.
+    async fn copy_all(&mut self) -> Result<i64, CliError> {
+        let KeyRange { key, range_end } = self.range();
+        let mut request =
+            RangeRequest { key, range_end, limit: PAGE_KEYS, ..RangeRequest::default() };
+        loop {
+            let call = async |to: Connection| {
+                to.kv().range(request.clone()).await.map(Response::into_inner)
+            };
+            let page = self.source.read(call).await?;
+            if request.revision == 0 {
+                request.revision = page.header.map_or(0, |header| header.revision);
+            }
+            for kv in &page.kvs {
+                self.add(EventType::Put, kv).await?;
+            }
+            match page.kvs.last().filter(|_| page.more) {
+                // The key after this one.
+                Some(last) => request.key = [&last.key[..], b"\0"].concat().into(),
+                None => break,
+            }
+        }
+        self.send().await?;
+        Ok(request.revision)
+    }
+
+    async fn add(&mut self, kind: EventType, kv: &KeyValue) -> Result<(), CallError> {
+        let rest = &kv.key[self.prefix.len().min(kv.key.len())..];
+        let key: Bytes = [self.replacement.as_bytes(), rest].concat().into();
+        let request = match kind {
+            EventType::Put => {
+                let value = kv.value.clone();
+                Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
+            }
+            EventType::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
+                key,
+                ..DeleteRangeRequest::default()
+            }),
+        };
+        let operation = RequestOp { request: Some(request) };
+        let bytes = operation.encoded_len();
+        let is_full = self.waiting_bytes + bytes > TRANSACTION_BYTES_MAX;
+        if is_full || self.waiting.len() == self.operations_max {
+            self.send().await?;
+        }
+        self.waiting.push(operation);
+        self.waiting_bytes += bytes;
+        Ok(())
+    }
+
+    /// Writes what is waiting. To write it twice does no harm, so another endpoint may be asked.
+    async fn send(&mut self) -> Result<(), CallError> {
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+        let count = self.waiting.len() as u64;
+        let success = core::mem::take(&mut self.waiting);
+        self.waiting_bytes = 0;
+        let request = TxnRequest { success, ..TxnRequest::default() };
+        let call =
+            async |to: Connection| to.kv().txn(request.clone()).await.map(Response::into_inner);
+        self.destination.read(call).await?;
+        self.copied.set(self.copied.get() + count);
+        Ok(())
+    }
+}
+
+/// Keys that are read at once.
+const PAGE_KEYS: i64 = 1000;
+
+/// Well below the 1.5 MiB that a server takes in one request; one larger operation goes alone.
+const TRANSACTION_BYTES_MAX: usize = 1 << 20;
+
+/// Time between two reports of the number of copied keys.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,0 +1,75 @@
+//! The calls of a mirror to one of its two clusters, which outlast pauses and restarts.
+
+use core::cell::{Cell, RefCell};
+use core::time::Duration;
+
+use raft_api::EtcdError;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use crate::client::{Client, Connection};
+use crate::commands::lease::keep_alive::PAUSE;
+use crate::error::CallError;
+use crate::output::remark;
+
+/// A cluster, with the connection that answered last.
+pub(super) struct Link<'a> {
+    pub(super) client: &'a Client,
+    /// "source" or "destination".
+    name: &'static str,
+    /// A new connection for each call would cost a handshake and a login.
+    kept: RefCell<Option<Connection>>,
+    is_waiting: Cell<bool>,
+}
+
+impl<'a> Link<'a> {
+    pub(super) fn new(client: &'a Client, name: &'static str) -> Self {
+        Self { client, name, kept: RefCell::default(), is_waiting: Cell::new(false) }
+    }
+
+    /// Repeats a call until the cluster answers. A cluster that has never answered gets one
+    /// attempt, so that a wrong address is an error.
+    pub(super) async fn call<T>(
+        &self,
+        call: impl AsyncFn(Connection) -> Result<T, Status>,
+    ) -> Result<T, CallError> {
+        let kept = self.kept.borrow().as_ref().map(Connection::again);
+        if let Some(kept) = kept
+            && let Ok(Ok(answer)) = timeout(KEPT_TIME_MAX, call(kept)).await
+        {
+            return Ok(answer);
+        }
+        loop {
+            let attempt = async |to: Connection| {
+                let answer = call(to.again()).await?;
+                self.kept.replace(Some(to));
+                Ok(answer)
+            };
+            let error = match self.client.read(attempt).await {
+                Ok(answer) => {
+                    self.is_waiting.set(false);
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            let known = error.status().and_then(EtcdError::from_status);
+            let is_passing = error.is_passing() || known.is_some_and(passes);
+            if !is_passing || self.kept.borrow().is_none() {
+                return Err(error);
+            }
+            if !self.is_waiting.replace(true) {
+                remark(format_args!("warning: waiting for the {}: {error}", self.name));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Whether time or an operator ends the cause of an error. A member that restarts between a login
+/// and the call has forgotten the token.
+fn passes(error: EtcdError) -> bool {
+    matches!(error, EtcdError::TooManyRequests | EtcdError::NoSpace | EtcdError::InvalidAuthToken)
+}
+
+/// After this time a call goes to all endpoints in turn.
+const KEPT_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,267 @@
+//! `snapshot`: backups of a cluster, saved, verified and looked at.
+//!
+//! * A file has its name when it is whole, durable and verified; until then it is `FILE.part`.
+//! * A true copy of a store that has lost records is kept as `FILE.damaged`: it may be all there
+//!   is, but must not replace a good backup.
+//! * Only an earlier backup is replaced, never another file.
+//! * `verify` and `inspect` only read a file.
+//!
+//! Read next: `snapshot/draft.rs`, the file that is being saved; the `raft-backup` crate, which is
+//! the format.
+
+mod draft;
+
+mod restore;
+
+use core::time::Duration;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand, ValueEnum};
+use raft_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use raft_etcd::DatabaseError;
+use tokio::time::{Instant, timeout};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::{Request, Response, Streaming};
+
+use self::draft::{Draft, with_suffix};
+
+use self::restore::RestoreArgs;
+use crate::backup_file::{Facts, Unusable, inspect, read_whole};
+use crate::client::{Client, Connection};
+use crate::endpoint::Endpoint;
+use crate::error::{CallError, CliError, Failure};
+use crate::output::responses::{Action, Described};
+use crate::output::{Format, Report, human_bytes, remark};
+
+/// The commands about backups.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Save a backup of the cluster into a file
+    Save(SaveArgs),
+    /// Create the data directory of a new cluster from a backup
+    Restore(RestoreArgs),
+    /// Verify a backup against its checksums
+    Verify(VerifyArgs),
+    /// Show the header of a backup
+    #[command(visible_alias = "status")]
+    Inspect(InspectArgs),
+}
+
+/// Save a backup of the cluster into a file.
+///
+/// It has all writes that were acknowledged before the command. An earlier backup of the same name
+/// is replaced once the new one is complete; other files are not overwritten. Without
+/// --command-timeout there is no time limit.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl snapshot save backup.db
+  raftctl --endpoints 10.0.0.2:2379 --command-timeout 10m snapshot save /backup/today.db")]
+pub(crate) struct SaveArgs {
+    /// File to create
+    file: PathBuf,
+    /// Format of the file: a database, which etcdutl reads as well, or raftd's own
+    #[arg(long, value_enum, default_value_t = BackupFormat::Etcd)]
+    format: BackupFormat,
+}
+
+/// The format of a saved backup. Servers before version 0.2 always send raftd's.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum BackupFormat {
+    Etcd,
+    Raftd,
+}
+
+impl BackupFormat {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Etcd => "etcd",
+            Self::Raftd => "raftd",
+        }
+    }
+}
+
+/// The metadata that asks a server for a format.
+const FORMAT_HEADER: &str = "raftd-backup-format";
+
+/// The metadata of a backup that no quorum has confirmed.
+const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+
+/// Verify a backup of raftd or etcd against its checksums.
+///
+/// Reports the position of damage, and records that the database had lost before. Works offline.
+#[derive(Args, Debug)]
+#[command(after_help = "Exit codes:
+  0  the backup is intact
+  2  it is damaged
+  3  it is unreadable, of another version, or not a backup")]
+pub(crate) struct VerifyArgs {
+    /// The backup file
+    file: PathBuf,
+}
+
+/// Show the header of a backup of raftd or etcd.
+///
+/// Of raftd's own format it reads only header and checksum; `snapshot verify` reads the whole file.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl snapshot inspect backup.db -w table
+  raftctl snapshot status backup.db -w json")]
+pub(crate) struct InspectArgs {
+    /// The backup file
+    file: PathBuf,
+}
+
+/// Runs a command about backups.
+pub(crate) async fn run(
+    client: &Client,
+    format: Format,
+    command: SnapshotCommand,
+) -> Result<Report, CliError> {
+    let described = match command {
+        SnapshotCommand::Save(args) => save(client, &args).await?,
+        SnapshotCommand::Restore(args) => return restore::run(args),
+        SnapshotCommand::Verify(args) => describe(Action::Verified, &args.file, read_whole)?,
+        SnapshotCommand::Inspect(args) => describe(Action::Inspected, &args.file, inspect)?,
+    };
+    Ok(Report::of(&described, format))
+}
+
+fn describe(
+    action: Action,
+    file: &Path,
+    read: impl FnOnce(&Path) -> Result<Facts, Unusable>,
+) -> Result<Described, CliError> {
+    let facts = read(file).map_err(|error| CliError::Backup { file: file.into(), error })?;
+    Ok(Described { action, file: file.into(), facts, version: String::new() })
+}
+
+/// Begins a backup at the first endpoint that has a quorum, or else at the first that gives one.
+async fn begin(
+    client: &Client,
+    format: &'static str,
+) -> Result<(Endpoint, Streaming<SnapshotResponse>), CallError> {
+    let call = async |to: Connection| {
+        let mut request = Request::new(SnapshotRequest {});
+        request.metadata_mut().insert(FORMAT_HEADER, AsciiMetadataValue::from_static(format));
+        to.maintenance().snapshot(request).await
+    };
+    let is_unconfirmed =
+        |backup: &Response<_>| backup.metadata().contains_key(WITHOUT_QUORUM_HEADER);
+    let (mut endpoint, mut backup) = client.read_from(call).await?;
+    if is_unconfirmed(&backup) {
+        let others = client.endpoints().iter().filter(|other| **other != endpoint);
+        for other in others.cloned().collect::<Vec<_>>() {
+            let answer = client.with_endpoints(vec![other.clone()]).read(call).await;
+            if let Some(confirmed) = answer.ok().filter(|backup| !is_unconfirmed(backup)) {
+                (endpoint, backup) = (other, confirmed);
+                break;
+            }
+        }
+    }
+    if is_unconfirmed(&backup) {
+        remark(format_args!(
+            "warning: {endpoint} has no quorum, so the backup may lack acknowledged writes"
+        ));
+    }
+    Ok((endpoint, backup.into_inner()))
+}
+
+/// Saves a backup.
+async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
+    let SaveArgs { file, format } = args;
+    let mut draft = Draft::create(file)?;
+    let saved = async {
+        let (endpoint, stream) = begin(client, format.name()).await?;
+        let received = receive(stream, &mut draft).await?;
+        match received {
+            Ok(version) => Ok((endpoint, version)),
+            Err((received, failure)) => Err(CliError::Broken { endpoint, received, failure }),
+        }
+    };
+    let (endpoint, version) = match client.time_limit() {
+        None => saved.await?,
+        Some(limit) => {
+            let ended = timeout(limit, saved).await;
+            ended.map_err(|_elapsed| CliError::NotSaved { file: file.clone(), limit })??
+        }
+    };
+    let facts = match read_whole(draft.settle()?) {
+        Ok(facts) => facts,
+        Err(error @ Unusable::Etcd(DatabaseError::Lost(_))) => {
+            let file = with_suffix(file, ".damaged");
+            draft.publish(&file)?;
+            return Err(CliError::Backup { file, error });
+        }
+        Err(error) => return Err(CliError::NoBackup { endpoint, error }),
+    };
+    draft.publish(file)?;
+    Ok(Described { action: Action::Saved, file: file.into(), facts, version })
+}
+
+/// The failure, and the number of bytes received before it.
+type Broken = (u64, Failure);
+
+/// Writes the received data to the file; gives the version of the store, if the server says it. The
+/// outer error is about the file.
+async fn receive(
+    mut stream: Streaming<SnapshotResponse>,
+    draft: &mut Draft,
+) -> Result<Result<String, Broken>, CliError> {
+    let mut progress = Progress::new();
+    let (mut received, mut version) = (0, String::new());
+    loop {
+        let next = match timeout(SILENCE_MAX, stream.message()).await {
+            Ok(Ok(next)) => next,
+            Ok(Err(status)) => return Ok(Err((received, Failure::Status(Box::new(status))))),
+            Err(_elapsed) => return Ok(Err((received, Failure::Timeout(SILENCE_MAX)))),
+        };
+        let Some(response) = next else { return Ok(Ok(version)) };
+        draft.write(&response.blob)?;
+        received += response.blob.len() as u64;
+        version = response.version;
+        progress.tell(received, response.remaining_bytes);
+    }
+}
+
+/// Time without data after which the server is given up. A server reads all of a large store before
+/// it sends the first part.
+const SILENCE_MAX: Duration = Duration::from_mins(2);
+
+/// A progress line on standard error, if that is a terminal.
+struct Progress {
+    is_shown: bool,
+    told: Option<Instant>,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { is_shown: io::stderr().is_terminal(), told: None }
+    }
+
+    fn tell(&mut self, received: u64, remaining: u64) {
+        let now = Instant::now();
+        let is_due = self.told.is_none_or(|told| now - told > PROGRESS_INTERVAL);
+        if !self.is_shown || !is_due {
+            return;
+        }
+        self.told = Some(now);
+        let all = received.saturating_add(remaining);
+        let percent = (u128::from(received) * 100).checked_div(all.into()).unwrap_or(100);
+        let size = |bytes: u64| human_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
+        let text = format!("\r{} of {}, {percent} %\x1b[K", size(received), size(all));
+        // A closed standard error is not a failure.
+        let _ = io::stderr().lock().write_all(text.as_bytes());
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.told.is_some() {
+            let _ = io::stderr().lock().write_all(b"\r\x1b[K");
+        }
+    }
+}
+
+/// Often enough to see it move.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

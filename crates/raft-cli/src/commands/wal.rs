@@ -1,0 +1,166 @@
+//! `wal`: what is in a data directory, and what a start would make of it.
+//!
+//! They only read a directory, also while a member is using it, and change nothing. Read next:
+//! `raft_storage::inspect`.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use raft_storage::Corruption;
+use raft_storage::disk::RealDisk;
+use raft_storage::inspect::{Inspection, Item, dump, verify};
+use serde_json::json;
+
+use crate::error::CliError;
+use crate::output::responses::Inspected;
+use crate::output::{Format, Report, WriteOut};
+
+/// The commands about logs on a disk.
+#[derive(Debug, Subcommand)]
+pub(crate) enum WalCommand {
+    /// Verify the write-ahead log in a data directory
+    Verify(VerifyArgs),
+    /// Print every segment, batch and record of a log
+    Dump(DumpArgs),
+}
+
+/// Verify the write-ahead log in a data directory.
+///
+/// Changes nothing. If the member is running, its last write may be reported as incomplete.
+#[derive(Args, Debug)]
+#[command(after_help = "Exit codes:
+  0  intact
+  1  the last write is incomplete; it was never acknowledged
+  2  acknowledged data is damaged
+  3  unreadable, of another version, or not a data directory")]
+pub(crate) struct VerifyArgs {
+    /// The data directory of a member
+    directory: PathBuf,
+}
+
+/// Print every segment, batch and record of a log.
+///
+/// Continues after damage. With -w json, each line is a JSON document.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  raftctl wal dump n1.etcd | less
+  raftctl wal dump n1.etcd -w json | jq 'select(.record == \"Entry\")'")]
+pub(crate) struct DumpArgs {
+    /// The data directory of a member
+    directory: PathBuf,
+}
+
+/// Runs a command about logs.
+pub(crate) fn run(format: Format, command: &WalCommand) -> Result<Report, CliError> {
+    match command {
+        WalCommand::Verify(args) => check(&args.directory, format),
+        WalCommand::Dump(args) => show(&args.directory, format),
+    }
+}
+
+fn check(directory: &Path, format: Format) -> Result<Report, CliError> {
+    let found = verify(&RealDisk, directory).map_err(wrong(directory))?;
+    let exit_code = if found.report.missing.is_empty() { 0 } else { 2 };
+    let mut problems: Vec<String> =
+        found.report.missing.iter().map(|damage| missing(damage, &found)).collect();
+    problems.extend(torn(&found));
+    let inspected = Inspected { directory: directory.into(), found };
+    let mut report = Report::of(&inspected, format);
+    report.problems.extend(problems);
+    report.exit_code = exit_code;
+    Ok(report)
+}
+
+/// Describes entries whose payload is damaged while their headers are intact.
+fn missing(damage: &Corruption, found: &Inspection) -> String {
+    let is_open = damage.lost.iter().any(|(group, range)| {
+        let holes = found.groups.get(group).map(|log| log.holes.as_slice());
+        holes.unwrap_or_default().iter().any(|hole| range.contains(&hole.id.index))
+    });
+    let remedy = if is_open {
+        "at the next start, copies are fetched from other members, if there are any"
+    } else {
+        "the log already has copies from other members, or starts after them"
+    };
+    format!("{damage}; {remedy}")
+}
+
+/// Describes an incomplete last write.
+fn torn(found: &Inspection) -> Option<String> {
+    let torn = found.report.torn.as_ref()?;
+    Some(format!(
+        "{}: batch {} at byte {} is incomplete; it was never acknowledged and is discarded at the \
+         next start",
+        torn.path.display(),
+        torn.lsn,
+        torn.offset
+    ))
+}
+
+/// Prints as it reads: a log may be large.
+fn show(directory: &Path, format: Format) -> Result<Report, CliError> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut printed = Ok(());
+    let shown = dump(&RealDisk, directory, &mut |item| {
+        if printed.is_ok() {
+            printed = match format.write_out {
+                WriteOut::Json => writeln!(out, "{}", document(&item)),
+                WriteOut::Simple | WriteOut::Fields | WriteOut::Table | WriteOut::Protobuf => {
+                    print(&mut out, &item)
+                }
+            };
+        }
+    });
+    match printed.and_then(|()| out.flush()) {
+        // The reader closed the pipe, as `head` does.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
+        result => result.map_err(CliError::Output)?,
+    }
+    shown.map_err(wrong(directory))?;
+    Ok(Report::default())
+}
+
+fn wrong(directory: &Path) -> impl FnOnce(raft_storage::StorageError) -> CliError {
+    let directory = directory.to_path_buf();
+    move |error| CliError::Log { directory, error: Box::new(error) }
+}
+
+fn print(out: &mut dyn Write, item: &Item) -> io::Result<()> {
+    match item {
+        Item::Segment { path, seq, alignment, bytes, .. } => writeln!(
+            out,
+            "segment {seq} {}: {bytes} bytes, batches at multiples of {alignment}",
+            path.display()
+        ),
+        Item::Batch { offset, bytes, lsn, durable_lsn, records } => writeln!(
+            out,
+            "  {offset}: batch {lsn}, durable up to {durable_lsn}, {records} records, {bytes} bytes"
+        ),
+        Item::Record { kind, group, numbers: [a, b, c], bytes } => match *kind {
+            "Entry" => writeln!(out, "    entry {b}@{a} of type {c}, {bytes} bytes, group {group}"),
+            "HardState" => writeln!(out, "    term {a}, vote {b}, commit {c}, group {group}"),
+            other => writeln!(out, "    {other} {a} {b} {c}, {bytes} bytes, group {group}"),
+        },
+        Item::Strange { offset, what } => writeln!(out, "  {offset}: NOT A BATCH: {what}"),
+        _ => Ok(()),
+    }
+}
+
+fn document(item: &Item) -> serde_json::Value {
+    match item {
+        Item::Segment { path, seq, alignment, bytes, created_unix_ns } => json!({
+            "segment": seq, "path": path.display().to_string(), "alignment": alignment,
+            "bytes": bytes, "createdUnixNs": created_unix_ns,
+        }),
+        Item::Batch { offset, bytes, lsn, durable_lsn, records } => json!({
+            "batch": lsn, "offset": offset, "bytes": bytes, "durableLsn": durable_lsn,
+            "records": records,
+        }),
+        Item::Record { kind, group, numbers, bytes } => json!({
+            "record": kind, "group": group.get(), "numbers": numbers, "bytes": bytes,
+        }),
+        Item::Strange { offset, what } => json!({ "strange": what, "offset": offset }),
+        _ => serde_json::Value::Null,
+    }
+}
