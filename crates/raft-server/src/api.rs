@@ -1,19 +1,21 @@
-//! The services of etcd's API that this server has, each a thin layer over `Member`.
+//! The services of etcd's API, one module each. They are thin layers over [`Member`].
 
-mod alarms;
 mod auth;
+pub mod backup;
 mod cluster;
-mod downgrade;
 mod election;
-mod health;
+pub mod encoding;
+pub mod health;
 mod kv;
 mod lease;
 mod lock;
+mod lock_queue;
 mod maintenance;
 mod membership;
+pub mod memory_budget;
 mod mirror;
-mod waiter;
-mod watch;
+pub(crate) mod stream_metrics;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 

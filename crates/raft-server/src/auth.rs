@@ -12,12 +12,11 @@
 //! Read next: `auth/access.rs`, the table of methods; `auth/tokens.rs`, `auth/jwt.rs`, the two
 //! kinds of tokens; `api/auth.rs`, the service.
 
-mod access;
 pub mod audit;
-pub mod jwt;
+mod method_permissions;
 mod opener;
 mod passwords;
-mod tokens;
+mod simple_tokens;
 
 use core::fmt;
 use std::net::SocketAddr;
@@ -30,16 +29,17 @@ use raft_api::tonic::{Request, Status};
 use raft_kv::{AuthChange, Command, Response, SharedStore};
 use raft_runtime::{EntryId, WriteError};
 
-use crate::convert;
-use crate::identity::ClientName;
-use crate::log::{Log, write_refused};
+use crate::config::ids::ClientName;
+use crate::store::proposer::{Log, write_refused};
+use crate::store::protobuf;
 
-pub use access::{ACCESS, Access, access_of};
-use jwt::{JwtKeys, TokenKind};
+pub use self::method_permissions::{ACCESS, Access, access_of};
+pub(crate) use self::simple_tokens::TOKEN_COMMAND;
+pub use self::simple_tokens::Tokens;
+pub use crate::config::jwt;
+use crate::config::jwt::{JwtKeys, TokenKind};
 pub(crate) use opener::Opener;
 pub use passwords::Passwords;
-pub(crate) use tokens::TOKEN_COMMAND;
-pub use tokens::Tokens;
 
 /// An identified user, as an extension of the request.
 #[derive(Clone)]
@@ -200,7 +200,7 @@ impl Users {
     /// Refuses all callers but root, while authentication is on.
     pub fn must_be_root(&self, caller: Option<&Caller>) -> Result<(), Status> {
         let checked = self.store.auth().check_root(known(caller));
-        checked.map_err(|error| convert::refused(&error.into()))
+        checked.map_err(|error| protobuf::refused(&error.into()))
     }
 
     /// Checks a caller again after its call has waited for the cluster: the users that admitted it
@@ -234,7 +234,7 @@ impl Users {
         }
         let caller = self.renewed(caller).await?;
         let checked = self.store.auth().check(Some(caller.known()), command);
-        checked.map_err(|error| convert::refused(&error.into()))?;
+        checked.map_err(|error| protobuf::refused(&error.into()))?;
         Ok(Some(caller))
     }
 
@@ -306,7 +306,7 @@ impl Users {
 
     /// Issues a token on all members, unless the user changed during the check.
     async fn issue(&self, user: &str, auth_revision: u64) -> Result<Option<String>, Status> {
-        let (letters, proposal) = tokens::draw(user, auth_revision).map_err(|error| {
+        let (letters, proposal) = simple_tokens::draw(user, auth_revision).map_err(|error| {
             Status::internal(format!("etcdserver: cannot get random bytes: {error}"))
         })?;
         let answer = match self.log.raft.try_propose(proposal.clone()).await {
@@ -319,7 +319,7 @@ impl Users {
             }
             Err(error) => return Err(write_refused(&error)),
         };
-        Ok(tokens::issued_at(&answer).map(|index| format!("{letters}.{index}")))
+        Ok(simple_tokens::issued_at(&answer).map(|index| format!("{letters}.{index}")))
     }
 
     /// A token to ask another member with, for this member itself; none is needed without users.
@@ -353,3 +353,7 @@ impl Users {
 /// The text of etcd, which clients compare.
 const NO_PASSWORD_USER: &str =
     "auth: authentication failed, password was given for no password user";
+
+/// Where a request comes from, for the audit log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Remote(pub(crate) SocketAddr);

@@ -8,18 +8,22 @@
 //! Read next: `config/table.rs`, the flags; `identity.rs`, the ids made from them.
 
 mod addresses;
+mod auth;
 mod clients;
-mod compatibility;
 mod duration;
 mod file;
+mod flag_table;
+pub mod go_flags;
 mod help;
+pub mod ids;
+mod ignored_flags;
+pub mod jwt;
 mod logs;
 mod retention;
-mod rules;
-mod table;
+pub mod self_signed;
 mod tls;
 mod url;
-mod users;
+mod validate;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -32,18 +36,18 @@ use http::header::HOST;
 use http::uri::Authority;
 use raft_runtime::{SnapshotCompression, SyncMode};
 
-use crate::flags::{self, Flag, Parsed};
-use crate::identity::{self, MemberId};
+use self::go_flags::{Flag, Parsed};
+use self::ids::MemberId;
 
+pub use self::auth::UserConfig;
+pub use self::flag_table::{Group, Row, Support, WORKING, rows};
+pub use self::validate::DataChecks;
 pub use clients::ClientConfig;
 pub use help::help;
 pub use logs::{LogFormat, LogLevel, LogOutput, LogRotation};
 pub use retention::Retention;
-pub use rules::DataChecks;
-pub use table::{Group, Row, Support, WORKING, rows};
 pub use tls::Ports;
 pub use url::{Scheme, Url};
-pub use users::UserConfig;
 
 /// The version of etcd whose API this server speaks. Clients parse it and choose features by it.
 pub const ETCD_VERSION: &str = "3.6.14";
@@ -173,7 +177,7 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let (parsed, found) = Self::read(arguments, environment, &[]);
         warnings.extend(found);
-        rules::check(parsed, warnings)
+        validate::check(parsed, warnings)
     }
 
     /// Reads the settings of a member and flags beyond those, without the rules; what it warns of
@@ -189,7 +193,7 @@ impl Config {
         let arguments = modern(arguments, &rows, &mut warnings);
         let known: Vec<Flag> =
             rows.iter().map(|row| row.flag).chain(more.iter().copied()).collect();
-        let mut parsed = flags::parse(&arguments, &known);
+        let mut parsed = go_flags::parse(&arguments, &known);
         let mut variables = etcd_variables(environment, &mut warnings);
         let named = variables.iter().find(|(variable, _)| *variable == file::VARIABLE);
         let path = parsed.text(file::FLAG).or_else(|| named.map(|(_, path)| *path));
@@ -226,7 +230,7 @@ impl Config {
 
     /// Checks what was read.
     pub(crate) fn check(parsed: Parsed, mut warnings: Vec<String>) -> Result<Self, ConfigError> {
-        rules::check(parsed, &mut warnings)
+        validate::check(parsed, &mut warnings)
     }
 
     /// The time limit of reads and writes, as in etcd.
@@ -266,7 +270,7 @@ impl Config {
 
     /// The id of a new cluster with these members; as a plain number it is the cluster id of Raft.
     pub fn cluster_id(&self) -> u64 {
-        identity::cluster_id(self.initial_member_ids().into_values())
+        ids::cluster_id(self.initial_member_ids().into_values())
     }
 }
 
@@ -367,7 +371,7 @@ fn read_environment(
                 "conflicting settings: both --{name} and the environment variable {variable} are \
                  given; remove the flag or unset the variable"
             ));
-        } else if row.flag.kind == flags::Kind::Switch && flags::switch(value).is_none() {
+        } else if row.flag.kind == go_flags::Kind::Switch && go_flags::switch(value).is_none() {
             parsed.problems.push(format!(
                 "{variable}={value} is neither true nor false; write {variable}=true or unset it"
             ));
@@ -428,8 +432,8 @@ fn answer_unsupported(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<Stri
 }
 
 fn is_same_switch(off: &str, value: &str) -> bool {
-    let off = flags::switch(off);
-    off.is_some() && off == flags::switch(value)
+    let off = go_flags::switch(off);
+    off.is_some() && off == go_flags::switch(value)
 }
 
 #[cfg(test)]

@@ -12,76 +12,36 @@
 //! assert_eq!(config.data_dir.to_str(), Some("n1.etcd"), "defaults are etcd's");
 //! ```
 //!
-//! **Map.** [`command`] reads the command line. Serving: [`config`], [`identity`], [`join`],
-//! [`server`], [`client_port`], [`dial`], [`tls`], [`auth`], [`member`], [`trouble`], [`logging`],
-//! [`http`], [`console`], [`metrics`], [`shutdown`]. [`grpc`] gives each call to its service in
-//! [`api`], also those that came as JSON; [`log`] and [`quota`] are what services share; [`watch`]
-//! sends events. What clients may take: [`connection_limiter`], [`memory_budget`], [`refusals`].
-//! Backups: [`backup`] streams one, [`restore`] makes the data directory of a new cluster from it;
-//! [`recover`] makes one from what a survivor has. Trying out: [`dev`] runs a cluster on this
-//! machine, [`demo`] kills its leaders under load and judges what clients were promised; both stand
-//! on [`cluster`].
+//! A folder imports only those above it in this list, so a request moves upwards through it:
+//!
+//! 1. [`config`]: flags, variables and the configuration file.
+//! 2. [`telemetry`]: the log and the metrics.
+//! 3. [`store`]: the key-value store as the services use it.
+//! 4. [`auth`]: users, tokens and permissions.
+//! 5. [`member`]: the running member and its background tasks.
+//! 6. [`api`]: the services of etcd's API.
+//! 7. [`frontend`]: from the sockets of clients to calls of the services.
+//! 8. [`commands`]: what `raftd` can be asked to do.
 
 #[cfg(raft_mutants)]
 compile_error!("known bugs are compiled in: this is no build to run");
 
 pub mod api;
 pub mod auth;
-pub mod backup;
-mod client;
-pub mod client_port;
-mod clients;
 pub mod clock;
-pub mod cluster;
-pub mod command;
-mod compaction;
+pub mod commands;
 pub mod config;
-pub mod connection_limiter;
-pub mod console;
-pub mod convert;
-mod corruption;
-mod data_dir;
-pub mod demo;
-pub mod dev;
-pub mod dial;
-pub mod flags;
-mod freshness;
-mod gateway;
-pub mod grpc;
-pub mod http;
-mod http2;
-pub mod identity;
-pub mod join;
-#[doc(hidden)]
-pub mod judge;
-mod leases;
-mod listener;
-#[doc(hidden)]
-pub mod load;
-pub mod log;
-pub mod logging;
-mod marker;
-pub mod member;
-pub mod memory_budget;
-pub mod metered_io;
-pub mod metrics;
-mod mirror;
 #[cfg(test)]
-mod pages;
-mod peers;
-pub mod quota;
-mod readiness;
-pub mod recover;
-pub mod refusals;
-pub mod restore;
-mod router;
-pub mod server;
+mod docs_tests;
+pub mod error_chain;
+pub mod frontend;
+pub mod member;
+mod released_paths;
 pub mod shutdown;
-pub mod state_machine;
-pub mod tls;
-pub mod trouble;
-pub mod watch;
-pub mod worker_pool;
+pub mod store;
+pub mod telemetry;
 
 #[doc(hidden)]
-pub use gateway::ROUTES;
+pub use self::frontend::gateway::ROUTES;
+#[doc(hidden)]
+pub use self::released_paths::*;

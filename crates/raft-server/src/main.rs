@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use mimalloc::MiMalloc;
-use raft_server::command::{Command, check_config};
+use raft_server::commands::{Command, check_config, demo, dev, recover, restore, serve};
 use raft_server::config::Config;
-use raft_server::recover::chain;
+use raft_server::error_chain::chain;
 use raft_server::shutdown::Shutdown;
-use raft_server::{demo, dev, logging, recover, restore, server};
+use raft_server::telemetry::logging;
 
 /// glibc's allocator would keep what a compaction frees until the process ends.
 #[global_allocator]
@@ -64,7 +64,7 @@ fn serve(config: Config) -> ExitCode {
         };
         tokio::spawn(return_freed_memory());
         let stop = async { _ = shutdown.requested().await };
-        match server::serve(config, stop).await {
+        match serve::serve(config, stop).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error, error.exit_status()),
         }

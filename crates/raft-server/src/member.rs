@@ -1,13 +1,25 @@
-//! `Member`: this node as the API sees it. Proposes, reads, and fills headers.
+//! The running member and its background tasks. [`Member`] is this node as the services see it.
 //!
-//! * Every member answers every request: a follower's proposals go to the leader inside the
-//!   protocol, and its answers come from its own store (no client sees a redirect).
+//! * Every member answers every request. A follower forwards proposals to the leader inside the
+//!   protocol and answers from its own store, so no client sees a redirect.
 //! * A linearizable read waits for its read index and then reads the local store.
-//!
-//! Read next: `api/kv.rs`; `member/changes.rs`, the membership.
 
-mod changes;
+pub(crate) mod alarms;
+pub(crate) mod corruption_check;
+pub(crate) mod downgrade;
+pub(crate) mod freshness;
+pub(crate) mod gauges;
+pub mod join;
+pub(crate) mod lease_ticker;
 mod list;
+pub(crate) mod marker;
+pub(crate) mod mirror;
+pub mod peer_client;
+pub(crate) mod readiness;
+mod reconfigure;
+pub mod state_machine;
+pub(crate) mod transport;
+pub mod trouble;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +33,19 @@ use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::freshness::CatchUp;
+use self::marker::Marker;
+use self::mirror::Mirror;
+use self::state_machine::{Announced, announcement};
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
-use crate::convert;
-use crate::freshness::CatchUp;
-use crate::log::Log;
-use crate::marker::Marker;
-use crate::metrics::Metrics;
-use crate::mirror::Mirror;
-use crate::quota::{self, Quota};
-use crate::state_machine::{Announced, announcement};
-use crate::watch::Watchers;
+use crate::store::proposer::Log;
+use crate::store::protobuf;
+use crate::store::quota::{self, Quota};
+use crate::store::watchers::Watchers;
+use crate::telemetry::metrics::Metrics;
 
-pub use changes::RequestOrigin;
+pub use self::reconfigure::RequestOrigin;
 pub(crate) use list::etcd;
 
 /// The metadata of a call that requires a leader, with the value `true`.
@@ -153,7 +165,7 @@ impl Member {
         let caller = opener.caller(&self.users)?;
         let range = Query::Range(RangeRequest { key, range_end, ..RangeRequest::default() });
         let checked = self.store.auth().check_query(known(caller.as_ref()), &range);
-        checked.map_err(|error| convert::refused(&error.into()))
+        checked.map_err(|error| protobuf::refused(&error.into()))
     }
 
     /// Reserves room for a write that makes the store larger by `cost` bytes.

@@ -10,9 +10,9 @@ use raft_api::{EtcdError, authpb};
 use raft_kv::{AuthChange, AuthError, PasswordHash};
 
 use super::Api;
+use crate::auth::Remote;
 use crate::auth::{Access, Caller, audit};
-use crate::client::Remote;
-use crate::convert;
+use crate::store::protobuf;
 
 impl Api {
     /// Makes a change; gives the header of the answer.
@@ -43,7 +43,7 @@ impl Api {
 }
 
 fn refused(error: AuthError) -> Status {
-    convert::refused(&error.into())
+    protobuf::refused(&error.into())
 }
 
 #[async_trait]
@@ -194,7 +194,7 @@ impl Auth for Api {
             self.0.users.must_be_root(caller.as_ref())?;
         }
         let permissions = auth.permissions_of(&role).map_err(refused)?;
-        let perm = permissions.into_iter().map(convert::permission).collect();
+        let perm = permissions.into_iter().map(protobuf::permission).collect();
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
     }
 
@@ -223,7 +223,7 @@ impl Auth for Api {
         let (caller, pb::AuthRoleGrantPermissionRequest { name, perm }) = Caller::take(request);
         let authpb::Permission { perm_type, key, range_end } =
             perm.ok_or(EtcdError::PermissionNotGiven)?;
-        let access = convert::access(perm_type).ok_or(EtcdError::InvalidAuthMgmt)?;
+        let access = protobuf::access(perm_type).ok_or(EtcdError::InvalidAuthMgmt)?;
         // Refused here and not where it is applied: members of all versions apply alike.
         if key.is_empty() {
             return Err(EtcdError::InvalidAuthMgmt.into());

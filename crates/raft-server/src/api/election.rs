@@ -16,12 +16,12 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::watch::Receiver;
 
 use super::Api;
-use super::waiter::{Done, Waiter, created_at, refused, waiting_keys};
+use super::lock_queue::{Done, Waiter, created_at, refused, waiting_keys};
+use crate::api::memory_budget::Reservation;
 use crate::auth::{Caller, Opener};
-use crate::freshness::Freshness;
-use crate::memory_budget::Reservation;
+use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;
-use crate::watch::Keys;
+use crate::store::watchers::Keys;
 
 #[async_trait]
 impl Election for Api {

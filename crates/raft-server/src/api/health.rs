@@ -13,8 +13,51 @@ use tokio::sync::mpsc;
 
 use super::Api;
 use crate::config::STORAGE_VERSION;
-use crate::http::{Alarm, Health};
+
 use crate::shutdown::asked_to_stop;
+
+/// What the health checks need from the server.
+pub trait Health: Send + Sync + 'static {
+    /// Reads through a quorum (§8). An error is its text, as clients would see it.
+    fn linearizable_read(&self) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Reads from the local state machine.
+    fn serializable_read(&self) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Whether this member knows a leader.
+    fn has_leader(&self) -> bool;
+
+    /// Whether this member is a learner.
+    fn is_learner(&self) -> bool;
+
+    /// Alarms that are raised on any member.
+    fn alarms(&self) -> BTreeSet<Alarm>;
+
+    /// The version the cluster as a whole runs, such as 3.6.0, once it is decided.
+    fn cluster_version(&self) -> Option<String>;
+
+    /// The version of the stored data, once it is known.
+    fn storage_version(&self) -> Option<String>;
+}
+
+/// An alarm, as in etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Alarm {
+    /// The quota is used up.
+    NoSpace,
+    /// Members have different data.
+    Corrupt,
+}
+
+impl Alarm {
+    /// The name in etcd's API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::NoSpace => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
+}
 
 #[async_trait]
 impl HealthService for Api {

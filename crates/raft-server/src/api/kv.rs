@@ -11,10 +11,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::Api;
+use crate::api::encoding::range::RangeMessage;
+use crate::api::encoding::range_stream::{self, RangeParts};
 use crate::auth::{Caller, Opener, known};
-use crate::convert;
-use crate::grpc::range_message::RangeMessage;
-use crate::grpc::range_parts::{self, RangeParts};
+use crate::store::protobuf;
 
 impl Api {
     /// Waits until the local store may answer a read.
@@ -34,14 +34,14 @@ impl Api {
         request: Request<pb::RangeRequest>,
     ) -> Result<RangeMessage, Status> {
         let (caller, request) = Caller::take(request);
-        let range = convert::range(&request);
-        range.validate().map_err(|error| convert::refused(&error))?;
+        let range = protobuf::range(&request);
+        range.validate().map_err(|error| protobuf::refused(&error))?;
         self.wait_until_readable(request.serializable).await?;
         let (member, is_short) = (Arc::clone(&self.0), self.0.store.is_short(&range));
         let read = move || -> Result<_, Status> {
-            let range = convert::range(&request);
+            let range = protobuf::range(&request);
             let reader = member.store.read_range_for(known(caller.as_ref()), &range);
-            let reader = reader.map_err(|error| convert::refused(&error))?;
+            let reader = reader.map_err(|error| protobuf::refused(&error))?;
             Ok(RangeMessage::new(member.header(reader.revision), reader))
         };
         let began = Instant::now();
@@ -56,22 +56,22 @@ impl Api {
         request: Request<pb::TxnRequest>,
     ) -> Result<TxnResponse, Status> {
         let (caller, request) = Caller::take(request);
-        let txn = convert::txn(&request)?;
+        let txn = protobuf::txn(&request)?;
         let is_read_only = txn.is_read_only();
         let is_short = is_read_only && self.0.store.is_short_txn(&txn);
         let command = Command::Txn(txn);
-        command.validate(&self.0.limits()).map_err(|error| convert::refused(&error))?;
+        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
         let answer = if is_read_only {
             drop(command);
             self.wait_until_readable(is_serializable(&request)).await?;
             let (store, metrics) = (self.0.store.clone(), Arc::clone(&self.0.metrics));
             let read = move || {
-                let txn = convert::txn(&request)?;
+                let txn = protobuf::txn(&request)?;
                 let answer = store.read_txn_for(known(caller.as_ref()), &txn);
                 if let Ok(answer) = &answer {
                     metrics.txn_read(&txn, answer);
                 }
-                answer.map_err(|error| convert::refused(&error))
+                answer.map_err(|error| protobuf::refused(&error))
             };
             Answer::Txn(considerately(is_short, read).await??)
         } else {
@@ -99,8 +99,8 @@ impl Kv for Api {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let asked = request.get_ref();
-        convert::range(asked).validate().map_err(|error| convert::refused(&error))?;
-        range_parts::check(asked)?;
+        protobuf::range(asked).validate().map_err(|error| protobuf::refused(&error))?;
+        range_stream::check(asked)?;
         let (member, opener, asked) = (Arc::clone(&self.0), Opener::of(&request), asked.clone());
         let parts = RangeParts::new(self.read_range(request).await?).map(move |part| {
             member.must_serve_streams()?;
@@ -115,12 +115,12 @@ impl Kv for Api {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         let (caller, request) = Caller::take(request);
-        let command = Command::Put(convert::put(&request));
-        command.validate(&self.0.limits()).map_err(|error| convert::refused(&error))?;
+        let command = Command::Put(protobuf::put(&request));
+        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
         let Answer::Put(answer) = self.0.propose(caller, &command, &request).await? else {
             return Err(mismatched());
         };
-        let (revision, mut response) = convert::put_response(answer);
+        let (revision, mut response) = protobuf::put_response(answer);
         response.header = self.0.header(revision);
         Ok(Response::new(response))
     }
@@ -130,12 +130,12 @@ impl Kv for Api {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         let (caller, request) = Caller::take(request);
-        let command = Command::DeleteRange(convert::delete_range(&request));
-        command.validate(&self.0.limits()).map_err(|error| convert::refused(&error))?;
+        let command = Command::DeleteRange(protobuf::delete_range(&request));
+        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
         let Answer::DeleteRange(answer) = self.0.propose(caller, &command, &request).await? else {
             return Err(mismatched());
         };
-        let (revision, mut response) = convert::delete_response(answer);
+        let (revision, mut response) = protobuf::delete_response(answer);
         response.header = self.0.header(revision);
         Ok(Response::new(response))
     }
@@ -144,7 +144,7 @@ impl Kv for Api {
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let (revision, mut response) = convert::txn_response(self.run_txn(request).await?);
+        let (revision, mut response) = protobuf::txn_response(self.run_txn(request).await?);
         response.header = self.0.header(revision);
         Ok(Response::new(response))
     }

@@ -14,11 +14,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::Api;
+use crate::api::stream_metrics::{Streamed, needs_leader};
 use crate::auth::{Access, Caller, Opener, known};
-use crate::convert;
-use crate::grpc::{Streamed, needs_leader};
-use crate::leases;
+use crate::member::lease_ticker;
 use crate::shutdown::asked_to_stop;
+use crate::store::protobuf;
 
 #[async_trait]
 impl Lease for Api {
@@ -30,9 +30,9 @@ impl Lease for Api {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         let (caller, request) = Caller::take(request);
         let id = if request.id == 0 { random_id()? } else { request.id };
-        let ttl = request.ttl.max(leases::ttl_min(self.0.config.election_timeout));
+        let ttl = request.ttl.max(lease_ticker::ttl_min(self.0.config.election_timeout));
         let granted =
-            leases::change(&self.0, caller, LeaseChange::Grant { lease: id, ttl }).await?;
+            lease_ticker::change(&self.0, caller, LeaseChange::Grant { lease: id, ttl }).await?;
         let header = self.0.header(granted.revision);
         let (ttl, error) = (granted.ttl, String::new());
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error }))
@@ -43,7 +43,8 @@ impl Lease for Api {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         let (caller, pb::LeaseRevokeRequest { id }) = Caller::take(request);
-        let revoked = leases::change(&self.0, caller, LeaseChange::Revoke { lease: id }).await?;
+        let revoked =
+            lease_ticker::change(&self.0, caller, LeaseChange::Revoke { lease: id }).await?;
         let header = self.0.header(revoked.revision);
         Ok(Response::new(pb::LeaseRevokeResponse { header }))
     }
@@ -105,7 +106,7 @@ impl Lease for Api {
         self.wait_until_readable(false).await?;
         self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
         let lease = self.0.store.lease_for(known(caller.as_ref()), id, keys);
-        let lease = lease.map_err(|error| convert::refused(&error))?;
+        let lease = lease.map_err(|error| protobuf::refused(&error))?;
         let header = self.0.header(self.0.store.revision());
         let response = pb::LeaseTimeToLiveResponse { header, id, ..Default::default() };
         // A lease that does not exist is not an error: its time to live is -1.
@@ -125,7 +126,7 @@ impl Lease for Api {
         self.wait_until_readable(false).await?;
         self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
         let leases = self.0.store.leases_for(known(caller.as_ref()));
-        let leases = leases.map_err(|error| convert::refused(&error))?;
+        let leases = leases.map_err(|error| protobuf::refused(&error))?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))
@@ -138,7 +139,8 @@ impl Api {
         caller: Option<Caller>,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let renewed = leases::change(&self.0, caller, LeaseChange::Renew { lease: id }).await?;
+        let renewed =
+            lease_ticker::change(&self.0, caller, LeaseChange::Renew { lease: id }).await?;
         self.0.metrics.leases_renewed.inc();
         let header = self.0.header(renewed.revision);
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl: renewed.ttl })

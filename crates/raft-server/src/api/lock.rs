@@ -10,7 +10,7 @@ use raft_api::v3lockpb as pb;
 use raft_api::v3lockpb::lock_server::Lock;
 
 use super::Api;
-use super::waiter::{Waiter, refused, with};
+use super::lock_queue::{Waiter, refused, with};
 use crate::auth::Caller;
 
 #[async_trait]

@@ -11,11 +11,11 @@ use raft_kv::KeysHash;
 use raft_runtime::{RoleName, SyncMode};
 
 use super::Api;
+use crate::api::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
-use crate::backup::{self, BackupFormat, BackupStream};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
-use crate::corruption::hash;
-use crate::trouble;
+use crate::member::corruption_check::hash;
+use crate::member::trouble;
 
 #[async_trait]
 impl Maintenance for Api {

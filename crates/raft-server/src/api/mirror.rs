@@ -9,8 +9,8 @@ use raft_api::tonic::{Request, Response, Status, async_trait};
 
 use super::Api;
 use crate::auth::{Caller, known};
-use crate::log::write_refused;
-use crate::mirror::{MIRROR_VERSION, command, revision_in};
+use crate::member::mirror::{MIRROR_VERSION, command, revision_in};
+use crate::store::proposer::write_refused;
 
 #[async_trait]
 impl Mirror for Api {

@@ -1,5 +1,7 @@
 //! The Watch service. One stream is in `../watch/stream.rs`.
 
+pub(crate) mod stream;
+
 use std::sync::Arc;
 
 use raft_api::etcdserverpb as pb;
@@ -8,11 +10,11 @@ use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use raft_api::tonic::{Request, Response, Status, Streaming, async_trait};
 use tokio::sync::mpsc;
 
+use self::stream::{ANSWERS_MAX, Refused, WatchStream};
 use super::Api;
+use crate::api::memory_budget::Reservation;
+use crate::api::stream_metrics::{Streamed, needs_leader};
 use crate::auth::Opener;
-use crate::grpc::{Streamed, needs_leader};
-use crate::memory_budget::Reservation;
-use crate::watch::{ANSWERS_MAX, Refused, WatchStream};
 
 #[async_trait]
 impl Watch for Api {

@@ -14,7 +14,7 @@ use raft_kv::{Access, AuthChange};
 use super::Caller;
 
 /// The target of the lines, by which log collectors find them.
-pub const TARGET: &str = "audit";
+pub const TARGET: &str = crate::telemetry::logging::AUDIT;
 
 /// Logs a change.
 pub fn changed(caller: Option<&Caller>, change: &AuthChange<'_>) {

@@ -6,7 +6,7 @@
 use raft_api::tonic::{Request, Status};
 
 use super::{Caller, Users};
-use crate::identity::ClientName;
+use crate::config::ids::ClientName;
 
 /// The credentials with which a call was opened.
 #[derive(Clone, Debug)]

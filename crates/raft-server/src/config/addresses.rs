@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::tls::{self, Ports};
 use super::{Scheme, Url};
-use crate::flags::Parsed;
+use crate::config::go_flags::Parsed;
 
 /// The URLs of a member, each list sorted as etcd sorts it.
 pub(super) struct Addresses {

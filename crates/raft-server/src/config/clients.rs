@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::duration::duration;
-use super::table::flag;
-use crate::flags::{Parsed, switch};
+use super::flag_table::flag;
+use crate::config::go_flags::{Parsed, switch};
 
 /// Limits of client connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::rc::Rc;
 
+use super::flag_table::{Group, Row, Support};
 use super::old_name;
-use super::table::{Group, Row, Support};
 use super::yaml::{self, Entry, Node};
-use crate::flags::{self, Kind, Parsed};
+use crate::config::go_flags::{self, Kind, Parsed};
 
 /// The flag that names the file.
 pub(super) const FLAG: &str = "config-file";
@@ -126,7 +126,7 @@ impl Setting {
             }
             (None, Some(text)) if !text.is_empty() && !OLD_KEYS.contains(&plain) => {
                 let rows = rows.filter(|row| !matches!(row.support, Support::Ineffective { .. }));
-                let near = flags::slip(name, rows.map(|row| row.flag.name));
+                let near = go_flags::slip(name, rows.map(|row| row.flag.name));
                 near.map_or(Ok(None), |near| {
                     Err(format!("{key} is not known; did you mean {near}?"))
                 })
@@ -146,12 +146,12 @@ impl Setting {
         }
         let is_plain = matches!(*self.node, Node::Text { is_plain: true, .. });
         let is_number = is_plain && row.default.parse::<u64>().is_ok();
-        let number = flags::integer(&text).or_else(|| flags::whole(&text));
+        let number = go_flags::integer(&text).or_else(|| go_flags::whole(&text));
         Ok(Some(match (row.flag.kind, &*text.to_ascii_lowercase(), number) {
             // etcd reads the words of YAML 1.1 for true and false.
             (Kind::Switch, "y" | "yes" | "on", _) if is_plain => "true".to_owned(),
             (Kind::Switch, "n" | "no" | "off", _) if is_plain => "false".to_owned(),
-            (Kind::Switch, ..) if flags::switch(&text).is_none() => {
+            (Kind::Switch, ..) if go_flags::switch(&text).is_none() => {
                 return Err(format!("{} {text:?}: neither true nor false", self.key));
             }
             // Times in etcd's file are nanoseconds.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::table::{Row, Support, WORKING, rows};
+use super::flag_table::{Row, Support, WORKING, rows};
 
 /// The help text: usage, then the flags by group with their defaults.
 pub fn help() -> String {

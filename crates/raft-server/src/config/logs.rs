@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::addresses::words;
-use super::table::flag;
-use crate::flags::{Flag, Parsed};
+use super::flag_table::flag;
+use crate::config::go_flags::{Flag, Parsed};
 
 /// The lowest level that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

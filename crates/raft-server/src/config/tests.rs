@@ -3,7 +3,7 @@
 use raft_runtime::{CertificateName, Protection, TlsVersion, Trust};
 
 use super::*;
-use crate::auth::jwt::TokenKind;
+use crate::config::jwt::TokenKind;
 
 fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
     let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();

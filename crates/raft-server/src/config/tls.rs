@@ -10,10 +10,10 @@ use std::path::Path;
 
 use raft_runtime::{CertificateName, Protection, Tls, TlsIdentity, TlsVersion, Trust};
 
-use super::table::flag;
+use super::flag_table::flag;
 use super::{Scheme, Url};
-use crate::flags::Parsed;
-use crate::tls::{CertificateError, SelfSigned};
+use crate::config::go_flags::Parsed;
+use crate::config::self_signed::{CertificateError, SelfSigned};
 
 /// The TLS settings of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use raft_runtime::{Membership, NodeId, Promotion};
 
 use super::Member;
 use crate::config::{Scheme, Url};
-use crate::state_machine::Announced;
+use crate::member::state_machine::Announced;
 
 impl Member {
     /// The members as etcd's clients see them. A learner that will be a voter is a learner.

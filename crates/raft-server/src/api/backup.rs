@@ -1,0 +1,297 @@
+//! The stream behind etcd's `Maintenance.Snapshot`: a backup of this member's state.
+//!
+//! * It is a database of etcd (`backup/database.rs`) or has raftd's own format: see
+//!   [`BackupFormat`].
+//! * It holds every write acknowledged, anywhere, before it was asked for; any member gives it. A
+//!   member without a quorum gives what it has, as with etcd, and says so.
+//! * Entries are applied during a backup: the state is frozen between two entries, which copies
+//!   nothing.
+//! * Its length has to be known before its first byte, so the frozen state is read twice.
+//!
+//! Read next: `restore.rs`, the way back. The bytes are drawn in
+//! `docs/internals/SNAPSHOT_FORMAT.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_api::EtcdError;
+use raft_api::etcdserverpb as pb;
+use raft_api::tonic::codegen::BoxStream;
+use raft_api::tonic::codegen::tokio_stream::StreamExt as _;
+use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use raft_api::tonic::metadata::{MetadataMap, MetadataValue};
+use raft_api::tonic::{Response, Status};
+use raft_backup::{Encoder, Header};
+use raft_kv::Export;
+use raft_runtime::StateMachine as _;
+use raft_runtime::{ClusterId, Consistency, EntryId, FatalError, SnapshotError, SnapshotSource};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::auth::{Access, Opener};
+use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
+use crate::member::Member;
+use crate::member::freshness::Freshness;
+use crate::member::state_machine::Machine;
+use crate::store::proposer::read_refused;
+
+mod database;
+
+/// The messages of a backup.
+pub type BackupStream = BoxStream<pb::SnapshotResponse>;
+
+/// Maximum number of concurrent backups. Each keeps in memory what is overwritten while it runs.
+pub const BACKUPS_MAX: usize = 4;
+
+/// How long a client may take nothing, before what is kept in memory for it is let go.
+const IDLE_MAX: Duration = Duration::from_mins(1);
+
+/// Messages that wait for the client: enough that both sides work at the same time.
+const MESSAGES_MAX: usize = 8;
+
+/// The format of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupFormat {
+    /// A database of etcd, which `etcdutl` reads.
+    Etcd,
+    /// The one of the crate `raft-backup`.
+    Raftd,
+}
+
+impl BackupFormat {
+    /// The format for a client: the one it asks for in [`FORMAT_HEADER`], else etcd's.
+    ///
+    /// `raftctl` 0.1.0 accepts only raftd's format and does not ask, so a client with exactly its
+    /// user agent gets that format.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidArgument` for an unknown format.
+    pub fn of(metadata: &MetadataMap) -> Result<Self, Status> {
+        let text = |name| metadata.get(name).map(|value| value.to_str().unwrap_or_default());
+        match text(FORMAT_HEADER) {
+            Some("etcd") => Ok(Self::Etcd),
+            Some("raftd") => Ok(Self::Raftd),
+            Some(other) => Err(Status::invalid_argument(format!(
+                "etcdserver: {FORMAT_HEADER}: unknown format {other:?}, write etcd or raftd"
+            ))),
+            None if text("user-agent") == Some(RAFTCTL_0_1_0_AGENT) => Ok(Self::Raftd),
+            None => Ok(Self::Etcd),
+        }
+    }
+}
+
+/// The metadata with which a client asks for a format: `etcd` or `raftd`.
+pub const FORMAT_HEADER: &str = "raftd-backup-format";
+
+/// The metadata of a backup that may lack acknowledged writes, with the value `true`.
+pub const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+
+/// The user agent of `raftctl` 0.1.0, which is the name of its gRPC library.
+const RAFTCTL_0_1_0_AGENT: &str = "tonic/0.14.9";
+
+/// The state between two entries.
+struct Frozen {
+    applied: EntryId,
+    revision: i64,
+    content: Content,
+}
+
+enum Content {
+    Etcd(Export),
+    Raftd {
+        keys: u64,
+        /// To be counted.
+        first: Box<dyn SnapshotSource>,
+        /// To be sent.
+        second: Box<dyn SnapshotSource>,
+    },
+}
+
+impl Content {
+    fn freeze(machine: &Machine, format: BackupFormat) -> Result<Self, FatalError> {
+        Ok(match format {
+            BackupFormat::Etcd => Self::Etcd(machine.store.export()),
+            BackupFormat::Raftd => Self::Raftd {
+                keys: machine.store.stats().keys,
+                first: machine.snapshot()?,
+                second: machine.snapshot()?,
+            },
+        })
+    }
+}
+
+/// Starts a backup.
+///
+/// # Errors
+///
+/// In etcd's codes and words; also if [`BACKUPS_MAX`] are under way.
+pub(crate) async fn begin(
+    member: &Arc<Member>,
+    format: BackupFormat,
+    opener: Opener,
+) -> Result<Response<BackupStream>, Status> {
+    member.must_have_right_data()?;
+    let permit = Arc::clone(&member.backups).try_acquire_owned();
+    let permit = permit.map_err(|_| Status::from(EtcdError::TooManyRequests))?;
+    let gives_up = |freshness| matches!(freshness, Freshness::CutOff | Freshness::Excluded);
+    let has_quorum = member.read_index_or(gives_up).await.map_err(|error| read_refused(&error))?;
+    let (store, announced) = (member.store.clone(), member.announced.clone());
+    let machine = Machine { store, announced, ..Machine::default() };
+    let frozen = member.raft.inspect(Consistency::Stale, move |applied| {
+        let content = Content::freeze(&machine, format)?;
+        Ok::<_, FatalError>(Frozen { applied, revision: machine.store.revision(), content })
+    });
+    let frozen = frozen.await.map_err(|error| read_refused(&error))?;
+    let frozen = frozen.map_err(|halt| Status::internal(format!("etcdserver: {halt}")))?;
+    member.must_not_be_excluded()?;
+    // The store is frozen, so the users that decide from here on are not older than the backup.
+    member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
+    let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+    let member = Arc::clone(member);
+    tokio::spawn(run(Arc::clone(&member), frozen, sender, permit));
+    let messages = ReceiverStream::new(receiver).map(move |message| {
+        member.must_serve_streams()?;
+        member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
+        message
+    });
+    let mut response = Response::new(Box::pin(messages) as BackupStream);
+    if !has_quorum {
+        tracing::warn!("no quorum confirmed this backup, so it may lack acknowledged writes");
+        response.metadata_mut().insert(WITHOUT_QUORUM_HEADER, MetadataValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+type Sender = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
+
+/// Sends the whole backup.
+async fn run(member: Arc<Member>, frozen: Frozen, sender: Sender, _: OwnedSemaphorePermit) {
+    let revision = frozen.revision;
+    tracing::info!(applied = %frozen.applied, revision, "backup started");
+    match send_all(&member, frozen, &sender).await {
+        Ok(bytes) => tracing::info!(revision, bytes, "backup sent"),
+        Err(Ended::ClientGone) => {
+            tracing::info!(revision, "backup aborted: the client disconnected");
+        }
+        Err(Ended::ClientIdle) => {
+            // It sees a stream without the hash at its end.
+            tracing::warn!(revision, "backup aborted: the client read no data for 60 s");
+        }
+        Err(Ended::Failed(error)) => {
+            tracing::error!(revision, %error, "backup failed");
+            let status = Status::internal(format!("etcdserver: backup: {error}"));
+            // The client may be gone by now.
+            drop(sender.send(Err(status)).await);
+        }
+    }
+}
+
+/// Why a backup was not sent to its end.
+enum Ended {
+    ClientGone,
+    ClientIdle,
+    Failed(SnapshotError),
+}
+
+async fn send_all(member: &Member, frozen: Frozen, sender: &Sender) -> Result<u64, Ended> {
+    let Frozen { applied, revision, content } = frozen;
+    let (keys, first, second) = match content {
+        Content::Etcd(export) => {
+            let (header, sender) = (member.header(revision), sender.clone());
+            let backup = database::Backup {
+                store: export,
+                applied,
+                cluster: ClusterId::new(member.raft_cluster.get()),
+                members: member.members().await,
+            };
+            let runtime = Handle::current();
+            let sent = spawn_blocking(move || database::send(&backup, header, &sender, &runtime));
+            return sent.await.map_err(|_| interrupted())?;
+        }
+        Content::Raftd { keys, first, second } => (keys, first, second),
+    };
+    let state_bytes = count(first, sender.clone()).await?;
+    let header = Header {
+        cluster: ClusterId::new(member.raft_cluster.get()),
+        applied,
+        revision: revision.unsigned_abs(),
+        keys,
+        state_bytes,
+        server_version: PRODUCT_VERSION.to_owned(),
+        members: member.members().await.into_iter().map(listed).collect(),
+    };
+    let mut encoder = Encoder::new(&header, second);
+    loop {
+        let made = spawn_blocking(move || {
+            let piece = encoder.next_piece();
+            (piece, encoder)
+        });
+        let (piece, back) = made.await.map_err(|_| interrupted())?;
+        encoder = back;
+        let Some(blob) = piece.map_err(Ended::Failed)? else { return Ok(header.file_bytes()) };
+        let response = pb::SnapshotResponse {
+            header: member.header(revision),
+            remaining_bytes: encoder.remaining(),
+            blob,
+            version: STORAGE_VERSION.to_owned(),
+        };
+        match timeout(IDLE_MAX, sender.send(Ok(response))).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return Err(Ended::ClientGone),
+            Err(_) => return Err(Ended::ClientIdle),
+        }
+    }
+}
+
+/// Bytes of a state.
+async fn count(mut source: Box<dyn SnapshotSource>, sender: Sender) -> Result<u64, Ended> {
+    let counted = spawn_blocking(move || {
+        let mut bytes = 0;
+        while let Some(chunk) = source.next_chunk().map_err(Ended::Failed)? {
+            if sender.is_closed() {
+                return Err(Ended::ClientGone);
+            }
+            bytes += chunk.len() as u64;
+        }
+        Ok(bytes)
+    });
+    counted.await.map_err(|_| interrupted())?
+}
+
+/// Work on another thread did not come to its end.
+fn interrupted() -> Ended {
+    Ended::Failed(SnapshotError::Io("the thread that reads the store stopped early".to_owned()))
+}
+
+fn listed(member: pb::Member) -> raft_backup::Member {
+    raft_backup::Member {
+        id: member.id,
+        name: member.name,
+        is_learner: member.is_learner,
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_raftctl_gets_the_format_of_raftd_without_asking() {
+        for (agent, format) in [
+            ("tonic/0.14.9", BackupFormat::Raftd),
+            ("tonic/0.12.3", BackupFormat::Etcd),
+            ("tonic/0.14.90", BackupFormat::Etcd),
+            ("operator tonic/0.14.9", BackupFormat::Etcd),
+            ("grpc-go/1.71.0", BackupFormat::Etcd),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", MetadataValue::from_static(agent));
+            assert_eq!(BackupFormat::of(&metadata).unwrap(), format, "{agent}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The answer to a range in parts: `RangeStream`, which etcd has since 3.7.
+//!
+//! The keys of all parts together are those that `Range` gives at one revision. Only the last part
+//! has the header and the count.
+
+use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raft_api::tonic::Status;
+
+use super::range::RangeMessage;
+use crate::store::protobuf;
+
+/// The parts of an answer, each made when it is sent.
+pub struct RangeParts(Option<RangeMessage>);
+
+impl RangeParts {
+    pub(crate) fn new(message: RangeMessage) -> Self {
+        Self(Some(message))
+    }
+}
+
+impl Iterator for RangeParts {
+    type Item = Result<pb::RangeStreamResponse, Status>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let keys = self.0.as_mut()?;
+        let (mut part, mut bytes) = (pb::RangeResponse::default(), 0);
+        while bytes < PART_BYTES
+            && let Some(kv) = keys.reader.next()
+        {
+            bytes += KEY_OVERHEAD_BYTES + kv.key.len() + kv.value.len();
+            part.kvs.push(protobuf::key_value(kv));
+        }
+        if bytes < PART_BYTES {
+            let end = self.0.take()?;
+            part = pb::RangeResponse { kvs: part.kvs, ..end.into_response() };
+        }
+        Some(Ok(pb::RangeStreamResponse { range_response: Some(part) }))
+    }
+}
+
+/// Refuses what etcd does not stream.
+///
+/// # Errors
+///
+/// Its code and text.
+pub(crate) fn check(request: &pb::RangeRequest) -> Result<(), Status> {
+    let is_by_key = request.sort_target == i32::from(SortTarget::Key);
+    let is_default = request.sort_order == i32::from(SortOrder::None)
+        || (is_by_key && request.sort_order == i32::from(SortOrder::Ascend));
+    if !is_default {
+        return Err(Status::unimplemented("RangeStream does not support custom sort orders"));
+    }
+    let filters = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    if filters != [0; 4] {
+        return Err(Status::unimplemented("RangeStream does not support revision filters"));
+    }
+    Ok(())
+}
+
+/// A part has more bytes only by its last key.
+const PART_BYTES: usize = 64 << 10;
+
+/// What a key costs in a part beside its bytes.
+const KEY_OVERHEAD_BYTES: usize = 32;
+
+#[cfg(test)]
+mod tests {
+    use raft_api::tonic::Code;
+    use raft_kv::{KeyValue, RangeResponse};
+
+    use super::*;
+
+    fn parts(values: &[&str]) -> Vec<pb::RangeResponse> {
+        let kvs =
+            values.iter().map(|value| KeyValue { value: (*value).into(), ..Default::default() });
+        let range = RangeResponse { revision: 9, kvs: kvs.collect(), more: true, count: 70 };
+        let header = pb::ResponseHeader { revision: 9, ..Default::default() };
+        let parts = RangeParts::new(RangeMessage::new(Some(header), range.into()));
+        parts.map(|part| part.unwrap().range_response.unwrap()).collect()
+    }
+
+    /// The last part has the header, also if it is the only one or has no keys.
+    #[test]
+    fn only_the_last_part_has_a_header() {
+        let large = "v".repeat(PART_BYTES);
+        for (values, expected) in [
+            (&[][..], &[0][..]),
+            (&["a", "b"], &[2]),
+            (&["a", &large, "b", "c"], &[2, 2]),
+            (&[&large, &large], &[1, 1, 0]),
+        ] {
+            let parts = parts(values);
+            let lens: Vec<usize> = parts.iter().map(|part| part.kvs.len()).collect();
+            assert_eq!(lens, expected);
+            let (last, others) = parts.split_last().unwrap();
+            assert_eq!((last.header.unwrap().revision, last.more, last.count), (9, true, 70));
+            for part in others {
+                assert_eq!((part.header, part.more, part.count), (None, false, 0));
+            }
+        }
+    }
+
+    #[test]
+    fn sorted_and_filtered_ranges_are_not_streamed() {
+        let said = |request: &pb::RangeRequest| check(request).map_err(|error| error.code());
+        let (descend, ascend) = (SortOrder::Descend.into(), SortOrder::Ascend.into());
+        let target = SortTarget::Version.into();
+        for (request, is_streamed) in [
+            (pb::RangeRequest::default(), true),
+            (pb::RangeRequest { sort_order: ascend, ..Default::default() }, true),
+            (pb::RangeRequest { sort_order: descend, ..Default::default() }, false),
+            (
+                pb::RangeRequest { sort_order: ascend, sort_target: target, ..Default::default() },
+                false,
+            ),
+            (pb::RangeRequest { max_mod_revision: 7, ..Default::default() }, false),
+        ] {
+            let expected = if is_streamed { Ok(()) } else { Err(Code::Unimplemented) };
+            assert_eq!(said(&request), expected, "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! A client that waits until it is the first of a name: what locks and elections have in common.
+//!
+//! Each waiting client has a key under the name, attached to its lease. The client with the oldest
+//! key is first; each other one waits for the key right before its own, so a deleted key wakes one
+//! client. Client libraries of etcd use the same keys themselves, so all wait in one queue.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_api::EtcdError;
+use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use raft_api::etcdserverpb::kv_server::Kv as _;
+use raft_api::etcdserverpb::lease_server::Lease as _;
+use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raft_api::etcdserverpb::request_op::Request as Op;
+use raft_api::etcdserverpb::response_op::Response as Answer;
+use raft_api::mvccpb::KeyValue;
+use raft_api::tonic::{Code, Request, Status};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, interval_at};
+
+use super::Api;
+use crate::auth::Caller;
+use crate::shutdown::asked_to_stop;
+use crate::store::proposer::partly_applied;
+use crate::store::watchers::Keys;
+
+/// A client with a key in the queue. If it goes away, so does its key.
+pub(super) struct Waiter {
+    api: Api,
+    caller: Option<Caller>,
+    name: Bytes,
+    lease: i64,
+    /// Whether the lease is ours to renew: the client does not know it yet.
+    is_lent: bool,
+    key: Bytes,
+    /// The revision that created the key.
+    created: i64,
+    /// The revision of the last change that this call made. If there is another one, a later
+    /// request relies on the key.
+    modified: i64,
+    /// Whether the key stays when this call ends.
+    is_kept: bool,
+}
+
+/// Proof that a client is first.
+pub(super) struct First {
+    pub(super) key: Bytes,
+    pub(super) created: i64,
+    pub(super) lease: i64,
+    /// Where the store stood when this was found out.
+    pub(super) revision: i64,
+}
+
+impl Waiter {
+    /// Joins the queue for a name. A client that already has a key keeps its place. Without a
+    /// lease, one of 60 s is created, whose time starts when the wait is over.
+    pub(super) async fn join(
+        api: &Api,
+        caller: Option<Caller>,
+        (name, lease): (Bytes, i64),
+        value: Bytes,
+    ) -> Result<Self, Status> {
+        let joining = Self::join_now(api.clone(), caller, name, lease, value);
+        // It comes to an end even if the client goes away, so that no key is left over.
+        tokio::spawn(joining).await.map_err(|_| EtcdError::Stopped)?
+    }
+
+    async fn join_now(
+        api: Api,
+        caller: Option<Caller>,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Self, Status> {
+        let is_lent = lease == 0;
+        let lease = if is_lent {
+            let grant = pb::LeaseGrantRequest { ttl: LENT_SECONDS, id: 0 };
+            api.lease_grant(with(caller.as_ref(), grant)).await?.into_inner().id
+        } else {
+            lease
+        };
+        let key = key_of(&name, lease);
+        let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let own = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        let ops = [
+            Op::RequestPut(put.clone()),
+            Op::RequestRange(own),
+            Op::RequestRange(waiting_keys(&name)),
+        ];
+        let is_new = created_at(&key, 0);
+        let mut done = api.execute(caller.as_ref(), Some(is_new), ops.clone()).await?;
+        // The client has a key already. Only one that is first with this value can rely on it as it
+        // is: another call that still waits deletes its key when it ends.
+        if !done.succeeded && !done.is_first(&put) {
+            done = api.execute(caller.as_ref(), None, ops).await?;
+        }
+        let own = done.found.first().map(|own| (own.create_revision, own.mod_revision));
+        let (created, modified) = own.unwrap_or((done.revision, done.revision));
+        // A client that was first before the request stays first, even if the request fails.
+        let was_there = !done.succeeded || created < modified;
+        let is_kept = was_there && done.found.last().is_some_and(|first| first.key == key);
+        Ok(Self { api, caller, name, lease, is_lent, key, created, modified, is_kept })
+    }
+
+    /// Waits until this client is the first, and leaves the key to it. `None`: the key is gone, and
+    /// so is the turn.
+    pub(super) async fn wait(mut self) -> Result<Option<First>, Status> {
+        // The key was written, and its deletion below needs a leader, too.
+        let waited = self.wait_for_turn().await.map_err(|status| {
+            if status.code() == Code::Unavailable { partly_applied(status) } else { status }
+        });
+        if let Ok(Some(_)) = waited {
+            self.is_kept = true;
+        } else if !self.is_kept {
+            // Before the client hears of it and this member stops; also if the client goes away.
+            self.is_kept = true;
+            _ = tokio::spawn(self.withdraw()).await;
+        }
+        waited
+    }
+
+    async fn wait_for_turn(&mut self) -> Result<Option<First>, Status> {
+        let member = Arc::clone(&self.api.0);
+        let mut stopping = member.stopping.subscribe();
+        let mut renewals = interval_at(Instant::now() + RENEWAL_INTERVAL, RENEWAL_INTERVAL);
+        loop {
+            let (revision, before) = match self.look().await? {
+                Look::Gone => return Ok(None),
+                Look::First(revision) => {
+                    let (key, created, lease) = (self.key.clone(), self.created, self.lease);
+                    if self.is_lent {
+                        self.renew().await;
+                    }
+                    return Ok(Some(First { key, created, lease, revision }));
+                }
+                Look::Behind(revision, before) => (revision, Keys::one(before)),
+            };
+            let own = Keys::one(self.key.clone());
+            let mut news = pin!(async {
+                tokio::select! {
+                    () = member.watchers.wait(&before, revision) => (),
+                    () = member.watchers.wait(&own, revision) => (),
+                }
+            });
+            loop {
+                tokio::select! {
+                    () = news.as_mut() => break,
+                    _ = renewals.tick(), if self.is_lent => self.renew().await,
+                    () = asked_to_stop(&mut stopping) => return Err(EtcdError::Stopped.into()),
+                }
+            }
+        }
+    }
+
+    /// Finds the key right before this client's.
+    async fn look(&mut self) -> Result<Look, Status> {
+        let before = pb::RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            max_create_revision: self.created - 1,
+            ..waiting_keys(&self.name)
+        };
+        let own = pb::RangeRequest { key: self.key.clone(), ..Default::default() };
+        let ops = [Op::RequestRange(own), Op::RequestRange(before)];
+        let Done { revision, found, .. } =
+            self.api.execute(self.caller.as_ref(), None, ops).await?;
+        let (own, before): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|kv| kv.create_revision == self.created);
+        let Some(own) = own.first() else { return Ok(Look::Gone) };
+        if let Some(before) = before.into_iter().next() {
+            return Ok(Look::Behind(revision, before.key));
+        }
+        if own.mod_revision != self.modified && !self.is_kept {
+            // Another call of the same client waits for the same, and would take the key along.
+            return self.claim().await;
+        }
+        Ok(Look::First(revision))
+    }
+
+    /// Changes the key, so that no other call takes it for its own.
+    async fn claim(&self) -> Result<Look, Status> {
+        let (ignore_value, ignore_lease) = (true, true);
+        let key = self.key.clone();
+        let put = pb::PutRequest { key, ignore_value, ignore_lease, ..Default::default() };
+        let same = created_at(&self.key, self.created);
+        let done =
+            self.api.execute(self.caller.as_ref(), Some(same), [Op::RequestPut(put)]).await?;
+        Ok(if done.succeeded { Look::First(done.revision) } else { Look::Gone })
+    }
+
+    /// Renews a lease that the client does not know. One that ended is noticed with the key; what
+    /// else fails has two more tries before the lease ends.
+    async fn renew(&self) {
+        _ = self.api.clone().keep_alive(self.caller.clone(), self.lease).await;
+    }
+
+    /// Deletes the key, unless a later request relies on it.
+    fn withdraw(&mut self) -> impl Future<Output = ()> + Send + 'static {
+        let (api, caller, key) = (self.api.clone(), self.caller.take(), self.key.clone());
+        let same = pb::Compare {
+            key: key.clone(),
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(self.modified)),
+            ..Default::default()
+        };
+        async move {
+            let delete = pb::DeleteRangeRequest { key, ..Default::default() };
+            // What cannot be deleted ends with its lease.
+            _ = api.execute(caller.as_ref(), Some(same), [Op::RequestDeleteRange(delete)]).await;
+        }
+    }
+}
+
+/// What a client finds before its own key.
+enum Look {
+    /// Not even that key.
+    Gone,
+    /// There is none at this revision.
+    First(i64),
+    /// A key, at this revision.
+    Behind(i64, Bytes),
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        if !self.is_kept
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(self.withdraw());
+        }
+    }
+}
+
+/// The key of a lease in the queue, with the number formatted as in Go.
+fn key_of(name: &[u8], lease: i64) -> Bytes {
+    let sign = if lease < 0 { "-" } else { "" };
+    [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
+}
+
+/// That a key is the one that was created then.
+pub(super) fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        key: key.clone(),
+        target: CompareTarget::Create.into(),
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+        ..Default::default()
+    }
+}
+
+/// What became of a transaction.
+pub(super) struct Done {
+    pub(super) revision: i64,
+    /// Whether its condition was met.
+    pub(super) succeeded: bool,
+    /// What its ranges found, one after the other.
+    pub(super) found: Vec<KeyValue>,
+}
+
+impl Done {
+    /// Whether the key of this put has its value already, and is the first of its name.
+    fn is_first(&self, put: &pb::PutRequest) -> bool {
+        let [own, first] = &self.found[..] else { return false };
+        (&own.key, &own.value, &first.key) == (&put.key, &put.value, &put.key)
+    }
+}
+
+impl Api {
+    /// Executes operations in one transaction for the caller, if a condition is met; otherwise only
+    /// those that read.
+    pub(super) async fn execute<const N: usize>(
+        &self,
+        caller: Option<&Caller>,
+        condition: Option<pb::Compare>,
+        ops: [Op; N],
+    ) -> Result<Done, Status> {
+        let compare = condition.into_iter().collect();
+        let success = ops.map(|op| pb::RequestOp { request: Some(op) }).to_vec();
+        let is_read = |op: &&pb::RequestOp| matches!(op.request, Some(Op::RequestRange(_)));
+        let failure = success.iter().filter(is_read).cloned().collect();
+        let txn = pb::TxnRequest { compare, success, failure };
+        let answer = self.txn(with(caller, txn)).await?.into_inner();
+        let revision = answer.header.unwrap_or_default().revision;
+        let ranges = answer.responses.into_iter().filter_map(|op| match op.response? {
+            Answer::ResponseRange(range) => Some(range.kvs),
+            Answer::ResponsePut(_) | Answer::ResponseDeleteRange(_) | Answer::ResponseTxn(_) => {
+                None
+            }
+        });
+        Ok(Done { revision, succeeded: answer.succeeded, found: ranges.flatten().collect() })
+    }
+}
+
+/// The error of a lock or an election. In etcd these services are clients of the others and pass on
+/// only the text of an error. The code stays where it tells clients to try again.
+pub(super) fn refused(status: Status) -> Status {
+    if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
+}
+
+/// A request with its caller.
+pub(super) fn with<T>(caller: Option<&Caller>, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(caller) = caller {
+        request.extensions_mut().insert(caller.clone());
+    }
+    request
+}
+
+/// The keys of all clients that wait for a name, the oldest first.
+pub(super) fn waiting_keys(name: &[u8]) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: [name, b"/"].concat().into(),
+        // The next character.
+        range_end: [name, b"0"].concat().into(),
+        limit: 1,
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..Default::default()
+    }
+}
+
+/// Time to live of the lease for clients without one, in seconds, as in etcd.
+const LENT_SECONDS: i64 = 60;
+
+/// So often it is renewed while its client waits.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients in Go write the number of a lease with its sign.
+    #[test]
+    fn keys_are_those_of_client_libraries() {
+        assert_eq!(key_of(b"m", 0x2b), "m/2b");
+        assert_eq!(key_of(b"", -5), "/-5");
+    }
+}

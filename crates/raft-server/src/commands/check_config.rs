@@ -1,0 +1,116 @@
+//! `raftd check-config`: says whether a member would start with these settings, and starts nothing.
+//!
+//! Read next: `config.rs`.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use raft_runtime::{Keyring, Protection, Tls};
+
+use crate::commands::data_dir;
+use crate::commands::serve::ServeError;
+use crate::config::Config;
+use crate::config::self_signed::SelfSigned;
+use crate::error_chain::chain;
+
+/// What `raftd check-config` found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// What a member would warn of, one sentence each.
+    pub warnings: Vec<String>,
+    /// Why a member would not start, one sentence each.
+    pub violations: Vec<String>,
+}
+
+impl Findings {
+    /// Reads the settings as a member does, and the files that they name.
+    pub fn of(arguments: &[String], environment: &[(String, String)]) -> Self {
+        let mut warnings = Vec::new();
+        let violations = match Config::examine(arguments, environment, &mut warnings) {
+            Ok(config) => unusable(&config),
+            Err(error) => error.violations,
+        };
+        Self { warnings, violations }
+    }
+}
+
+/// Prints the findings. Returns the exit status: that of a member that does not start, if so.
+pub fn run(findings: &Findings) -> ExitCode {
+    let mut text = String::new();
+    for warning in &findings.warnings {
+        text.extend(["warning: ", warning, "\n"]);
+    }
+    for violation in &findings.violations {
+        text.extend(["error: ", violation, "\n"]);
+    }
+    let is_valid = findings.violations.is_empty();
+    text.push_str(if is_valid { "the configuration is valid\n" } else { "" });
+    let printed = io::stdout().write_all(text.as_bytes());
+    if is_valid && printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The files of a valid configuration that a member cannot use.
+fn unusable(config: &Config) -> Vec<String> {
+    let mut found = Vec::new();
+    let peers = match &config.ports.peers {
+        Protection::Tls(tls) | Protection::TlsOrPlaintext(tls) => Some(tls),
+        Protection::ThisMachine | Protection::Plaintext | _ => None,
+    };
+    // A certificate that the member makes itself may not be there yet.
+    let own = |tls: &&Tls| {
+        let mut own = config.ports.self_signed.iter().map(SelfSigned::identity);
+        own.any(|own| tls.identity.as_ref() == Some(&own))
+    };
+    let given = config.ports.clients.iter().chain(peers).filter(|tls| !own(tls));
+    for error in given.filter_map(|tls| Keyring::open(tls.clone()).err()) {
+        found.push(chain(&error));
+    }
+    if data_dir::is_etcds(&config.data_dir) {
+        let path = config.data_dir.display().to_string();
+        found.push(ServeError::EtcdDirectory { path }.to_string());
+    }
+    if data_dir::is_mixed(&config.data_dir) {
+        let path = config.data_dir.display().to_string();
+        found.push(ServeError::MixedDirectory { path }.to_string());
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(arguments: &[&str]) -> Findings {
+        let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
+        Findings::of(&arguments, &[])
+    }
+
+    /// Warnings are there beside errors, and nothing is written.
+    #[test]
+    fn all_findings_come_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = format!("--data-dir={}", dir.path().join("data").display());
+        assert_eq!(check(&[&data]), Findings::default());
+        let findings = check(&[&data, "--max-wals=9", "--log-level=loud", "--sync-mode=none"]);
+        assert_eq!((findings.warnings.len(), findings.violations.len()), (2, 1), "{findings:?}");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn files_that_a_member_cannot_use_are_found() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("member/wal")).unwrap();
+        let data = format!("--data-dir={}", dir.path().display());
+        let urls =
+            ["--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://h:1"];
+        let certificate = ["--cert-file=/nowhere/a.crt", "--key-file=/nowhere/a.key"];
+        let findings = check(&[&data, urls[0], urls[1], certificate[0], certificate[1]]);
+        let [certificate, etcd] = &findings.violations[..] else { panic!("{findings:?}") };
+        assert!(certificate.contains("/nowhere/a."), "{certificate}");
+        assert!(etcd.contains("has data of etcd"), "{etcd}");
+        // The member would make this certificate first.
+        let own = dir.path().join("new");
+        let own = format!("--data-dir={}", own.display());
+        assert_eq!(check(&[&own, urls[0], urls[1], "--auto-tls"]).violations, [""; 0]);
+    }
+}

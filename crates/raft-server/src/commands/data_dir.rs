@@ -1,0 +1,300 @@
+//! Checks the data directory before a member uses it: data of etcd, and permissions. Keeps etcd
+//! out of it.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use crate::commands::recover::write::{AUDIT, FENCE};
+use crate::member::marker::{CAUGHT_UP, CORRUPT};
+
+/// Whether a member of etcd keeps its data here, and none of raftd does: an empty store beside it
+/// would look to clients as if everything was deleted.
+pub(crate) fn is_etcds(directory: &Path) -> bool {
+    has_data_of_etcd(directory) && !directory.join("SUPER").exists()
+}
+
+/// Whether both etcd and raftd have kept data here. Each may have writes that the other lacks, and
+/// only the operator knows which of them count.
+pub(crate) fn is_mixed(directory: &Path) -> bool {
+    has_data_of_etcd(directory) && directory.join("SUPER").exists()
+}
+
+fn has_data_of_etcd(directory: &Path) -> bool {
+    ["snap", "wal"].iter().any(|name| directory.join(GUARD).join(name).is_dir())
+}
+
+/// Puts a plain file where etcd needs a directory. Without it, etcd takes the data directory for an
+/// empty one, founds a cluster and serves an empty store. Version 0.1 of raftd ignores the file.
+pub(crate) fn keep_etcd_out(directory: &Path) -> io::Result<()> {
+    let mut path = directory.join(GUARD);
+    // A mount point or a directory with other files stays; etcd needs `snap` in it just as much.
+    if path.is_dir() && fs::remove_dir(&path).is_err() {
+        path.push("snap");
+    }
+    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
+        // The name is what stops etcd, so a disk without room for the text does no harm.
+        Ok(mut file) => _ = file.write_all(GUARD_TEXT.as_bytes()).and_then(|()| file.sync_all()),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+        Err(error) => return Err(error),
+    }
+    File::open(path.parent().unwrap_or(directory))?.sync_all()
+}
+
+/// Keeps etcd out of a directory that has data already. A failure is only logged: on a full disk
+/// the member has to start, so that the operator can free room. The next start tries again.
+pub(crate) fn keep_etcd_out_or_warn(directory: &Path) {
+    if let Err(error) = keep_etcd_out(directory) {
+        tracing::warn!(
+            path = %directory.join(GUARD).display(),
+            %error,
+            "cannot create the file that keeps etcd from starting with an empty store in the data \
+             directory; create an empty file of this name"
+        );
+    }
+}
+
+/// The name of the directory in which etcd keeps all its data.
+pub(crate) const GUARD: &str = "member";
+
+const GUARD_TEXT: &str = "This is a data directory of raftd. This file keeps etcd from starting \
+                          here with an empty store.\n";
+
+/// Places the log of a member in another directory, for example on a faster disk: `wal` in the data
+/// directory becomes a link to it. So all commands find the log, also without the flag.
+pub(crate) fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
+    let create = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
+    create(directory)?;
+    create(log)?;
+    let (link, target) = (directory.join("wal"), log.canonicalize()?);
+    match link.canonicalize() {
+        Ok(found) if found == target => return Ok(()),
+        // Only an empty directory can be removed.
+        Ok(found) => fs::remove_dir(&link).map_err(|_| {
+            let text = format!(
+                "the log of this member is in {}; move the files of that directory to {}, and \
+                 remove {}",
+                found.display(),
+                target.display(),
+                link.display()
+            );
+            io::Error::new(io::ErrorKind::AlreadyExists, text)
+        })?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !link.is_symlink() => {}
+        Err(error) => return Err(error),
+    }
+    symlink(&target, &link)?;
+    // The log syncs its own directory, but not the one above.
+    target.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// Takes the rights of others from a directory that an earlier version, or a `mkdir`, made
+/// readable for them: it holds every value in the clear, and the hashes of passwords.
+pub(crate) fn keep_private(directory: &Path) {
+    match tighten(directory) {
+        Ok(0) => {}
+        Ok(changed) => tracing::warn!(
+            data_dir = %directory.display(),
+            changed,
+            "other users could read the data directory; its permissions are now restricted to this \
+             user"
+        ),
+        Err((path, error)) => tracing::warn!(
+            path = %path.display(),
+            %error,
+            "cannot restrict the permissions of the data directory; set it to 0700, and its files \
+             to 0600"
+        ),
+    }
+}
+
+/// Returns the number of files that others could read or write. Files of another user are not
+/// changed; the first of them is returned as an error.
+fn tighten(directory: &Path) -> Result<usize, (PathBuf, io::Error)> {
+    let entries = list(directory)?;
+    let is_ours = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        name.is_some_and(|name| OURS.contains(&name))
+    };
+    // A directory that is shared with something else, such as /tmp, stays as it is. One that is a
+    // file system of its own is not shared.
+    let is_alone = |path: &PathBuf| is_ours(path) || is_of_system(path);
+    if entries.iter().all(is_alone) {
+        // The root of a volume may belong to another user, as with `fsGroup` in Kubernetes. It then
+        // shows no more than the names of the files below.
+        _ = restrict(directory);
+    }
+    let mut paths: Vec<PathBuf> = entries.into_iter().filter(is_ours).collect();
+    for path in paths.clone().iter().filter(|path| path.is_dir()) {
+        paths.extend(list(path)?.into_iter().filter(|path| !is_of_system(path)));
+    }
+    let (mut changed, mut failed) = (0, None);
+    for path in &paths {
+        match restrict(path) {
+            Ok(is_changed) => changed += usize::from(is_changed && !path.is_dir()),
+            Err(error) => _ = failed.get_or_insert(error),
+        }
+    }
+    failed.map_or(Ok(changed), Err)
+}
+
+fn list(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
+    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.map_err(|error| (directory.to_path_buf(), error))?;
+    Ok(entries.into_iter().map(|entry| entry.path()).collect())
+}
+
+/// Whether a file system made this file itself: `lost+found`, or `.nfs…` for an open file.
+fn is_of_system(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name == "lost+found" || name.starts_with(".nfs")
+}
+
+/// Takes the rights of group and others. Returns whether there were any. The bit that passes on the
+/// group of a directory gives no right and stays.
+fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
+    let restricted = || {
+        let found = fs::symlink_metadata(path)?;
+        let mode = found.permissions().mode() & 0o7777;
+        let private = mode & !0o077;
+        if found.is_symlink() || mode == private {
+            return Ok(false);
+        }
+        fs::set_permissions(path, Permissions::from_mode(private)).map(|()| true)
+    };
+    restricted().map_err(|error| (path.to_path_buf(), error))
+}
+
+/// What a member has in its data directory.
+const OURS: [&str; 12] = [
+    "LOCK",
+    "SUPER",
+    "SUPER.new",
+    "wal",
+    "snapshots",
+    "quarantine",
+    "fixtures",
+    GUARD,
+    CAUGHT_UP,
+    CORRUPT,
+    FENCE,
+    AUDIT,
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        fs::metadata(path).unwrap().permissions().mode() & 0o777
+    }
+
+    /// What an earlier version left readable is closed once; a directory that others use as well
+    /// stays open, and so do their files.
+    #[test]
+    fn only_the_owner_reads_what_a_member_keeps() {
+        let root = tempfile::tempdir().unwrap();
+        let open = |path: &Path, mode| {
+            fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+        };
+        let (own, shared) = (root.path().join("own"), root.path().join("shared"));
+        for directory in [&own, &shared] {
+            fs::create_dir_all(directory.join("wal")).unwrap();
+            fs::write(directory.join("wal/1.wal"), "").unwrap();
+            fs::write(directory.join("SUPER"), "").unwrap();
+        }
+        fs::write(shared.join("readme"), "").unwrap();
+        for path in ["own", "own/wal", "shared", "shared/wal"] {
+            open(&root.path().join(path), 0o755);
+        }
+        for path in ["own/SUPER", "own/wal/1.wal", "shared/SUPER", "shared/readme"] {
+            open(&root.path().join(path), 0o644);
+        }
+        assert_eq!((tighten(&own).unwrap(), tighten(&own).unwrap()), (2, 0));
+        assert_eq!((mode(&own), mode(&own.join("wal"))), (0o700, 0o700));
+        assert_eq!((mode(&own.join("SUPER")), mode(&own.join("wal/1.wal"))), (0o600, 0o600));
+        tighten(&shared).unwrap();
+        assert_eq!((mode(&shared), mode(&shared.join("readme"))), (0o755, 0o644));
+        assert_eq!(mode(&shared.join("SUPER")), 0o600);
+    }
+
+    /// Kubernetes gives a volume to the group in `fsGroup`; new directories inherit its setgid.
+    #[test]
+    fn a_first_start_on_a_volume_of_a_group_has_exposed_nothing() {
+        for mode in [0o2700, 0o2775] {
+            let root = tempfile::tempdir().unwrap();
+            fs::set_permissions(root.path(), Permissions::from_mode(mode)).unwrap();
+            let _storage = raft_runtime::FileStorage::open(root.path()).unwrap();
+            assert_eq!(tighten(root.path()).unwrap(), 0, "{mode:o}");
+            assert_eq!(fs::metadata(root.path()).unwrap().permissions().mode() & 0o7777, 0o2700);
+        }
+    }
+
+    #[test]
+    fn only_the_owner_reads_segments_in_quarantine() {
+        let root = tempfile::tempdir().unwrap();
+        let (aside, file) = (root.path().join("quarantine"), root.path().join("quarantine/1.wal"));
+        fs::create_dir(&aside).unwrap();
+        fs::write(&file, "").unwrap();
+        for path in [root.path(), &aside, &file] {
+            fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        }
+        tighten(root.path()).unwrap();
+        assert_eq!([root.path(), &aside, &file].map(mode), [0o700; 3]);
+    }
+
+    /// Later starts find the log where it was placed. One that is elsewhere is not left behind.
+    #[test]
+    fn the_log_may_have_a_directory_of_its_own() {
+        let root = tempfile::tempdir().unwrap();
+        let (data, log) = (root.path().join("data"), root.path().join("fast/log"));
+        link_log(&data, &log).unwrap();
+        fs::write(data.join("wal/1.wal"), "").unwrap();
+        link_log(&data, &log).unwrap();
+        assert!(log.join("1.wal").exists());
+        assert_eq!(mode(&log), 0o700);
+        let error = link_log(&data, &root.path().join("other")).unwrap_err().to_string();
+        assert!(error.starts_with("the log of this member is in "), "{error}");
+
+        let old = root.path().join("old");
+        fs::create_dir_all(old.join("wal")).unwrap();
+        link_log(&old, &root.path().join("other")).unwrap();
+        fs::remove_file(old.join("wal")).unwrap();
+        fs::create_dir(old.join("wal")).unwrap();
+        fs::write(old.join("wal/1.wal"), "").unwrap();
+        link_log(&old, &root.path().join("other")).unwrap_err();
+        assert!(old.join("wal/1.wal").exists());
+    }
+
+    #[test]
+    fn a_directory_of_etcd_is_known() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(!is_etcds(root.path()));
+        fs::create_dir_all(root.path().join("member/snap")).unwrap();
+        assert!(is_etcds(root.path()));
+        fs::write(root.path().join("SUPER"), "").unwrap();
+        assert!(!is_etcds(root.path()) && is_mixed(root.path()));
+    }
+
+    /// etcd creates `member/snap` before it serves.
+    #[test]
+    fn etcd_is_kept_out_whatever_has_the_name_member() {
+        let prepared: [fn(&Path) -> io::Result<()>; 5] = [
+            |_| Ok(()),
+            |member| fs::write(member, ""),
+            |member| fs::create_dir(member),
+            |member| fs::create_dir_all(member.join("lost+found")),
+            |member| symlink(".", member),
+        ];
+        for (number, prepare) in prepared.into_iter().enumerate() {
+            let root = tempfile::tempdir().unwrap();
+            prepare(&root.path().join("member")).unwrap();
+            for _start in 0..2 {
+                keep_etcd_out(root.path()).unwrap();
+                assert!(fs::create_dir_all(root.path().join("member/snap")).is_err(), "{number}");
+                assert!(!has_data_of_etcd(root.path()), "{number}");
+            }
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! A cluster of child processes on this machine, for `raftd dev` and `raftd demo`.
+//!
+//! * Members are started as a user would start them: this very program with flags.
+//! * Each member logs to a file. Warnings and errors also go to the subscriber, and the last lines
+//!   are kept for the report of an exit.
+//! * When this process ends, however it ends, so do its members (`shutdown.rs`).
+//!
+//! Read next: `cluster/layout.rs`, ports and directories; the crate `raft-supervisor`, processes.
+
+mod layout;
+mod table;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use raft_runtime::{Keyring, Socket, Tls, Trust};
+use raft_supervisor::{Cluster as Supervisor, NotReady};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use crate::clock;
+use crate::config::ids::MemberId;
+use crate::error_chain::chain;
+
+use layout::TOKEN;
+pub use layout::{Block, Layout, Wanted, is_port_free};
+use table::table;
+
+/// Why a cluster did not start, or stopped, as a sentence for the user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterError(pub String);
+
+impl fmt::Display for ClusterError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ClusterError {}
+
+/// Of what a supervisor needs for itself: a runtime, signals, its own path.
+impl From<io::Error> for ClusterError {
+    fn from(error: io::Error) -> Self {
+        Self(format!("cannot start: {error}"))
+    }
+}
+
+/// A line that a member logged as a warning or an error, or outside of its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// The name of the member.
+    pub name: String,
+    /// The line.
+    pub text: String,
+    /// Whether it is a warning. Warnings are usual while a cluster starts, because peers connect
+    /// one by one.
+    pub is_warning: bool,
+}
+
+/// Members as child processes. Dropping it kills them.
+#[derive(Debug)]
+pub struct Cluster {
+    layout: Layout,
+    /// Another program than this one, with etcd's flags.
+    program: Option<PathBuf>,
+    members: Supervisor,
+    /// The newest lines of each member.
+    last_lines: Vec<Arc<Mutex<VecDeque<String>>>>,
+    lines: Option<mpsc::Sender<Line>>,
+}
+
+impl Cluster {
+    /// A cluster without a running member. Warnings and errors of members go to `lines`, if given.
+    pub fn new(layout: Layout, program: Option<&Path>, lines: Option<mpsc::Sender<Line>>) -> Self {
+        let mut members = Supervisor::new(TOKEN, layout.members.clone());
+        if program.is_none() {
+            let flag = "--log-format=text".to_owned();
+            members.members.iter_mut().for_each(|member| member.flags.push(flag.clone()));
+        }
+        let last_lines = layout.members.iter().map(|_| Arc::default()).collect();
+        Self { layout, program: program.map(Path::to_owned), members, last_lines, lines }
+    }
+
+    /// Ports, names and directories.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The URL of the console, if the members have one.
+    pub fn console(&self) -> Option<String> {
+        let first = self.layout.members.first().filter(|_| self.program.is_none())?;
+        Some(format!("{}/console", first.client_url))
+    }
+
+    /// The id of a member, which is computed from its URL.
+    pub fn id(&self, index: usize) -> MemberId {
+        MemberId::of([&self.layout.members[index].peer_url], TOKEN)
+    }
+
+    /// The running members, as far as is known.
+    pub fn running(&self) -> Vec<usize> {
+        self.members.running()
+    }
+
+    /// Starts one member, unless it is running.
+    ///
+    /// # Errors
+    ///
+    /// [`ClusterError`] if its log cannot be written or its process does not start.
+    pub fn start(&mut self, index: usize) -> Result<(), ClusterError> {
+        let program = self.program.clone().map_or_else(std::env::current_exe, Ok)?;
+        let mut command = Command::new(program);
+        // Ctrl-C is for the supervisor, which then stops its members one way only.
+        command.process_group(0);
+        let name = self.layout.members[index].name.clone();
+        let path = self.layout.log(index);
+        let log = open_log(&path).map_err(|error| {
+            ClusterError(format!("cannot open the log {}: {error}", path.display()))
+        })?;
+        let last_lines = Arc::clone(&self.last_lines[index]);
+        let sink = Sink { name: name.clone(), log, last_lines, lines: self.lines.clone() };
+        let started = self.members.start(index, command, sink.forward_lines());
+        started.map_err(|error| ClusterError(format!("cannot start {name}: {error}")))
+    }
+
+    /// Waits until every running member answers that it is ready. `progress` hears of each.
+    ///
+    /// # Errors
+    ///
+    /// [`ClusterError`] if one ends, or is not ready within the limit.
+    pub async fn wait_ready(
+        &mut self,
+        limit: Duration,
+        mut progress: impl FnMut(&str),
+    ) -> Result<(), ClusterError> {
+        let keyring = self.layout.authority().map(|file| Tls::believing(Trust::SignedBy(file)));
+        let keyring = keyring.map(Keyring::open).transpose();
+        let keyring = keyring.map_err(|error| ClusterError(chain(&error)))?;
+        let (began, members) = (clock::now(), &self.layout.members);
+        let connect = |index: usize| {
+            let (address, keyring) = (self.layout.address(index), keyring.clone());
+            async move {
+                let stream = TcpStream::connect(&address).await?;
+                let Some(keyring) = keyring else { return Ok(Socket::from(stream)) };
+                let protected = keyring.dial(&address, stream, HANDSHAKE_TIME_MAX).await;
+                protected.map_err(io::Error::other)
+            }
+        };
+        let is_ready = |index: usize| {
+            let seconds = began.elapsed().as_secs_f64();
+            progress(&format!("{} is ready after {seconds:.1} s", members[index].name));
+        };
+        match self.members.ready(self.members.running(), limit, connect, is_ready).await {
+            Ok(()) => Ok(()),
+            Err(NotReady::Ended(index, status)) => Err(self.exit_report(index, status)),
+            Err(NotReady::Late(late, last_answer)) => {
+                let names = late.iter().map(|index| members[*index].name.clone());
+                let logs = late.iter().map(|index| self.layout.log(*index).display().to_string());
+                Err(ClusterError(format!(
+                    "{} not ready after {} s ({last_answer}); see {}",
+                    names.collect::<Vec<_>>().join(", "),
+                    limit.as_secs(),
+                    logs.collect::<Vec<_>>().join(", ")
+                )))
+            }
+        }
+    }
+
+    /// A member that exited without being stopped.
+    pub fn exit_report(&self, index: usize, status: ExitStatus) -> ClusterError {
+        let (name, log) = (&self.layout.members[index].name, self.layout.log(index));
+        let mut text =
+            format!("{name} exited with {}; see its log {}", describe(status), log.display());
+        // A panic cannot leave a queue of lines half changed.
+        let lines = self.last_lines[index].lock().unwrap_or_else(PoisonError::into_inner);
+        if !lines.is_empty() {
+            text.push_str("; the last lines:");
+        }
+        lines.iter().for_each(|line| text.extend(["\n  ", name.as_str(), " | ", line.as_str()]));
+        ClusterError(text)
+    }
+
+    /// A member that exited since the last call, and its status.
+    pub fn take_ended(&mut self) -> Option<(usize, ExitStatus)> {
+        self.members.take_ended()
+    }
+
+    /// Waits for the next member that exits.
+    pub async fn next_end(&mut self) -> (usize, ExitStatus) {
+        self.members.next_end().await
+    }
+
+    /// Kills one member with SIGKILL and waits until it is gone.
+    pub async fn kill(&mut self, index: usize) {
+        self.members.kill(index).await;
+    }
+
+    /// Stops every member: SIGTERM, then, for those that do not end within `limit`, SIGKILL. Gives
+    /// the names of the latter.
+    pub async fn stop(&mut self, limit: Duration) -> Vec<String> {
+        let killed = self.members.stop(limit).await;
+        killed.into_iter().map(|index| self.layout.members[index].name.clone()).collect()
+    }
+
+    /// The table of members for people.
+    pub fn describe(&mut self) -> String {
+        let mut rows: Vec<Vec<String>> = vec![HEADER.iter().map(ToString::to_string).collect()];
+        for (index, member) in self.layout.members.iter().enumerate() {
+            let pid = self.members.process(index).and_then(|process| process.pid());
+            rows.push(vec![
+                member.name.clone(),
+                self.id(index).to_string(),
+                member.client_url.clone(),
+                member.peer_url.clone(),
+                pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string()),
+                member.data_dir.display().to_string(),
+                self.layout.log(index).display().to_string(),
+            ]);
+        }
+        table(&rows)
+    }
+}
+
+fn describe(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("exit status {code}"),
+        (None, Some(9)) => "signal 9 (SIGKILL)".to_owned(),
+        (None, Some(15)) => "signal 15 (SIGTERM)".to_owned(),
+        (None, Some(signal)) => format!("signal {signal}"),
+        (None, None) => "an unknown status".to_owned(),
+    }
+}
+
+/// Opens a log to append to. One that has grown large makes room, keeping one predecessor.
+fn open_log(path: &Path) -> io::Result<File> {
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir)?;
+    }
+    if fs::metadata(path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+        fs::rename(path, path.with_extension("1"))?;
+    }
+    File::options().create(true).append(true).open(path)
+}
+
+/// Where the lines of a member go.
+struct Sink {
+    name: String,
+    log: File,
+    last_lines: Arc<Mutex<VecDeque<String>>>,
+    lines: Option<mpsc::Sender<Line>>,
+}
+
+impl Sink {
+    fn forward_lines(mut self) -> impl FnMut(&str) + Send + 'static {
+        move |line| {
+            // A full disk must not stop the member; its last lines are still in memory.
+            _ = writeln!(self.log, "{line}");
+            if let (Some(lines), Some(is_warning)) = (&self.lines, is_warning(line)) {
+                let (name, text) = (self.name.clone(), line.to_owned());
+                // A screen that is too slow misses lines, which the file has.
+                _ = lines.try_send(Line { name, text, is_warning });
+            }
+            let mut last = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+            if last.len() == LAST_LINES {
+                last.pop_front();
+            }
+            last.push_back(line.to_owned());
+        }
+    }
+}
+
+/// Whether a line is a warning, or an error or no log line at all, such as a panic; `None` for what
+/// is worth no look.
+fn is_warning(line: &str) -> Option<bool> {
+    if line.is_empty() {
+        return None;
+    }
+    let json = serde_json::from_str::<serde_json::Value>(line).ok();
+    let level = match &json {
+        Some(value) => value["level"].as_str(),
+        None => line.split_whitespace().nth(1),
+    };
+    match level.unwrap_or_default().to_ascii_lowercase().as_str() {
+        "trace" | "debug" | "info" => None,
+        level => Some(level == "warn"),
+    }
+}
+
+const HEADER: [&str; 7] = ["MEMBER", "ID", "CLIENT URL", "PEER URL", "PID", "DATA", "LOG"];
+
+/// A member on this machine answers at once.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The lines shown of a member that died.
+const LAST_LINES: usize = 12;
+
+/// A log beyond this is put aside at the next start.
+const LOG_BYTES_MAX: u64 = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A member that dies leaves its status, its last lines and its log; warnings are passed on.
+    #[tokio::test]
+    async fn an_exit_is_reported_with_the_last_lines() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("program");
+        let script = "#!/bin/sh\necho '2026 INFO fine'; echo '2026 WARN odd'; echo boom; exit 3";
+        fs::write(&program, script).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        let scheme = crate::config::Scheme::Http;
+        let wanted = Wanted { nodes: Some(1), base_port: None, search_from: 2379, scheme };
+        let layout = Layout::open(&dir.path().join("cluster"), wanted, &|_| true).unwrap();
+        let (lines, mut seen) = mpsc::channel(8);
+        let mut cluster = Cluster::new(layout, Some(&program), Some(lines));
+        cluster.start(0).unwrap();
+        let (index, status) = cluster.next_end().await;
+        let path = dir.path().join("cluster/n1/log");
+        let expected = format!(
+            "n1 exited with exit status 3; see its log {}; the last lines:\n  \
+             n1 | 2026 INFO fine\n  \
+             n1 | 2026 WARN odd\n  \
+             n1 | boom",
+            path.display()
+        );
+        assert_eq!(cluster.exit_report(index, status).to_string(), expected);
+        assert_eq!(seen.recv().await.unwrap().text, "2026 WARN odd");
+        assert_eq!(seen.recv().await.unwrap().text, "boom");
+        let log = fs::read_to_string(path).unwrap();
+        assert_eq!(log, "2026 INFO fine\n2026 WARN odd\nboom\n");
+        fs::remove_file(program).unwrap();
+        let missing = cluster.start(0).unwrap_err().to_string();
+        assert!(missing.starts_with("cannot start n1: "), "{missing}");
+    }
+
+    /// Both log formats are understood; other lines are always shown.
+    #[test]
+    fn warnings_are_recognized() {
+        for (line, expected) in [
+            ("2026-01-01T00:00:00Z  INFO raft_server: x", None),
+            ("2026-01-01T00:00:00Z DEBUG raft_server: x", None),
+            ("2026-01-01T00:00:00Z  WARN raft_server: x", Some(true)),
+            ("2026-01-01T00:00:00Z ERROR raft_server: x", Some(false)),
+            (r#"{"level":"info","msg":"x"}"#, None),
+            (r#"{"timestamp":"","level":"WARN","message":"x"}"#, Some(true)),
+            (r#"{"level":"fatal","msg":"x"}"#, Some(false)),
+            ("thread 'main' panicked at x", Some(false)),
+            ("", None),
+        ] {
+            assert_eq!(is_warning(line), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,540 @@
+//! `raftd recover`: makes a new cluster from one member when a majority is lost for good.
+//!
+//! * Without its last flag it only shows the logs, the members that answer, and what may be lost.
+//!   What it shows and what it does come from one comparison.
+//! * It refuses while a quorum lives, and what another survivor could do better.
+//! * The old directory is only read, and fenced at the end. The result has a new cluster id for
+//!   members (not for clients), so the forgotten members are refused, which both logs show.
+//!
+//! Read next: `compare.rs`, which decides; `act.rs`, the order of writes.
+
+pub mod compare;
+pub mod output;
+pub mod survey;
+pub mod write;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_runtime::{
+    Disk as _, FileStorage, GroupId, NodeId, ProbeError, Protection, RealDisk, SnapshotError,
+    StartError, Storage as _, StorageError, Tls, probe,
+};
+use tokio::task::JoinSet;
+
+use self::compare::{Answer, Comparison, Evidence, compare};
+use self::survey::{LogFacts, Report};
+use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
+use crate::clock;
+use crate::config::ConfigError;
+use crate::config::go_flags::{self, Flag, Kind};
+use crate::error_chain::chain;
+
+/// The help of `raftd recover`.
+pub const HELP: &str = "\
+Usage:
+
+  raftd recover survey --data-dir DIR > n1.report
+  raftd recover --data-dir DIR [--survivors FILE,...] [--lost ID,...] [--to DIR] [--json]
+                [--unsafe-forget-lost-members]
+
+For a cluster that has lost the disks of a majority for good: makes a new cluster from one
+survivor, with all data of its disk. The other members join it with empty directories. Writes that
+a majority acknowledged and this disk does not have are lost. If a majority of disks exists, start
+those members instead; if a backup is newer than the survivors, use 'raftd restore'.
+
+  1. Stop raftd on all members.
+  2. On each survivor:
+       raftd recover survey --data-dir /var/lib/raftd > n1.report
+     This changes nothing. The report is JSON with a checksum; copy it to the other survivors.
+  3. On one of them:
+       raftd recover --data-dir /var/lib/raftd --survivors n2.report,n3.report
+     This shows the plan and the possible loss, and names a better survivor if there is one.
+  4. Repeat it with --unsafe-forget-lost-members to write the new data directory.
+  5. Start raftd with the new directory and its usual flags:
+       raftd --data-dir /var/lib/raftd.recovered ...
+  6. For each other member: 'raftctl member add', then start it with an empty directory and
+     --initial-cluster-state=existing.
+
+  --survivors
+        Reports of the other survivors, comma-separated; can be repeated. Without it, this member is
+        assumed to be the only survivor.
+  --lost
+        Ids of members to abandon although they answer at their addresses.
+  --to 'DIR.recovered'
+        New data directory. It must be empty or not exist, on a disk with
+        space for a copy of log and snapshot. The old one keeps its data and gets
+        a file RECOVERED, which prevents raftd from starting with it.
+  --peer-cert-file, --peer-key-file, --peer-trusted-ca-file
+        The same as for raftd, if peers use TLS: all three.
+  --json
+        Print the result as JSON.
+  --unsafe-forget-lost-members
+        Write the new data directory. The lost members can never return with their disks.
+
+Exit status: 0 success; 1 failure or invalid command; 2 refused.
+";
+
+/// The options of `raftd recover`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoverOptions {
+    /// The directory to recover from.
+    pub data_dir: PathBuf,
+    /// The TLS settings for connections to other members.
+    pub protection: Protection,
+    /// The task.
+    pub task: Task,
+}
+
+/// What `raftd recover` does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Task {
+    /// Print a report.
+    Survey,
+    /// Compare the survivors, and write the new directory.
+    Recover {
+        /// Files with reports of others.
+        survivors: Vec<PathBuf>,
+        /// Members to abandon although they answer.
+        lost: BTreeSet<NodeId>,
+        /// Where the new directory is to be.
+        to: PathBuf,
+        /// Whether a document is wanted.
+        is_json: bool,
+        /// Whether it is to be done.
+        is_act: bool,
+    },
+}
+
+const FLAGS: [Flag; 9] = [
+    Flag { name: "data-dir", kind: Kind::Value, example: "/var/lib/raftd" },
+    Flag { name: "survivors", kind: Kind::List, example: "n2.report,n3.report" },
+    Flag { name: "lost", kind: Kind::List, example: "91bc3c398fb3c146" },
+    Flag { name: "to", kind: Kind::Value, example: "/var/lib/raftd.recovered" },
+    Flag { name: "peer-cert-file", kind: Kind::Value, example: "/etc/raftd/peer.crt" },
+    Flag { name: "peer-key-file", kind: Kind::Value, example: "/etc/raftd/peer.key" },
+    Flag { name: "peer-trusted-ca-file", kind: Kind::Value, example: "/etc/raftd/ca.crt" },
+    Flag { name: "json", kind: Kind::Switch, example: "true" },
+    Flag { name: "unsafe-forget-lost-members", kind: Kind::Switch, example: "true" },
+];
+
+impl RecoverOptions {
+    /// Parses the arguments of `raftd recover`.
+    ///
+    /// # Errors
+    ///
+    /// Every violation at once.
+    pub fn parse(arguments: &[String]) -> Result<Self, ConfigError> {
+        let is_survey = arguments.first().is_some_and(|word| word == "survey");
+        let (rest, known) =
+            if is_survey { (&arguments[1..], &FLAGS[..1]) } else { (arguments, &FLAGS[..]) };
+        let mut parsed = go_flags::parse(rest, known);
+        let words = |name: &str| -> Vec<String> {
+            let words = parsed.text(name).unwrap_or_default().split(',').map(str::trim);
+            words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+        };
+        let survivors = words("survivors").into_iter().map(PathBuf::from).collect();
+        let (mut lost, mut problems) = (BTreeSet::new(), Vec::new());
+        for word in words("lost") {
+            match u64::from_str_radix(&word, 16).ok().and_then(NodeId::new) {
+                Some(node) => drop(lost.insert(node)),
+                None => problems.push(format!(
+                    "--lost {word:?} is not a member id; write for example --lost={}",
+                    FLAGS[2].example
+                )),
+            }
+        }
+        let data_dir = PathBuf::from(parsed.text("data-dir").unwrap_or_default());
+        if data_dir.as_os_str().is_empty() {
+            let text = "--data-dir, the data directory of the survivor, is required; write for \
+                        example --data-dir=/var/lib/raftd";
+            problems.push(text.to_owned());
+        }
+        let [certificate, key, authorities] =
+            ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"].map(|it| parsed.text(it));
+        let protection = match (certificate, key, authorities) {
+            (None, None, None) => Protection::Plaintext,
+            (Some(certificate), Some(key), Some(authorities)) => {
+                Protection::Tls(Tls::mutual(certificate, key, authorities))
+            }
+            _ => {
+                let text = "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file are \
+                            required together";
+                problems.push(text.to_owned());
+                Protection::Plaintext
+            }
+        };
+        parsed.problems.extend(problems);
+        if !parsed.problems.is_empty() {
+            return Err(ConfigError { violations: parsed.problems });
+        }
+        // A slash at the end would put the new directory into the old one.
+        let data_dir: PathBuf = data_dir.components().collect();
+        let task = if is_survey {
+            Task::Survey
+        } else {
+            let to = parsed.text("to").map(|to| Path::new(to).components().collect());
+            Task::Recover {
+                survivors,
+                lost,
+                to: to.unwrap_or_else(|| with_suffix(&data_dir, ".recovered")),
+                is_json: parsed.is_on("json"),
+                is_act: parsed.is_on("unsafe-forget-lost-members"),
+            }
+        };
+        Ok(Self { data_dir, protection, task })
+    }
+}
+
+/// Why the recovery failed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum RecoverError {
+    /// The directory is not a data directory.
+    NoDirectory(PathBuf),
+    /// A member is using it.
+    Running(StorageError),
+    /// The directory is damaged.
+    Damaged {
+        /// The directory.
+        directory: PathBuf,
+        /// What is wrong.
+        damage: String,
+    },
+    /// It was recovered before.
+    Fenced {
+        /// The directory.
+        directory: PathBuf,
+        /// Where it went.
+        fence: Fence,
+    },
+    /// A member uses TLS, but the options have no certificates.
+    Encrypted {
+        /// Where it is.
+        address: String,
+    },
+    /// A report is unreadable.
+    Report {
+        /// The file.
+        file: PathBuf,
+        /// What is wrong.
+        fault: String,
+    },
+    /// The new directory already exists and is not empty.
+    NotEmpty(PathBuf),
+    /// The record of earlier recoveries is unreadable.
+    Audit {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A file or directory.
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// What the system said.
+        error: io::Error,
+    },
+    /// The new directory could not be finished.
+    Refound {
+        /// The piece that is there of it.
+        part: PathBuf,
+        /// What went wrong.
+        error: Box<StartError>,
+    },
+}
+
+impl RecoverError {
+    /// The exit status of the program: 2 if it could be done and is refused.
+    fn exit_status(&self) -> u8 {
+        match self {
+            Self::Running(_) | Self::Damaged { .. } | Self::Fenced { .. } | Self::Report { .. } => {
+                2
+            }
+            Self::NoDirectory(_)
+            | Self::NotEmpty(_)
+            | Self::Encrypted { .. }
+            | Self::Audit { .. }
+            | Self::Io { .. }
+            | Self::Refound { .. } => 1,
+        }
+    }
+}
+
+impl fmt::Display for RecoverError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoDirectory(directory) => write!(
+                f,
+                "{} is not a data directory of raftd: it has no readable file SUPER",
+                directory.display()
+            ),
+            Self::Running(StorageError::Locked { path, holder }) => {
+                // The lock file has the id in decimal, which no command of raftd shows or takes.
+                let process = holder.split(", node ").next().unwrap_or(holder);
+                StorageError::Locked { path: path.clone(), holder: process.to_owned() }.fmt(f)
+            }
+            Self::Running(error) => error.fmt(f),
+            Self::Damaged { directory, damage } => write!(
+                f,
+                "data directory {} is damaged and was not changed: {damage}; copy it if only its \
+                 disk is faulty, recover from another survivor, or restore a backup",
+                directory.display()
+            ),
+            Self::Fenced { directory, fence } => write!(
+                f,
+                "data directory {} was recovered into {}, which belongs to cluster {}: start the \
+                 member with --data-dir={}",
+                directory.display(),
+                fence.into.display(),
+                fence.cluster,
+                fence.into.display()
+            ),
+            Self::Encrypted { address } => write!(
+                f,
+                "the server at {address} uses TLS and may be a running member: add \
+                 --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, as for raftd"
+            ),
+            Self::Report { file, fault } => write!(f, "{}: {fault}", file.display()),
+            Self::NotEmpty(directory) => write!(
+                f,
+                "{} is not empty; choose another directory with --to, or move its files away",
+                directory.display()
+            ),
+            Self::Audit { path } => write!(
+                f,
+                "cannot read {}, which lists earlier recoveries: move it away to start over",
+                path.display()
+            ),
+            Self::Io { path, error } => write!(f, "{}: {error}", path.display()),
+            Self::Refound { part, error } => write!(
+                f,
+                "{} is incomplete: {error}; nothing else was changed, run the command again",
+                part.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for RecoverError {}
+
+/// Runs the command and prints the result. Returns the exit status.
+pub fn run(options: &RecoverOptions) -> ExitCode {
+    let said = match &options.task {
+        Task::Survey => survey(&options.data_dir),
+        Task::Recover { .. } => recover(options),
+    };
+    let (text, status) = match said {
+        Ok(said) => (said.out, said.status),
+        Err(error) => {
+            _ = writeln!(io::stderr(), "raftd recover: {error}");
+            return ExitCode::from(error.exit_status());
+        }
+    };
+    // If stdout is closed, the exit status still reports the result; an unwritten survey is a
+    // failure.
+    match io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush()) {
+        Err(_) if matches!(options.task, Task::Survey) => ExitCode::FAILURE,
+        Ok(()) | Err(_) => ExitCode::from(status),
+    }
+}
+
+/// The output of a command and its exit status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandOutput {
+    /// The text.
+    pub out: String,
+    /// 0 or 2.
+    pub status: u8,
+}
+
+/// Prints the report to stdout and a summary to stderr.
+fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
+    refuse_running(directory)?;
+    let report = look(directory)?;
+    let told = match &report.log {
+        Ok(log) => output::facts(&report, log),
+        Err(damage) => format!("unreadable: {damage}"),
+    };
+    _ = writeln!(io::stderr(), "raftd recover: {}: {told}", directory.display());
+    Ok(CommandOutput { out: report.encode(), status: 0 })
+}
+
+fn look(directory: &Path) -> Result<Report, RecoverError> {
+    Report::of(directory, clock::unix_seconds())
+        .map_err(|_| RecoverError::NoDirectory(directory.into()))
+}
+
+/// Refuses a directory that a process has locked. Where no lock can be taken, as on a disk that is
+/// read-only by now, no member runs either.
+fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
+    let path = directory.join("LOCK");
+    if !path.exists() {
+        return Ok(());
+    }
+    match RealDisk.lock(&path) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            let holder = fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
+            Err(RecoverError::Running(StorageError::Locked { path, holder }))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Compares the survivors, reports the result, and recovers if requested.
+///
+/// # Errors
+///
+/// [`RecoverError`]; a refusal by the comparison is not an error, but printed, with status 2.
+pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> {
+    let RecoverOptions { data_dir, protection, task } = options;
+    let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
+        return survey(data_dir);
+    };
+    look(data_dir)?;
+    if let Some(fence) = fence(data_dir)?.filter(|fence| fence.into.exists()) {
+        return Err(RecoverError::Fenced { directory: data_dir.clone(), fence });
+    }
+    let mut source = open(data_dir)?;
+    // Now that the directory is locked.
+    let report = look(data_dir)?;
+    let log = report
+        .log
+        .clone()
+        .map_err(|damage| RecoverError::Damaged { directory: data_dir.clone(), damage })?;
+    let brought = read_reports(survivors)?;
+    let answers = ask(&addresses(&log, &brought), protection)?;
+    let evidence = Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost };
+    let found = compare(&evidence);
+    let mut document = output::document(&evidence, &found);
+    let mut text = output::describe(&evidence, &found);
+    let may_act = found.refusals.is_empty();
+    let done = if *is_act && may_act {
+        let (from, compared) = (std::path::absolute(data_dir), document.clone());
+        let from = from.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
+        let to = std::path::absolute(to);
+        let to = to.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
+        let now = clock::unix_seconds();
+        let plan = Plan { from: &from, to: &to, term: found.term, now, compared };
+        Some(act(&mut source, &plan)?)
+    } else {
+        check_free(to)?;
+        None
+    };
+    document["to"] = to.display().to_string().into();
+    document["recovered"] = done.is_some().into();
+    document["newCluster"] = done.as_ref().map(|done| done.cluster.to_string()).into();
+    text.push_str(&next(&found, done.as_ref(), to));
+    let out = if *is_json { format!("{document:#}\n") } else { text };
+    Ok(CommandOutput { out, status: if may_act { 0 } else { 2 } })
+}
+
+/// Locks and opens a survivor, and reads the snapshot that its log begins after: the log was read
+/// when it was opened.
+fn open(directory: &Path) -> Result<FileStorage, RecoverError> {
+    let damaged = |error: &dyn std::error::Error| RecoverError::Damaged {
+        directory: directory.into(),
+        damage: chain(error),
+    };
+    let mut source = FileStorage::open(directory).map_err(|error| {
+        if matches!(error, StorageError::Locked { .. }) {
+            return RecoverError::Running(error);
+        }
+        damaged(&error)
+    })?;
+    let restored = source.restore(GroupId::ZERO).map_err(|error| damaged(&error))?;
+    if let Some(snapshot) = restored.snapshot {
+        let read = || {
+            let manager = Arc::new(source.snapshots()?);
+            let mut data = manager.open_source(GroupId::ZERO, snapshot.id)?;
+            while data.next_chunk()?.is_some() {}
+            Ok(())
+        };
+        read().map_err(|error: SnapshotError| damaged(&error))?;
+    }
+    Ok(source)
+}
+
+fn fence(directory: &Path) -> Result<Option<Fence>, RecoverError> {
+    fence_of(directory).map_err(|error| RecoverError::Io { path: directory.into(), error })
+}
+
+fn next(found: &Comparison, done: Option<&Recovered>, to: &Path) -> String {
+    let to = to.display();
+    match done {
+        None if !found.refusals.is_empty() => "nothing was changed\n".to_owned(),
+        None => format!(
+            "next       nothing was changed; to write {to}, add --unsafe-forget-lost-members\n"
+        ),
+        Some(Recovered { cluster, number, last, entry }) => format!(
+            "done       {to} has all entries up to {last} and belongs to cluster {cluster}, \
+             recovery {number}; entry {entry} makes this member its only voter\n\
+             next       start raftd with --data-dir={to} and its usual flags; then add the other \
+             members with raftctl member add, each with an empty directory\n"
+        ),
+    }
+}
+
+fn read_reports(files: &[PathBuf]) -> Result<Vec<(String, Report)>, RecoverError> {
+    let read = |file: &PathBuf| {
+        let fault = |fault| RecoverError::Report { file: file.clone(), fault };
+        let text = fs::read_to_string(file).map_err(|error| fault(error.to_string()))?;
+        Ok((file.display().to_string(), Report::decode(&text).map_err(fault)?))
+    };
+    files.iter().map(read).collect()
+}
+
+/// The addresses of all members that any survivor knows.
+fn addresses(log: &LogFacts, brought: &[(String, Report)]) -> BTreeMap<NodeId, BTreeSet<String>> {
+    let logs = brought.iter().filter_map(|(_, report)| report.log.as_ref().ok());
+    let mut found: BTreeMap<NodeId, BTreeSet<String>> = BTreeMap::new();
+    for log in std::iter::once(log).chain(logs) {
+        for (node, member) in log.membership.members() {
+            let address = String::from_utf8_lossy(&member.address).into_owned();
+            if !address.is_empty() {
+                found.entry(*node).or_default().insert(address);
+            }
+        }
+    }
+    found
+}
+
+/// Asks all addresses concurrently for the member there.
+fn ask(
+    addresses: &BTreeMap<NodeId, BTreeSet<String>>,
+    protection: &Protection,
+) -> Result<Vec<Answer>, RecoverError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| RecoverError::Io { path: "tokio".into(), error })?;
+    runtime.block_on(async {
+        let mut asked = JoinSet::new();
+        for (node, addresses) in addresses {
+            for address in addresses {
+                let (node, address, protection) = (*node, address.clone(), protection.clone());
+                asked.spawn(async move {
+                    match probe(&address, &protection, PROBE_TIME_MAX).await {
+                        Err(ProbeError::Encrypted) => Err(RecoverError::Encrypted { address }),
+                        Err(error) => Ok(Answer { node, address, said: Err(error.to_string()) }),
+                        Ok(said) => Ok(Answer { node, address, said: Ok(said) }),
+                    }
+                });
+            }
+        }
+        let answers = asked.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
+        let mut answers = answers?;
+        // A member that answers at one of several addresses comes first.
+        answers.sort_by_key(|answer| (answer.node, answer.said.is_err(), answer.address.clone()));
+        Ok(answers)
+    })
+}
+
+/// A member that is there answers in a round trip or two.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,458 @@
+//! Compares the logs of the survivors: which is the most up to date, whether there is a quorum, and
+//! what may be lost.
+//!
+//! * The best log is the one that an election would choose: the later last term, then the longer
+//!   log (§5.4.1). It has every committed entry that any survivor has: the leader of its last term
+//!   had them (Leader Completeness, Figure 3), and the logs of one term are one log.
+//! * There is a quorum if any survivor could still be elected with the votes of the others, under
+//!   its own membership. Then no recovery is needed.
+//! * This module does no input or output. Read next: `show.rs`.
+
+use std::collections::BTreeSet;
+
+use raft_runtime::{EntryId, Identity, Index, Membership, NodeId, Term};
+
+use super::survey::{LogFacts, Report};
+use crate::config::ids::MemberId;
+
+/// What was heard at the address of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// The member with this address.
+    pub node: NodeId,
+    /// The address that was asked.
+    pub address: String,
+    /// The identity that answered, or the error.
+    pub said: Result<Identity, String>,
+}
+
+/// The input of the comparison.
+#[derive(Clone, Copy, Debug)]
+pub struct Evidence<'a> {
+    /// The directory that is to be recovered from.
+    pub own: &'a Report,
+    /// Its log.
+    pub log: &'a LogFacts,
+    /// Reports of other survivors, with the names of their files.
+    pub brought: &'a [(String, Report)],
+    /// The responses at the addresses of the members.
+    pub answers: &'a [Answer],
+    /// Members to abandon although they answer.
+    pub lost: &'a BTreeSet<NodeId>,
+}
+
+/// A reason to refuse the recovery, with a code for programs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The code for programs.
+    pub code: &'static str,
+    /// The explanation.
+    pub sentence: String,
+}
+
+/// The state of a member of the newest membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// The member that is recovered.
+    Here,
+    /// Its disk was reported.
+    Survived,
+    /// Its disk was reported and is unreadable.
+    Damaged,
+    /// Its disk was reported, and is not the recorded one, or has another history.
+    OtherDisk,
+    /// It answers.
+    Answers,
+    /// A member of another cluster, or with another disk, answers in its place.
+    Replaced(Identity),
+    /// It does not answer, and there is no report of its disk.
+    Gone(String),
+}
+
+/// Whether acknowledged writes may be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Nothing: every quorum has a survivor in it, and the best log has what any of them has.
+    Nothing,
+    /// The lost members may have been a quorum with entries that no survivor has.
+    Gone,
+    /// A survivor without which the lost members are not a quorum acknowledged entries before they
+    /// were durable.
+    Unsynced,
+}
+
+/// The result of the comparison.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The reasons against a recovery from this directory; empty if it is possible.
+    pub refusals: Vec<Refusal>,
+    /// The newest membership of the best log.
+    pub membership: Membership,
+    /// The states of its members.
+    pub fates: Vec<(NodeId, Fate)>,
+    /// Entries up to here are known to be committed, by any survivor.
+    pub commit: Index,
+    /// The last entry that is kept.
+    pub last: EntryId,
+    /// For each report, the last entry that it shares with the local log, and the number of its
+    /// entries after that. `None` if it is unreadable.
+    pub shared: Vec<Option<(Index, u64)>>,
+    /// Whether acknowledged writes may be lost.
+    pub loss: Loss,
+    /// Above every term that a survivor has seen.
+    pub term: Term,
+}
+
+/// Compares the logs of all survivors.
+pub fn compare(evidence: &Evidence<'_>) -> Comparison {
+    let Evidence { own, log, brought, .. } = *evidence;
+    let of_this_cluster: Vec<&Report> = std::iter::once(own)
+        .chain(brought.iter().map(|(_, report)| report))
+        .filter(|report| report.owner.cluster == own.owner.cluster)
+        .collect();
+    let logs: Vec<(NodeId, &Report, &LogFacts)> = of_this_cluster
+        .iter()
+        .filter_map(|report| Some((report.node(), *report, report.log.as_ref().ok()?)))
+        .filter(|(_, _, other)| log.is_comparable_with(other))
+        .collect();
+    let mut best = (own, log);
+    for (_, report, log) in &logs {
+        if log.last > best.1.last {
+            best = (*report, *log);
+        }
+    }
+    let membership = best.1.membership.clone();
+    let fates: Vec<(NodeId, Fate)> = membership
+        .members()
+        .keys()
+        .map(|node| (*node, fate(*node, evidence, &membership)))
+        .collect();
+    let mut refusals = reports_refused(evidence);
+    refusals.extend(log_refused(evidence, best, &logs));
+    refusals.extend(quorum_refused(&logs, &membership, &fates));
+    refusals.extend(living_refused(evidence, &membership, &fates));
+    let shared = brought.iter().map(|(_, report)| {
+        let other = report.log.as_ref().ok()?;
+        let shared = log.common(other);
+        Some((shared, other.last.index.get() - shared.get()))
+    });
+    Comparison {
+        refusals,
+        commit: logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default(),
+        last: log.last,
+        shared: shared.collect(),
+        loss: loss(&membership, &fates, &logs),
+        term: logs.iter().map(|(_, _, log)| log.term).max().unwrap_or_default().next(),
+        fates,
+        membership,
+    }
+}
+
+/// What may be lost if the cluster continues from one of the survivors.
+fn loss(
+    membership: &Membership,
+    fates: &[(NodeId, Fate)],
+    logs: &[(NodeId, &Report, &LogFacts)],
+) -> Loss {
+    let has = |node: NodeId| {
+        let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
+        let is_set_back = logs.iter().any(|(of, _, log)| *of == node && log.is_set_back);
+        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived)) && !is_set_back
+    };
+    let is_synced =
+        |node: NodeId| logs.iter().any(|(of, _, log)| *of == node && log.unsynced.is_none());
+    if membership.has_quorum(|node| !has(node)) {
+        Loss::Gone
+    } else if membership.has_quorum(|node| !has(node) || !is_synced(node)) {
+        Loss::Unsynced
+    } else {
+        Loss::Nothing
+    }
+}
+
+/// A member as `raftctl member list` names it, with its address.
+pub fn label(membership: &Membership, node: NodeId) -> String {
+    let id = MemberId::from(node.get());
+    match membership.members().get(&node).map(|member| &member.address) {
+        Some(address) if !address.is_empty() => {
+            format!("{id} ({})", String::from_utf8_lossy(address))
+        }
+        Some(_) | None => id.to_string(),
+    }
+}
+
+fn refusal(code: &'static str, sentence: String) -> Refusal {
+    Refusal { code, sentence }
+}
+
+/// Whether a disk is the one that a membership has recorded for its node.
+fn fits(membership: &Membership, disk: Identity) -> bool {
+    let recorded = membership.members().get(&disk.peer.node).and_then(|known| known.incarnation);
+    recorded.is_none_or(|recorded| recorded == disk.peer.incarnation)
+}
+
+fn fate(node: NodeId, evidence: &Evidence<'_>, membership: &Membership) -> Fate {
+    let Evidence { own, log, brought, answers, .. } = *evidence;
+    let cluster = own.owner.cluster;
+    if node == own.node() {
+        return if fits(membership, own.owner) { Fate::Here } else { Fate::OtherDisk };
+    }
+    let reported = brought.iter().map(|(_, report)| report);
+    let mut reported = reported.filter(|report| report.owner.cluster == cluster);
+    if let Some(report) = reported.find(|report| report.node() == node) {
+        return match &report.log {
+            Ok(other) if fits(membership, report.owner) && log.is_comparable_with(other) => {
+                Fate::Survived
+            }
+            Ok(_) => Fate::OtherDisk,
+            Err(_) => Fate::Damaged,
+        };
+    }
+    let answer = answers.iter().find(|answer| answer.node == node);
+    match answer.map(|answer| &answer.said) {
+        Some(Ok(found)) if is_itself(node, *found, own, membership) => Fate::Answers,
+        Some(Ok(found)) => Fate::Replaced(*found),
+        Some(Err(why)) => Fate::Gone(why.clone()),
+        None => Fate::Gone("no address is known".to_owned()),
+    }
+}
+
+fn is_itself(node: NodeId, found: Identity, own: &Report, membership: &Membership) -> bool {
+    found.cluster == own.owner.cluster && found.peer.node == node && fits(membership, found)
+}
+
+/// Reports of other clusters, outdated or duplicate ones.
+fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
+    let Evidence { own, log, brought, lost, .. } = *evidence;
+    let mut refusals = Vec::new();
+    for (place, (file, report)) in brought.iter().enumerate() {
+        if report.owner.cluster != own.owner.cluster {
+            let (theirs, ours) = (report.owner.cluster, own.owner.cluster);
+            let node = MemberId::from(report.node().get());
+            refusals.push(refusal(
+                "other-cluster",
+                format!(
+                    "{file}: member {node} belongs to cluster {theirs}, this directory to cluster \
+                     {ours}: remove it from --survivors"
+                ),
+            ));
+        } else if report.log.as_ref().is_ok_and(|other| !log.is_comparable_with(other)) {
+            let node = MemberId::from(report.node().get());
+            refusals.push(refusal(
+                "other-history",
+                format!(
+                    "{file}: member {node} has another history than this directory, and the two \
+                     cannot be merged: remove it from --survivors to continue this history, or \
+                     recover from its directory to continue that one"
+                ),
+            ));
+        } else if report.node() == own.node() && report.log.as_ref() != Ok(log) {
+            refusals.push(refusal(
+                "stale",
+                format!(
+                    "{file}: it is a report of this member, but differs from what {} contains now: \
+                     survey again, with raftd stopped on all members",
+                    own.directory
+                ),
+            ));
+        } else if let Some((other, _)) =
+            brought[..place].iter().find(|(_, other)| other.owner.peer.node == report.node())
+        {
+            let node = MemberId::from(report.node().get());
+            refusals.push(refusal(
+                "twice",
+                format!("{other} and {file} are both reports of member {node}: remove one"),
+            ));
+        }
+    }
+    let has_disk = |node: &NodeId| {
+        *node == own.node() || brought.iter().any(|(_, report)| report.node() == *node)
+    };
+    for node in lost.iter().filter(|node| has_disk(node)) {
+        let node = MemberId::from(node.get());
+        let sentence =
+            format!("--lost {node}: its disk is available; remove the flag or its report");
+        refusals.push(refusal("not-lost", sentence));
+    }
+    refusals
+}
+
+/// Reasons why this log is not the right one to recover from.
+fn log_refused(
+    evidence: &Evidence<'_>,
+    (best, most): (&Report, &LogFacts),
+    logs: &[(NodeId, &Report, &LogFacts)],
+) -> Vec<Refusal> {
+    let Evidence { own, log, brought, lost, .. } = *evidence;
+    let mut refusals = Vec::new();
+    if best.node() != own.node() {
+        let file = brought.iter().find(|(_, report)| report == best);
+        let file = file.map_or("a report", |(file, _)| file);
+        refusals.push(refusal(
+            "not-the-best",
+            format!(
+                "the log of member {} is more up to date: it ends with entry {}, this one with {} \
+                 (by term, then index): recover from its directory {} instead ({file})",
+                label(&most.membership, best.node()),
+                most.last,
+                log.last,
+                best.directory
+            ),
+        ));
+    } else if let Some((node, _, ahead)) =
+        logs.iter().find(|(_, _, other)| other.commit > log.last.index)
+    {
+        refusals.push(refusal(
+            "committed-elsewhere",
+            format!(
+                "entries up to {1} are committed according to member {0}, but all reported logs \
+                 end earlier: a member has lost acknowledged entries; restore a backup",
+                label(&ahead.membership, *node),
+                ahead.commit
+            ),
+        ));
+    }
+    if !most.membership.members().contains_key(&own.node()) {
+        let sentence = format!(
+            "this member, {}, is not in the newest membership of its cluster, {}",
+            MemberId::from(own.node().get()),
+            most.membership
+        );
+        refusals.push(refusal("no-member", sentence));
+    }
+    for node in lost.iter().filter(|node| !most.membership.members().contains_key(node)) {
+        let node = MemberId::from(node.get());
+        let sentence = format!("--lost {node}: no member has this id");
+        refusals.push(refusal("unknown", sentence));
+    }
+    refusals
+}
+
+/// Survivors that can still elect a leader, alone or with the members that answer.
+fn quorum_refused(
+    logs: &[(NodeId, &Report, &LogFacts)],
+    membership: &Membership,
+    fates: &[(NodeId, Fate)],
+) -> Option<Refusal> {
+    let start = |who: Vec<String>, membership: &Membership| {
+        let voters = voters(membership);
+        let sentence = match &who[..] {
+            [one] => format!("{one} alone is a quorum: nothing is lost, start it"),
+            all => format!(
+                "{} are a quorum of the {voters}: nothing is lost, start them with their disks",
+                listed(all)
+            ),
+        };
+        refusal("quorum-lives", sentence)
+    };
+    for (_, _, candidate) in logs {
+        let theirs = &candidate.membership;
+        let votes = |node: NodeId| {
+            logs.iter().any(|(of, report, log)| {
+                *of == node && log.may_elect(node, candidate) && fits(theirs, report.owner)
+            })
+        };
+        if theirs.has_quorum(votes) {
+            let who = theirs.members().keys().filter(|node| theirs.is_voter(**node));
+            let who = who.filter(|node| votes(**node)).map(|node| label(theirs, *node));
+            return Some(start(who.collect(), theirs));
+        }
+    }
+    let best = logs.iter().map(|(_, _, log)| *log).max_by_key(|log| log.last);
+    let lives = |node: NodeId| {
+        let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
+        let is_mute = |log: &LogFacts| !best.is_some_and(|best| log.may_elect(node, best));
+        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived | Fate::Answers))
+            && !logs.iter().any(|(of, _, log)| *of == node && is_mute(log))
+    };
+    membership.has_quorum(lives).then(|| {
+        let who = membership.members().keys().filter(|node| membership.is_voter(**node));
+        let who = who.filter(|node| lives(**node)).map(|node| label(membership, *node));
+        start(who.collect(), membership)
+    })
+}
+
+/// A member and its cluster, with the id in hexadecimal as `--lost` and `member list` have it.
+pub(super) fn owner_label(owner: Identity) -> String {
+    format!("member {} of cluster {}", MemberId::from(owner.peer.node.get()), owner.cluster)
+}
+
+/// `a`, `a and b`, `a, b and c`.
+fn listed(who: &[String]) -> String {
+    match who {
+        [most @ .., last] if !most.is_empty() => format!("{} and {last}", most.join(", ")),
+        few => few.concat(),
+    }
+}
+
+/// The majorities that are asked, in words.
+fn voters(membership: &Membership) -> String {
+    if membership.is_joint() {
+        let (old, new) = (membership.outgoing().len(), membership.voters().len());
+        return format!("{old} old and of the {new} new voters");
+    }
+    format!("{} voters", membership.voters().len())
+}
+
+/// Members that answer although they are to be forgotten, or although their disks were reported.
+///
+/// Once the survivor has left, a majority with empty directories and `--initial-cluster-state=new`
+/// founds the old cluster again without its keys. So the operator must know of all that answer.
+fn living_refused(
+    evidence: &Evidence<'_>,
+    membership: &Membership,
+    fates: &[(NodeId, Fate)],
+) -> Vec<Refusal> {
+    let Evidence { own, brought, answers, lost, .. } = *evidence;
+    let mut refusals = Vec::new();
+    for Answer { node, address, said } in answers {
+        let Ok(found) = said else { continue };
+        let who = label(membership, *node);
+        let has_disk =
+            *node == own.node() || brought.iter().any(|(_, report)| report.node() == *node);
+        if has_disk && found.cluster == own.owner.cluster {
+            refusals.push(refusal(
+                "running",
+                format!(
+                    "member {who} is running, so its report is out of date: stop it and survey it \
+                     again"
+                ),
+            ));
+        } else if found.cluster != own.owner.cluster && !lost.contains(node) {
+            refusals.push(refusal(
+                "other-cluster-answers",
+                format!(
+                    "{} answers at {address}, the address of member {who}: if that cluster \
+                     was recovered or restored before, let this member join it with an empty \
+                     directory; if it is unrelated to this cluster, add --lost {:x}",
+                    owner_label(*found),
+                    node.get()
+                ),
+            ));
+        } else if !lost.contains(node)
+            && fates.iter().any(|(of, fate)| of == node && matches!(fate, Fate::Replaced(_)))
+        {
+            refusals.push(refusal(
+                "other-disk-answers",
+                format!(
+                    "member {who} answers with another disk than the recorded one: it started with \
+                     an empty directory and has lost its data; stop it, because two such members \
+                     could form a cluster without keys, or add --lost {:x}",
+                    node.get()
+                ),
+            ));
+        } else if !lost.contains(node)
+            && fates.iter().any(|(of, fate)| of == node && *fate == Fate::Answers)
+        {
+            refusals.push(refusal(
+                "answers",
+                format!(
+                    "member {who} answers and would be forgotten: stop it, survey it and add its \
+                     report to --survivors; or, to abandon its disk, add --lost {:x}",
+                    node.get()
+                ),
+            ));
+        }
+    }
+    refusals
+}

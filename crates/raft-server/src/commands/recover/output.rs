@@ -1,0 +1,184 @@
+//! A comparison in words, and as a document.
+//!
+//! Read next: `act.rs`, which does what was shown.
+
+use std::fmt::Write as _;
+
+use raft_runtime::{EntryId, Index, NodeId};
+use serde_json::{Value, json};
+
+use super::compare::{Comparison, Evidence, Fate, Loss, label, owner_label};
+use super::survey::{LogFacts, Report};
+use crate::config::ids::MemberId;
+
+/// The report for an operator.
+pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
+    let mut out = String::new();
+    let Evidence { own, log, brought, .. } = *evidence;
+    let mut line = |text: String| {
+        // A string takes everything.
+        _ = writeln!(out, "{text}");
+    };
+    line(format!("cluster    {}", own.owner.cluster));
+    line(format!("logs       {}  {}", "here", facts(own, log)));
+    for ((file, report), shared) in brought.iter().zip(&found.shared) {
+        let told = match (&report.log, shared) {
+            (Ok(theirs), Some(shared)) => {
+                format!("{}; {}", facts(report, theirs), difference(log.last, theirs.last, *shared))
+            }
+            (Ok(theirs), None) => facts(report, theirs),
+            (Err(damage), _) => {
+                format!("{}  unreadable: {damage}", MemberId::from(report.node().get()))
+            }
+        };
+        line(format!("           {file}  {told}"));
+    }
+    line(match found.membership.id() {
+        EntryId::ZERO => "members    as bootstrapped".to_owned(),
+        id => format!("members    as of entry {id}"),
+    });
+    for (node, fate) in &found.fates {
+        line(format!(
+            "           {}, {}: {}",
+            label(&found.membership, *node),
+            role(found, *node),
+            describe_fate(fate)
+        ));
+    }
+    line(format!("kept       {}", kept(found)));
+    line(format!("lost       {}", lost(found)));
+    for refusal in &found.refusals {
+        line(format!("refused    {}", refusal.sentence));
+    }
+    out
+}
+
+/// The report as JSON.
+pub fn document(evidence: &Evidence<'_>, found: &Comparison) -> Value {
+    let Evidence { own, log, brought, .. } = *evidence;
+    let other = |((file, report), shared): (&(String, Report), &Option<_>)| {
+        json!({
+            "file": file,
+            "node": format!("{:x}", report.node().get()),
+            "last": report.log.as_ref().ok().map(|log| log.last.to_string()),
+            "commit": report.log.as_ref().ok().map(|log| log.commit.get()),
+            "damage": report.log.as_ref().err(),
+            "notHere": shared.map(|(_, own): (Index, u64)| own),
+        })
+    };
+    let member = |(node, fate): &(NodeId, Fate)| {
+        json!({
+            "node": format!("{:x}", node.get()),
+            "address": found.membership.members().get(node)
+                .map(|member| String::from_utf8_lossy(&member.address).into_owned()),
+            "role": role(found, *node),
+            "fate": describe_fate(fate),
+        })
+    };
+    let refusals = found.refusals.iter();
+    json!({
+        "cluster": own.owner.cluster.to_string(),
+        "node": format!("{:x}", own.node().get()),
+        "directory": own.directory,
+        "term": log.term.get(),
+        "last": found.last.to_string(),
+        "commit": found.commit.get(),
+        "unknownFate": found.last.index.get().saturating_sub(found.commit.get()),
+        "mayLose": found.loss != Loss::Nothing,
+        "survivors": brought.iter().zip(&found.shared).map(other).collect::<Vec<_>>(),
+        "members": found.fates.iter().map(member).collect::<Vec<_>>(),
+        "refusals": refusals
+            .map(|refusal| json!({ "code": refusal.code, "sentence": refusal.sentence }))
+            .collect::<Vec<_>>(),
+    })
+}
+
+/// Summary of a report in one line.
+pub fn facts(report: &Report, log: &LogFacts) -> String {
+    let mut out = format!(
+        "{}  last entry {}, committed up to {}, term {}",
+        MemberId::from(report.node().get()),
+        log.last,
+        log.commit,
+        log.term
+    );
+    let notes = [
+        log.torn.as_ref().map(|torn| format!(", {torn} is incomplete and was never acknowledged")),
+        log.unsynced.as_ref().map(|mode| {
+            format!(
+                ", in sync mode {mode} and not shut down cleanly: the last acknowledged entries \
+                 may be missing"
+            )
+        }),
+    ];
+    out.extend(notes.into_iter().flatten());
+    out
+}
+
+/// The difference of another log to the recovered one.
+fn difference(ours: EntryId, theirs: EntryId, (shared, own): (Index, u64)) -> String {
+    match own {
+        0 => "this log has all its entries".to_owned(),
+        _ if theirs > ours => {
+            format!("it has {own} entries after {shared} that this log does not have")
+        }
+        // The leader of a later term had everything that was committed before (Figure 3).
+        _ => format!(
+            "{own} entries after {shared} are only there and are dropped: no majority can have \
+             acknowledged them"
+        ),
+    }
+}
+
+fn role(found: &Comparison, node: NodeId) -> &'static str {
+    let membership = &found.membership;
+    match (membership.voters().contains(&node), membership.outgoing().contains(&node)) {
+        (true, true) => "voter, before and after the current change",
+        (true, false) if membership.is_joint() => "voter after the current change",
+        (true, false) => "voter",
+        (false, true) => "voter before the current change",
+        (false, false) => "learner",
+    }
+}
+
+fn describe_fate(fate: &Fate) -> String {
+    match fate {
+        Fate::Here => "becomes the only member".to_owned(),
+        Fate::Survived => "its disk was reported".to_owned(),
+        Fate::Damaged => "its disk was reported and is unreadable".to_owned(),
+        Fate::OtherDisk => "reported with another disk or history than the recorded one".to_owned(),
+        Fate::Answers => "answers".to_owned(),
+        Fate::Replaced(found) => format!("gone; {} answers at its address", owner_label(*found)),
+        Fate::Gone(why) => format!("gone ({why})"),
+    }
+}
+
+fn kept(found: &Comparison) -> String {
+    let Comparison { last, commit, .. } = found;
+    let open = last.index.get().saturating_sub(commit.get());
+    match open {
+        0 => format!("entries up to {last}, all known to be committed"),
+        _ => format!(
+            "entries up to {last}; those up to {commit} are known to be committed, the {open} \
+             after it count as committed from now on"
+        ),
+    }
+}
+
+fn lost(found: &Comparison) -> String {
+    let why = match found.loss {
+        Loss::Nothing => {
+            let text = "no acknowledged write: the lost members were not a majority";
+            return text.to_owned();
+        }
+        Loss::Gone => "the lost members were a majority and may have acknowledged more",
+        Loss::Unsynced => {
+            "a survivor acknowledged entries before they were durable, and may have been a \
+             majority together with the lost members"
+        }
+    };
+    format!(
+        "at worst every write acknowledged after entry {}: {why}; the survivors cannot tell",
+        found.last
+    )
+}

@@ -1,0 +1,330 @@
+//! What a survivor has: one JSON document per data directory, made where the directory is and read
+//! where the cluster is recovered.
+//!
+//! * It holds what decides, not what people like to know: identity, term, vote, commit hint, where
+//!   the log begins and ends, the runs of equal terms in it, the membership.
+//! * It ends with a checksum over everything else, so that a cut or edited copy is refused.
+//!
+//! Read next: `compare.rs`, which sets reports against each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::Path;
+
+use raft_runtime::{
+    ClusterId, EntryId, GroupId, Identity, Incarnation, Index, Member, Membership, NodeId, Peer,
+    RealDisk, Restored, StorageError, SyncMode, Term, inspect,
+};
+use serde_json::{Value, json};
+use sha1::{Digest as _, Sha1};
+
+/// A report about a data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The identity of the data directory.
+    pub owner: Identity,
+    /// The path of the directory.
+    pub directory: String,
+    /// The time of the report, in seconds since 1970, for display.
+    pub surveyed: u64,
+    /// Its log, or why it is unreadable.
+    pub log: Result<LogFacts, String>,
+}
+
+/// A log without its entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogFacts {
+    /// The latest term seen.
+    pub term: Term,
+    /// The member that it voted for in that term.
+    pub vote: Option<NodeId>,
+    /// Entries up to here are known to be committed.
+    pub commit: Index,
+    /// The last entry covered by the newest snapshot; zero without one.
+    pub covered: EntryId,
+    /// The last entry.
+    pub last: EntryId,
+    /// First index of each run of equal terms.
+    pub runs: Vec<(Index, Term)>,
+    /// The newest membership, committed or not.
+    pub membership: Membership,
+    /// The id of its history; `None` for a log of version 0.1.
+    pub history: Option<u128>,
+    /// Whether the disk is known to lack entries that it acknowledged.
+    pub is_set_back: bool,
+    /// Whether the log has entries that its cluster has lost.
+    pub has_diverged: bool,
+    /// The sync mode, unless it is `full` or the log was closed cleanly.
+    pub unsynced: Option<String>,
+    /// An incomplete write that was never acknowledged.
+    pub torn: Option<String>,
+}
+
+impl LogFacts {
+    /// The term of an entry, if it is in this log.
+    pub fn term_at(&self, index: Index) -> Option<Term> {
+        if index > self.last.index {
+            return None;
+        }
+        if index == self.covered.index {
+            return Some(self.covered.term);
+        }
+        let run = self.runs.partition_point(|(first, _)| *first <= index).checked_sub(1)?;
+        Some(self.runs[run].1)
+    }
+
+    /// Whether index and term mean the same in both logs.
+    pub fn is_comparable_with(&self, other: &Self) -> bool {
+        let are_two = self.history.zip(other.history).is_some_and(|(ours, theirs)| ours != theirs);
+        !are_two && self.has_diverged == other.has_diverged
+    }
+
+    /// Whether the vote of this disk counts for a candidate with that log.
+    pub fn may_elect(&self, voter: NodeId, candidate: &Self) -> bool {
+        let member = candidate.membership.members().get(&voter);
+        let is_initial = candidate.membership.id() == EntryId::ZERO;
+        let is_recorded = member.is_some_and(|member| member.incarnation.is_some());
+        self.last <= candidate.last
+            && !(self.is_set_back || self.has_diverged)
+            && (is_recorded || is_initial || candidate.history.is_none())
+    }
+
+    /// The last entry that both logs have. Beyond it none is equal (§5.3, the Log Matching
+    /// Property).
+    pub fn common(&self, other: &Self) -> Index {
+        let mut index = self.last.index.min(other.last.index);
+        // What one of them has only in its snapshot was committed, and is in both.
+        let compacted = self.covered.index.max(other.covered.index).min(index);
+        while index > compacted && self.term_at(index) != other.term_at(index) {
+            index = index.prev();
+        }
+        index
+    }
+}
+
+impl From<(Restored, SyncMode, bool)> for LogFacts {
+    fn from((restored, mode, was_closed): (Restored, SyncMode, bool)) -> Self {
+        let (state, covered) = (restored.hard_state, restored.covered());
+        let membership = restored.memberships.last().cloned();
+        let membership =
+            membership.or_else(|| restored.snapshot.map(|snapshot| snapshot.membership));
+        let note = restored.created.unwrap_or_default();
+        let membership = membership.unwrap_or_else(|| note.clone());
+        let is_unsynced = mode != SyncMode::Full && !was_closed;
+        Self {
+            term: state.term,
+            vote: state.voted_for,
+            commit: state.commit.max(covered.index),
+            covered,
+            last: restored.last,
+            runs: restored.terms,
+            history: membership.history().map(|history| history.id().get()),
+            is_set_back: note.is_set_back(),
+            has_diverged: note.has_diverged(),
+            // A report has only these parts, and has to equal the log that it was made from.
+            membership: Membership::from_parts(
+                membership.id(),
+                membership.members().clone(),
+                membership.voters().clone(),
+                membership.outgoing().clone(),
+            )
+            .unwrap_or_default(),
+            unsynced: is_unsynced.then(|| mode.name().to_owned()),
+            torn: None,
+        }
+    }
+}
+
+impl Report {
+    /// Reports about a data directory. Changes nothing and takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// If it is not a data directory, or its identity is unreadable.
+    pub fn of(directory: &Path, surveyed: u64) -> Result<Self, StorageError> {
+        let owner = inspect::owner(&RealDisk, directory)?;
+        let log = match inspect::verify(&RealDisk, directory) {
+            Ok(found) if !found.report.missing.is_empty() => {
+                let damage = found.report.missing.iter().map(ToString::to_string);
+                Err(damage.collect::<Vec<_>>().join("; "))
+            }
+            Ok(mut found) => {
+                let restored = found.groups.remove(&GroupId::ZERO).unwrap_or_default();
+                let mut log = LogFacts::from((restored, found.sync_mode, found.was_closed));
+                log.torn = found.report.torn.map(|torn| {
+                    format!("batch {} at byte {} of {}", torn.lsn, torn.offset, torn.path.display())
+                });
+                Ok(log)
+            }
+            Err(error) => Err(crate::error_chain::chain(&error)),
+        };
+        let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.into());
+        Ok(Self { owner, directory: directory.display().to_string(), surveyed, log })
+    }
+
+    /// The node that owns it.
+    pub const fn node(&self) -> NodeId {
+        self.owner.peer.node
+    }
+
+    /// Encodes the report.
+    pub fn encode(&self) -> String {
+        let mut body = json!({
+            "version": VERSION,
+            "cluster": format!("{:032x}", self.owner.cluster.get()),
+            "node": format!("{:x}", self.owner.peer.node.get()),
+            "incarnation": format!("{:032x}", self.owner.peer.incarnation.get()),
+            "directory": self.directory,
+            "surveyed": self.surveyed,
+            "log": self.log.as_ref().map_or(Value::Null, log),
+            "damage": self.log.as_ref().err(),
+        });
+        let sum = checksum(&body);
+        body["checksum"] = sum.into();
+        format!("{body:#}\n")
+    }
+
+    /// Decodes a report and verifies its checksum.
+    ///
+    /// # Errors
+    ///
+    /// A sentence without the name of the file.
+    pub fn decode(text: &str) -> Result<Self, String> {
+        let no_report = |error| format!("not a report of raftd recover survey: {error}");
+        let mut body: Value =
+            serde_json::from_str(text).map_err(|error| no_report(error.to_string()))?;
+        let told = body.as_object_mut().and_then(|fields| fields.remove("checksum"));
+        let Some(told) = told else { return Err(no_report("it has no checksum".to_owned())) };
+        let found = checksum(&body);
+        if told != found {
+            return Err(format!(
+                "the report was changed after it was written: its checksum is {}, its content has \
+                 {found}; create it again, or copy it again",
+                told.as_str().unwrap_or("no text")
+            ));
+        }
+        if body["version"] != VERSION {
+            let version = &body["version"];
+            return Err(format!("unsupported report version {version}, expected {VERSION}"));
+        }
+        Self::take(&body).ok_or_else(|| no_report("a field is missing or malformed".to_owned()))
+    }
+
+    fn take(body: &Value) -> Option<Self> {
+        let peer = Peer {
+            node: node(&body["node"])?,
+            incarnation: Incarnation::new(hex(&body["incarnation"])?),
+        };
+        let log = match body["damage"].as_str() {
+            Some(damage) => Err(damage.to_owned()),
+            None => Ok(take_log(&body["log"])?),
+        };
+        Some(Self {
+            owner: Identity { cluster: ClusterId::new(hex(&body["cluster"])?), peer },
+            directory: body["directory"].as_str()?.to_owned(),
+            surveyed: body["surveyed"].as_u64()?,
+            log,
+        })
+    }
+}
+
+const VERSION: u64 = 1;
+
+/// Keys of a document are sorted, so equal content has one spelling.
+fn checksum(body: &Value) -> String {
+    Sha1::digest(body.to_string()).iter().fold(String::new(), |mut out, byte| {
+        // A string takes everything.
+        _ = write!(out, "{byte:02x}");
+        out
+    })
+}
+
+fn entry(id: EntryId) -> Value {
+    json!({ "term": id.term.get(), "index": id.index.get() })
+}
+
+fn log(log: &LogFacts) -> Value {
+    let runs = log.runs.iter().map(|(index, term)| json!([index.get(), term.get()]));
+    json!({
+        "term": log.term.get(),
+        "vote": log.vote.map(|vote| format!("{:x}", vote.get())),
+        "commit": log.commit.get(),
+        "snapshot": entry(log.covered),
+        "last": entry(log.last),
+        "runs": runs.collect::<Vec<_>>(),
+        "membership": membership(&log.membership),
+        "history": log.history.map(|id| format!("{id:032x}")),
+        "is_set_back": log.is_set_back,
+        "has_diverged": log.has_diverged,
+        "unsynced": log.unsynced,
+        "torn": log.torn,
+    })
+}
+
+fn membership(membership: &Membership) -> Value {
+    let member = |(node, member): (&NodeId, &Member)| {
+        json!({
+            "node": format!("{:x}", node.get()),
+            "address": String::from_utf8_lossy(&member.address),
+            "incarnation": member.incarnation.map(|number| format!("{:032x}", number.get())),
+            "voter": membership.voters().contains(node),
+            "outgoing": membership.outgoing().contains(node),
+        })
+    };
+    let members: Vec<Value> = membership.members().iter().map(member).collect();
+    json!({ "entry": entry(membership.id()), "members": members })
+}
+
+fn hex(value: &Value) -> Option<u128> {
+    u128::from_str_radix(value.as_str()?, 16).ok()
+}
+
+fn node(value: &Value) -> Option<NodeId> {
+    NodeId::new(u64::try_from(hex(value)?).ok()?)
+}
+
+fn take_entry(value: &Value) -> Option<EntryId> {
+    let (term, index) = (value["term"].as_u64()?, value["index"].as_u64()?);
+    Some(EntryId::new(Term::new(term), Index::new(index)))
+}
+
+fn take_log(value: &Value) -> Option<LogFacts> {
+    let run = |run: &Value| Some((Index::new(run[0].as_u64()?), Term::new(run[1].as_u64()?)));
+    let vote = &value["vote"];
+    let vote = if vote.is_null() { None } else { Some(node(vote)?) };
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    Some(LogFacts {
+        term: Term::new(value["term"].as_u64()?),
+        vote,
+        commit: Index::new(value["commit"].as_u64()?),
+        covered: take_entry(&value["snapshot"])?,
+        last: take_entry(&value["last"])?,
+        runs: value["runs"].as_array()?.iter().map(run).collect::<Option<_>>()?,
+        membership: take_membership(&value["membership"])?,
+        history: hex(&value["history"]),
+        is_set_back: value["is_set_back"] == true,
+        has_diverged: value["has_diverged"] == true,
+        unsynced: text(&value["unsynced"]),
+        torn: text(&value["torn"]),
+    })
+}
+
+fn take_membership(value: &Value) -> Option<Membership> {
+    let (mut members, mut voters, mut outgoing) =
+        (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    for member in value["members"].as_array()? {
+        let id = node(&member["node"])?;
+        let number = &member["incarnation"];
+        let incarnation =
+            if number.is_null() { None } else { Some(Incarnation::new(hex(number)?)) };
+        let address = member["address"].as_str()?.to_owned().into();
+        members.insert(id, Member { address, incarnation });
+        if member["voter"].as_bool()? {
+            voters.insert(id);
+        }
+        if member["outgoing"].as_bool()? {
+            outgoing.insert(id);
+        }
+    }
+    Membership::from_parts(take_entry(&value["entry"])?, members, voters, outgoing)
+}

@@ -1,0 +1,233 @@
+//! Makes the new data directory, in steps of which a crash leaves either nothing or something that
+//! the same command takes up again.
+//!
+//! 1. All of it is built in `DIR.part`, which is never started from; an older piece is removed
+//!    before.
+//! 2. The old directory is fenced: a file [`FENCE`] in it names the new directory, and `raftd`
+//!    refuses to start with the old one. Its data does not change.
+//! 3. `DIR.part` becomes `DIR`.
+//!
+//! Between 2 and 3 there is a fence and no `DIR`: the command is run again and begins with 1.
+//! Read next: `raft_storage::force_new_cluster`.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use raft_runtime::{ClusterId, FileStorage, Identity, Storage as _, Term, force_new_cluster};
+use serde_json::{Value, json};
+
+use super::RecoverError;
+use crate::commands::data_dir::{GUARD, keep_etcd_out};
+use crate::config::ids;
+
+/// The file that fences a replaced directory and names the new one.
+pub const FENCE: &str = "RECOVERED";
+
+/// The file in a recovered directory that lists this and earlier recoveries.
+pub const AUDIT: &str = "RECOVERY";
+
+/// The content of a fence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// The data directory that replaces the fenced one.
+    pub into: PathBuf,
+    /// The cluster it belongs to.
+    pub cluster: String,
+}
+
+/// The fence of a directory, if there is one. An unreadable one is a fence as well.
+///
+/// # Errors
+///
+/// An error of the file system, except that the file does not exist.
+pub fn fence_of(directory: &Path) -> io::Result<Option<Fence>> {
+    let text = match fs::read(directory.join(FENCE)) {
+        Ok(text) => text,
+        Err(error) if is_absent(&error) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let told: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let word = |name: &str| told[name].as_str().unwrap_or("unknown").to_owned();
+    Ok(Some(Fence { into: word("into").into(), cluster: word("cluster") }))
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// The recoveries that led to this directory, oldest first.
+///
+/// # Errors
+///
+/// [`RecoverError::Audit`] if the file is unreadable: the numbers would start again.
+pub fn history_of(directory: &Path) -> Result<Vec<Value>, RecoverError> {
+    let path = directory.join(AUDIT);
+    let text = match fs::read(&path) {
+        Ok(text) => text,
+        Err(error) if is_absent(&error) => return Ok(Vec::new()),
+        Err(error) => return Err(RecoverError::Io { path, error }),
+    };
+    let told = serde_json::from_slice::<Value>(&text).ok();
+    let recoveries = told.as_ref().and_then(|told| told["recoveries"].as_array());
+    recoveries.cloned().ok_or(RecoverError::Audit { path })
+}
+
+/// The parameters of a recovery.
+#[derive(Debug)]
+pub struct Plan<'a> {
+    /// The old directory.
+    pub from: &'a Path,
+    /// The new one.
+    pub to: &'a Path,
+    /// The term of the entry that removes the other members.
+    pub term: Term,
+    /// The time of the recovery, in seconds since 1970.
+    pub now: u64,
+    /// The comparison, for the audit file.
+    pub compared: Value,
+}
+
+/// The result of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    /// The new cluster.
+    pub cluster: ClusterId,
+    /// Number of recoveries of this cluster, including this one.
+    pub number: usize,
+    /// The last entry taken over.
+    pub last: String,
+    /// The entry that makes the member the only voter.
+    pub entry: String,
+}
+
+/// Recovers, while `source` locks the old directory.
+///
+/// # Errors
+///
+/// [`RecoverError`]; the same may be tried again.
+pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, RecoverError> {
+    let failed = |path: &Path| {
+        let path = path.to_path_buf();
+        move |error| RecoverError::Io { path, error }
+    };
+    check_free(plan.to)?;
+    let mut history = history_of(plan.from)?;
+    let old = source.identity().ok_or_else(|| RecoverError::NoDirectory(plan.from.into()))?;
+    let number = history.len() + 1;
+    let cluster = next_cluster(old, number, plan.now);
+    let part = with_suffix(plan.to, ".part");
+    clear(&part)?;
+    let unfinished = |error| RecoverError::Refound { part: part.clone(), error: Box::new(error) };
+    let mut target = FileStorage::open(&part)
+        .map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
+    keep_etcd_out(&part).map_err(failed(&part))?;
+    let refounded =
+        force_new_cluster(source, &mut target, cluster, plan.term).map_err(unfinished)?;
+    crate::member::marker::copy_alarm(plan.from, &part).map_err(failed(&part))?;
+    let done = Recovered {
+        cluster,
+        number,
+        last: refounded.taken_over.to_string(),
+        entry: refounded.membership.id().to_string(),
+    };
+    history.push(json!({
+        "recovery": number,
+        "at": plan.now,
+        "from": plan.from.display().to_string(),
+        "oldOwner": old.to_string(),
+        "newCluster": cluster.to_string(),
+        "entry": done.entry,
+        "compared": plan.compared,
+    }));
+    let audit = json!({ "recoveries": history });
+    write_durably(&part, AUDIT, &audit).map_err(failed(&part))?;
+    target.close().map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
+    let fence = json!({
+        "into": plan.to.display().to_string(),
+        "cluster": cluster.to_string(),
+        "recovery": number,
+        "at": plan.now,
+    });
+    // etcd does not know the fence, and the settings of the member still name the old directory.
+    keep_etcd_out(plan.from).map_err(failed(plan.from))?;
+    write_durably(plan.from, FENCE, &fence).map_err(failed(plan.from))?;
+    fs::rename(&part, plan.to).map_err(failed(plan.to))?;
+    sync_directory(parent(plan.to)).map_err(failed(plan.to))?;
+    Ok(done)
+}
+
+/// The id of the cluster that begins: as clients see it the old one, and to its members another.
+/// Made from the disk that is recovered from and from the time, so that two recoveries, of two
+/// survivors or of one, are never one cluster with two pasts.
+fn next_cluster(old: Identity, number: usize, now: u64) -> ClusterId {
+    let half = ids::recovered_half(old, number as u64, now);
+    let seen = old.cluster.get() & u128::from(u64::MAX);
+    ClusterId::new(u128::from(half) << 64 | seen)
+}
+
+/// `/var/lib/raftd` with `.part` is `/var/lib/raftd.part`.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Checks that the directory does not exist or is empty.
+///
+/// # Errors
+///
+/// [`RecoverError::NotEmpty`], or an error of the file system.
+pub fn check_free(to: &Path) -> Result<(), RecoverError> {
+    match fs::read_dir(to).map(|mut entries| entries.next().is_none()) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(RecoverError::NotEmpty(to.into())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(RecoverError::Io { path: to.into(), error }),
+    }
+}
+
+/// Removes what an earlier attempt left; nothing else.
+fn clear(part: &Path) -> Result<(), RecoverError> {
+    let failed = |error| RecoverError::Io { path: part.into(), error };
+    let entries = match fs::read_dir(part) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(failed(error)),
+    };
+    for entry in entries {
+        let name = entry.map_err(failed)?.file_name();
+        let is_ours = name.to_str().is_some_and(|name| OURS.contains(&name));
+        if !is_ours {
+            return Err(RecoverError::NotEmpty(part.into()));
+        }
+    }
+    fs::remove_dir_all(part).map_err(failed)
+}
+
+/// What an attempt may leave.
+const OURS: [&str; 8] =
+    ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", GUARD, AUDIT, "RECOVERY.new"];
+
+/// Writes a file that is there whole or not at all.
+fn write_durably(directory: &Path, name: &str, body: &Value) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    file.write_all(format!("{body:#}\n").as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&new, directory.join(name))?;
+    sync_directory(directory)
+}
+
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+fn parent(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        Some(_) | None => Path::new("."),
+    }
+}

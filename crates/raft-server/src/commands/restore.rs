@@ -1,0 +1,535 @@
+//! `raftd restore`: a backup becomes the data directory of a member of a new cluster.
+//!
+//! * The backup is one of raftd, a snapshot file of etcd, or the directory of a stopped member of
+//!   etcd (`restore/etcd.rs`).
+//! * Every member of the new cluster is restored from the same file with the same
+//!   `--initial-cluster` and token; then all begin with the same snapshot at the same entry.
+//! * The new cluster is another one than the old, whatever the flags: half of its id is made from
+//!   the file. No member of the old one can join it, nor one that was not restored.
+//! * Nothing is written before all of the file was verified and understood, nothing into a
+//!   directory that is not empty, and all is durable before anything is said.
+//!
+//! Read next: `raft_storage::bootstrap`, which writes the disk; `backup.rs`, where files come from.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
+use raft_etcd::{DatabaseError, MemberError, check_path};
+use raft_runtime::StorageError;
+use raft_runtime::{
+    ClusterId, FileStorage, SnapshotError, StartError, StateMachine as _, bootstrap,
+};
+
+use sha2::{Digest as _, Sha256};
+
+use self::etcd::TakenOver;
+use crate::commands::data_dir::{keep_etcd_out, link_log};
+use crate::commands::serve::raft_config;
+use crate::config::go_flags::{Flag, Kind, Parsed};
+use crate::config::ids::{self, MemberId};
+use crate::config::{ClusterState, Config, ConfigError};
+use crate::member::join::MemberIdentity;
+use crate::member::state_machine::Machine;
+
+mod etcd;
+mod replay;
+
+/// The help of `raftd restore`.
+pub const HELP: &str = "\
+Usage:
+
+  raftd restore FILE --name NAME --initial-cluster NAME=URL,... --initial-cluster-token WORD
+                     --initial-advertise-peer-urls URL --data-dir DIR [--bump-revision N]
+  raftd restore --from-etcd-data-dir DIR [--from-etcd-wal-dir DIR] --name NAME ...
+
+Creates the data directory of a member of a new cluster with the keys of a backup, as saved by
+'raftctl snapshot save' or 'etcdctl snapshot save', from raftd or from etcd 3.4 to 3.7. Run it for
+every member, with the same file, --initial-cluster and --initial-cluster-token; then start each
+member with the flags it was restored with. Other flags of 'raftd' and ETCD_ variables are
+accepted too.
+
+  --initial-cluster-token
+        Token of the new cluster, different from those of earlier clusters.
+  --data-dir
+        Data directory to create; it must be empty or not exist.
+  --bump-revision '0'
+        Add this number to the revision and compact all earlier ones, so that clients that have seen
+        later revisions than the backup get an error: 'required revision has been compacted'.
+  --mark-compacted 'false'
+        No effect: --bump-revision always compacts earlier revisions.
+  --skip-hash-check 'false'
+        Accept a database of etcd without a valid hash, such as a copy of member/snap/db.
+  --from-etcd-data-dir
+        Read the data directory of a stopped member of etcd in place of a backup. It is not changed.
+  --from-etcd-wal-dir
+        The directory that this member of etcd had as --wal-dir. Default: its member/wal.
+  --for-mirror 'false'
+        Let no lease expire until 'raftctl make-mirror --same-revisions' ends, or a client changes
+        a key or a lease. Give it for every member.
+  --accept-data-loss 'false'
+        Accept a database of etcd that has lost records. Keys may be missing or out of date.
+
+Exit status: 0 restored, 1 refused or failed.
+";
+
+/// The options of `raftd restore`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// The backup, or the data directory of etcd.
+    pub file: PathBuf,
+    /// Whether `file` is the data directory of a stopped member of etcd.
+    pub is_etcd_data_dir: bool,
+    /// The `--wal-dir` of that member, if it had one.
+    pub etcd_wal_dir: Option<PathBuf>,
+    /// Whether a snapshot of etcd is accepted without a valid hash.
+    pub skip_hash_check: bool,
+    /// Number that is added to the revision. Default 0.
+    pub bump_revision: u64,
+    /// Whether leases wait for a mirror.
+    pub is_for_mirror: bool,
+    /// The member as it will be started.
+    pub config: Box<Config>,
+}
+
+impl RestoreOptions {
+    /// Parses the arguments of `raftd restore`.
+    ///
+    /// # Errors
+    ///
+    /// Every violation at once.
+    pub fn parse(
+        arguments: &[String],
+        environment: &[(String, String)],
+    ) -> Result<Self, ConfigError> {
+        let file = arguments.first().filter(|word| !word.starts_with('-'));
+        let flags = if file.is_some() { &arguments[1..] } else { arguments };
+        let (mut parsed, warnings) = Config::read(flags, environment, &OWN);
+        let data_dir = parsed.text(FROM_DATA_DIR.name).map(PathBuf::from);
+        match (file, &data_dir) {
+            (None, None) => {
+                let text = "the backup file is missing; write raftd restore FILE, then the flags";
+                parsed.problems.push(text.to_owned());
+            }
+            (Some(file), Some(_)) => parsed.problems.push(format!(
+                "--{} takes the place of a file; remove {file:?} or the flag",
+                FROM_DATA_DIR.name
+            )),
+            _ => {}
+        }
+        let etcd_wal_dir = parsed.text(FROM_WAL_DIR.name).map(PathBuf::from);
+        if etcd_wal_dir.is_some() && data_dir.is_none() {
+            let text = "--from-etcd-wal-dir needs --from-etcd-data-dir; a backup has no log";
+            parsed.problems.push(text.to_owned());
+        }
+        let skip_hash_check = parsed.is_on(SKIP_HASH_CHECK.name);
+        let is_for_mirror = parsed.is_on(FOR_MIRROR.name);
+        serve_nowhere(&mut parsed);
+        for (name, example) in NEEDED {
+            if parsed.text(name).is_none() {
+                parsed
+                    .problems
+                    .push(format!("--{name} is required; write for example --{name}={example}"));
+            }
+        }
+        let bump_revision = parsed.number(&BUMP_REVISION, 0, (0, i64::MAX.unsigned_abs()));
+        if is_for_mirror && bump_revision > 0 {
+            let text = "--for-mirror needs the revisions of the source; remove --bump-revision";
+            parsed.problems.push(text.to_owned());
+        }
+        let config = Config::check(parsed, warnings)?;
+        if config.initial_cluster_state == ClusterState::Existing {
+            let text = "--initial-cluster-state=existing joins a running cluster, but a restored \
+                        cluster is new; remove the flag or write --initial-cluster-state=new";
+            return Err(ConfigError { violations: vec![text.to_owned()] });
+        }
+        let is_etcd_data_dir = data_dir.is_some();
+        let file = data_dir.or_else(|| file.map(PathBuf::from)).unwrap_or_default();
+        let config = Box::new(config);
+        Ok(Self {
+            file,
+            is_etcd_data_dir,
+            etcd_wal_dir,
+            skip_hash_check,
+            bump_revision,
+            is_for_mirror,
+            config,
+        })
+    }
+}
+
+/// Completes the flags about the peer port, which is not opened: the names of the members are
+/// enough here, as they are for etcdutl.
+fn serve_nowhere(parsed: &mut Parsed) {
+    let is_tls =
+        parsed.text("initial-advertise-peer-urls").is_some_and(|urls| urls.contains("https:"));
+    if !is_tls {
+        return;
+    }
+    let mut missing = |name, value: &str| {
+        parsed.values.entry(name).or_insert_with(|| value.to_owned());
+    };
+    missing("listen-peer-urls", "https://localhost:2380");
+    if parsed.text("peer-cert-file").is_none() {
+        parsed.values.insert("peer-auto-tls", "true".to_owned());
+    }
+}
+
+const BUMP_REVISION: Flag =
+    Flag { name: "bump-revision", kind: Kind::Value, example: "1000000000" };
+const FROM_DATA_DIR: Flag =
+    Flag { name: "from-etcd-data-dir", kind: Kind::Value, example: "/var/lib/etcd" };
+const FROM_WAL_DIR: Flag =
+    Flag { name: "from-etcd-wal-dir", kind: Kind::Value, example: "/var/lib/etcd-wal" };
+const FOR_MIRROR: Flag = Flag { name: "for-mirror", kind: Kind::Switch, example: "true" };
+const SKIP_HASH_CHECK: Flag = Flag { name: "skip-hash-check", kind: Kind::Switch, example: "true" };
+/// etcdutl needs it beside `--bump-revision`, which always does this here.
+const MARK_COMPACTED: Flag = Flag { name: "mark-compacted", kind: Kind::Switch, example: "true" };
+
+/// The flags that only this command has.
+const OWN: [Flag; 6] =
+    [BUMP_REVISION, FOR_MIRROR, FROM_DATA_DIR, FROM_WAL_DIR, SKIP_HASH_CHECK, MARK_COMPACTED];
+
+/// The required flags: defaults could restore into the wrong cluster by accident.
+const NEEDED: [(&str, &str); 5] = [
+    ("name", "n1"),
+    ("initial-cluster", "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380"),
+    ("initial-cluster-token", "restored-1"),
+    ("initial-advertise-peer-urls", "http://10.0.0.1:2380"),
+    ("data-dir", "/var/lib/raftd"),
+];
+
+/// Restores a backup and prints the result. Returns the exit status.
+pub fn run(options: &RestoreOptions) -> ExitCode {
+    let said = match restore(options) {
+        Ok(restored) => {
+            // If stdout is closed, the exit status still reports the result.
+            let text = restored.describe(options);
+            _ = io::stdout().write_all(text.as_bytes());
+            return ExitCode::SUCCESS;
+        }
+        Err(error) => error,
+    };
+    _ = writeln!(io::stderr(), "raftd restore: {said}");
+    ExitCode::FAILURE
+}
+
+/// Why a backup was not restored.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// The file cannot be opened.
+    Open {
+        /// The file.
+        file: PathBuf,
+        /// What the system said.
+        error: io::Error,
+    },
+    /// The file is damaged, of another version, or no backup.
+    Fault {
+        /// The file.
+        file: PathBuf,
+        /// What is wrong with it.
+        fault: Fault,
+    },
+    /// The file is undamaged, but its content is not a valid state.
+    State {
+        /// The file.
+        file: PathBuf,
+        /// What was expected.
+        error: SnapshotError,
+    },
+    /// The content does not match the header.
+    Header {
+        /// The file.
+        file: PathBuf,
+        /// Revision and number of keys in the header.
+        told: (u64, u64),
+        /// Those of the state.
+        found: (i64, u64),
+    },
+    /// The database or the log of etcd cannot be used.
+    Etcd {
+        /// The file, or the directory of the log.
+        file: PathBuf,
+        /// What is wrong with it.
+        error: DatabaseError,
+    },
+    /// The data directory of a member of etcd cannot be used.
+    Member(MemberError),
+    /// This directory does not have the log of the member of etcd.
+    NoEtcdLog(PathBuf),
+    /// The directory for the log of the new member is not empty, and may have that of etcd.
+    LogNotEmpty(Box<Self>),
+    /// No revision is that large.
+    Revision,
+    /// The data directory is not empty.
+    NotEmpty {
+        /// The directory.
+        directory: PathBuf,
+        /// A file in it.
+        found: PathBuf,
+    },
+    /// The data directory cannot be read.
+    Directory {
+        /// The directory.
+        directory: PathBuf,
+        /// What the system said.
+        error: io::Error,
+    },
+    /// The data directory cannot be written.
+    Storage(StorageError),
+    /// The restore failed and left an incomplete data directory.
+    Found {
+        /// The directory.
+        directory: PathBuf,
+        /// What went wrong.
+        error: Box<StartError>,
+    },
+}
+
+impl fmt::Display for RestoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Open { file, error } => write!(f, "{}: {error}", file.display()),
+            Self::Fault { file, fault: fault @ Fault::Io { error, .. } } => {
+                write!(f, "{}: {fault}: {error}", file.display())
+            }
+            Self::Fault { file, fault } => write!(f, "{}: {fault}", file.display()),
+            Self::State { file, error } => write!(f, "{}: {error}", file.display()),
+            Self::Header { file, told: (told, keys), found: (found, held) } => write!(
+                f,
+                "{}: the header has {keys} keys at revision {told}, but the content has {held} at \
+                 revision {found}",
+                file.display()
+            ),
+            Self::Etcd { file, error: error @ DatabaseError::Hash { is_missing: true } } => write!(
+                f,
+                "{}: {error}: it is cut off, or a copy of member/snap/db; for a copy write \
+                 --skip-hash-check",
+                file.display()
+            ),
+            Self::Etcd { file, error: DatabaseError::Foreign } => {
+                write!(f, "{}: {}", file.display(), Fault::Foreign { is_of_etcd: false })
+            }
+            Self::Etcd { file, error } => write!(f, "{}: {error}", file.display()),
+            Self::Member(error) => error.fmt(f),
+            Self::NoEtcdLog(directory) => write!(
+                f,
+                "{} has no log of etcd; if etcd ran with --wal-dir, name that directory with \
+                 --from-etcd-wal-dir",
+                directory.display()
+            ),
+            Self::LogNotEmpty(error) => write!(
+                f,
+                "{error}; --wal-dir is for the new member, and --from-etcd-wal-dir names the log \
+                 of etcd"
+            ),
+            Self::Revision => f.write_str("--bump-revision exceeds the largest revision"),
+            Self::NotEmpty { directory, found } => write!(
+                f,
+                "data directory {} is not empty, it has {}; choose another one, or move its files \
+                 away",
+                directory.display(),
+                found.display()
+            ),
+            Self::Directory { directory, error } => {
+                write!(f, "data directory {}: {error}", directory.display())
+            }
+            Self::Storage(error) => error.fmt(f),
+            Self::Found { directory, error } => write!(
+                f,
+                "data directory {} is incomplete: {error}; remove it and restore again",
+                directory.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for RestoreError {}
+
+/// The result of a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// Where the backup is from: a log entry of a cluster, or etcd.
+    pub origin: String,
+    /// The number of keys.
+    pub keys: u64,
+    /// What the operator has to know about the backup, each a sentence.
+    pub notes: Vec<String>,
+    /// The initial revision of the new cluster.
+    pub revision: i64,
+    /// The new cluster.
+    pub cluster: ClusterId,
+    /// The member.
+    pub member: MemberId,
+}
+
+impl Restored {
+    fn describe(&self, options: &RestoreOptions) -> String {
+        let Self { origin, keys, notes, revision, cluster, member } = self;
+        let config = &options.config;
+        let others = config.initial_cluster.keys().filter(|name| **name != config.name);
+        let others: Vec<&str> = others.map(String::as_str).collect();
+        let others = match others.join(", ") {
+            others if others.is_empty() => {
+                "start it with the flags it was restored with".to_owned()
+            }
+            others => format!(
+                "restore {others} in the same way, then start each with the flags it was restored \
+                 with"
+            ),
+        };
+        let notes: Vec<_> = notes.iter().map(|note| format!("note       {note}\n")).collect();
+        let notes = notes.concat();
+        format!(
+            "restored {} into {}\n\
+             state      {keys} keys at revision {revision}, of {origin}\n\
+             {notes}\
+             member     {} ({member}) of the new cluster {cluster}\n\
+             next       {others}\n",
+            options.file.display(),
+            config.data_dir.display(),
+            config.name,
+        )
+    }
+}
+
+/// Restores a backup.
+///
+/// # Errors
+///
+/// [`RestoreError`]. Only an error of writing leaves files in the data directory.
+pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
+    let config = &options.config;
+    check_empty(&config.data_dir)?;
+    if let Some(log) = &config.wal_dir {
+        check_empty(log).map_err(|error| {
+            if options.is_etcd_data_dir {
+                RestoreError::LogNotEmpty(Box::new(error))
+            } else {
+                error
+            }
+        })?;
+    }
+    let Source { machine, origin, mut hash, mut notes } = read(options)?;
+    if options.is_for_mirror {
+        machine.mirror.begin(&machine.store);
+        // A member that was restored without the flag has another state, and must not join.
+        hash[0] ^= 1;
+    }
+    let bytes = machine.store.bytes();
+    if config.quota.is_some_and(|quota| bytes > quota) {
+        notes.push(format!(
+            "the keys take {bytes} bytes, more than the quota: start the member with \
+             --quota-backend-bytes={}, or it refuses writes",
+            2 * bytes.next_power_of_two()
+        ));
+    }
+    let revision = match options.bump_revision {
+        0 => machine.store.revision(),
+        by => machine.store.bump_revision(by).ok_or(RestoreError::Revision)?,
+    };
+    let parent = ids::restored_half(&hash, options.bump_revision);
+    let cluster = ClusterId::new(u128::from(parent) << 64 | u128::from(config.cluster_id()));
+    let member = config.member_id();
+    let identity = MemberIdentity { member, cluster, is_founder: true };
+    if let Some(log) = &config.wal_dir {
+        let linked = link_log(&config.data_dir, log);
+        linked.map_err(|error| RestoreError::Directory { directory: log.clone(), error })?;
+    }
+    let mut storage = FileStorage::open(&config.data_dir).map_err(RestoreError::Storage)?;
+    keep_etcd_out(&config.data_dir)
+        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
+    let unfinished = |error| {
+        let directory = config.data_dir.clone();
+        RestoreError::Found { directory, error: Box::new(error) }
+    };
+    bootstrap(&mut storage, &raft_config(config, identity), &machine).map_err(unfinished)?;
+    storage.close().map_err(|error| unfinished(StartError::Storage(error)))?;
+    let keys = machine.store.stats().keys;
+    Ok(Restored { origin, keys, notes, revision, cluster, member })
+}
+
+/// What is restored.
+struct Source {
+    /// The state, without members.
+    machine: Machine,
+    origin: String,
+    /// The same for the same state: it goes into the id of the new cluster.
+    hash: [u8; HASH_BYTES],
+    notes: Vec<String>,
+}
+
+/// Verifies and reads all of the backup.
+fn read(options: &RestoreOptions) -> Result<Source, RestoreError> {
+    let taken_over = if options.is_etcd_data_dir {
+        etcd::read_member(options)?
+    } else {
+        let file = &options.file;
+        check_path(file).map_err(|error| RestoreError::Etcd { file: file.clone(), error })?;
+        match read_backup(file) {
+            // A database whose first page is damaged does not begin like one.
+            Err(RestoreError::Fault { fault: Fault::Foreign { .. }, .. }) => {
+                etcd::read_snapshot(options)?
+            }
+            read => return read,
+        }
+    };
+    let TakenOver { store, hash, notes } = taken_over;
+    let hash = hash.unwrap_or_else(|| Sha256::digest(store.digest().to_le_bytes()).into());
+    let machine = Machine::default();
+    machine.store.replace(store);
+    Ok(Source { machine, origin: "etcd".to_owned(), hash, notes })
+}
+
+/// Verifies a whole backup of raftd and makes a state machine of it that knows no member.
+fn read_backup(path: &Path) -> Result<Source, RestoreError> {
+    let file = || path.to_path_buf();
+    let fault = |fault| RestoreError::Fault { file: file(), fault };
+    let open = || File::open(path).map_err(|error| RestoreError::Open { file: file(), error });
+    // The checksum is verified before the content is decoded.
+    verify(open()?).map_err(fault)?;
+    let mut backup = Backup::open(open()?).map_err(fault)?;
+    let mut machine = Machine::default();
+    let restored = machine.restore(&mut backup);
+    restored.map_err(|error| RestoreError::State { file: file(), error })?;
+    // A state may be understood before its last byte.
+    while backup.next_chunk().map_err(fault)?.is_some() {}
+    let (header, stats) = (backup.header().clone(), machine.store.stats());
+    let hash = backup.hash();
+    let (told, found) = ((header.revision, header.keys), (stats.revision, stats.keys));
+    let Some(Hash(hash)) = hash.filter(|_| (found.0.unsigned_abs(), found.1) == told) else {
+        return Err(RestoreError::Header { file: file(), told, found });
+    };
+    machine.announced.clear();
+    machine.store.restart_leases();
+    let origin = format!("entry {} of cluster {}", header.applied, header.cluster);
+    Ok(Source { machine, origin, hash, notes: Vec::new() })
+}
+
+/// Refuses a directory in which there is anything but what a file system puts there itself.
+fn check_empty(directory: &Path) -> Result<(), RestoreError> {
+    let failed = |error| RestoreError::Directory { directory: directory.into(), error };
+    let entries = match fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(failed(error)),
+    };
+    for entry in entries {
+        let found = entry.map_err(failed)?.file_name();
+        if found != "lost+found" {
+            let (directory, found) = (directory.into(), found.into());
+            return Err(RestoreError::NotEmpty { directory, found });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod samples;
+#[cfg(test)]
+mod tests;

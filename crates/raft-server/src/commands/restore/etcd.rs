@@ -1,0 +1,254 @@
+//! Takes over the store of etcd: from a snapshot file, or from the directory of a stopped member.
+//!
+//! Keys come with their history and revisions, leases with their time, and users with their
+//! passwords. Members and alarms are those of the old cluster and stay there.
+//!
+//! Read next: `replay.rs`, for what a member has in its log only; the crate `raft-etcd` for the
+//! files.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read, Seek};
+use std::thread;
+
+use raft_api::authpb;
+use raft_api::etcdserverpb::AlarmType;
+use raft_etcd::{
+    Contents, Database, DatabaseError, History, LogError, MemberError, RecordKey, StoppedMember,
+    bucket, verify_hash,
+};
+use raft_kv::{AuthChange, AuthStore, Import, Imported, KeyValue, KvStore, PasswordHash};
+
+use super::replay::Replay;
+use super::{RestoreError, RestoreOptions};
+use crate::store::protobuf::access;
+
+/// A store that was taken over from etcd.
+pub(super) struct TakenOver {
+    pub(super) store: KvStore,
+    /// The hash of the file, if it has a valid one.
+    pub(super) hash: Option<[u8; 32]>,
+    /// What the operator has to know, each a sentence.
+    pub(super) notes: Vec<String>,
+}
+
+/// Reads a snapshot file.
+pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+    let path = &options.file;
+    let failed = |error| RestoreError::Etcd { file: path.into(), error };
+    let open = || File::open(path).map_err(|error| RestoreError::Open { file: path.into(), error });
+    // The hash says nothing of a file that is no database, or is cut off.
+    let (mut database, hashed) = (Database::open(open()?).map_err(failed)?, open()?);
+    let mut read = || -> Result<_, DatabaseError> {
+        let contents = Contents::read(&mut database)?;
+        let mut notes = Vec::new();
+        let store = take_over(options, &mut database, &contents, &mut notes)?;
+        // The users of a backup of raftd log in as they did before.
+        if contents.raftd_version.is_empty() {
+            note_empty_passwords(store.auth(), &mut notes);
+        }
+        Ok((store, notes))
+    };
+    // Each takes some time for a large file, and nothing is written before both are done.
+    let (taken_over, verified) = thread::scope(|scope| {
+        let verified = scope.spawn(|| verify_hash(hashed));
+        (read(), verified.join().expect("it does not panic"))
+    });
+    let hash = match verified {
+        Ok(hash) => Some(hash),
+        Err(DatabaseError::Hash { .. } | DatabaseError::Length(_)) if options.skip_hash_check => {
+            None
+        }
+        Err(error) => return Err(failed(error)),
+    };
+    let (store, notes) = taken_over.map_err(failed)?;
+    Ok(TakenOver { store, hash, notes })
+}
+
+/// Reads the data directory of a stopped member.
+pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+    let directory = &options.file;
+    let wal_dir = options.etcd_wal_dir.clone().unwrap_or_else(|| directory.join("member/wal"));
+    let member = match StoppedMember::open_with_log(directory, &wal_dir) {
+        Err(MemberError::Log(LogError::Io { error, .. }))
+            if error.kind() == ErrorKind::NotFound =>
+        {
+            return Err(RestoreError::NoEtcdLog(wal_dir));
+        }
+        opened => opened.map_err(RestoreError::Member)?,
+    };
+    let release = member.release();
+    let StoppedMember { mut database, contents, entries, uncertain } = member;
+    let failed = |error| RestoreError::Etcd { file: directory.join("member/snap/db"), error };
+    let mut notes = Vec::new();
+    let store = take_over(options, &mut database, &contents, &mut notes).map_err(failed)?;
+    let mut replay = Replay::new(store, &contents.alarms, release);
+    for entry in &entries {
+        replay.apply(entry).map_err(|what| {
+            let error = DatabaseError::Unsupported(format!("log entry {}: {what}", entry.index));
+            RestoreError::Etcd { file: wal_dir.clone(), error }
+        })?;
+    }
+    if uncertain > 0 {
+        notes.push(format!(
+            "the last {uncertain} entries of the log were left out, because only the other members \
+             know whether they are committed; restore a file of 'etcdctl snapshot save' to have \
+             every acknowledged write"
+        ));
+    }
+    if contents.cluster_version.starts_with("3.5.") {
+        notes.push(
+            "etcd 3.5.0 to 3.5.2 could lose a write on one member in a crash; if this cluster ran \
+             such a version, compare the members with 'etcdctl endpoint hashkv' first"
+                .to_owned(),
+        );
+    }
+    let store = replay.finish();
+    note_empty_passwords(store.auth(), &mut notes);
+    Ok(TakenOver { store, hash: None, notes })
+}
+
+/// Makes a store of a database.
+fn take_over<R: Read + Seek>(
+    options: &RestoreOptions,
+    database: &mut Database<R>,
+    contents: &Contents,
+    notes: &mut Vec<String>,
+) -> Result<KvStore, DatabaseError> {
+    let invalid = |bucket, what| DatabaseError::Content { bucket, what };
+    let mut import = Import::new();
+    for lease in &contents.leases {
+        let added = import.lease(lease.id, lease.ttl, lease.remaining_ttl);
+        added.map_err(|what| invalid(bucket::LEASE, format!("lease {:x}: {what}", lease.id)))?;
+    }
+    let (mut revision, mut history) = (0, History::new(contents));
+    let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
+    for entry in database.entries(&keys) {
+        let (key, value) = entry?;
+        let (record, kv) = RecordKey::parse_entry(&key, value)?;
+        revision = record.main;
+        history.take(record, &kv);
+        let added = if kv.key.is_empty() {
+            Ok(())
+        } else if record.is_deletion {
+            import.delete(&kv.key, revision)
+        } else {
+            import.put(&KeyValue {
+                key: kv.key[..].into(),
+                value: kv.value[..].into(),
+                create_revision: kv.create_revision,
+                mod_revision: revision,
+                version: kv.version,
+                lease: kv.lease,
+            })
+        };
+        added.map_err(|what| {
+            invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
+        })?;
+    }
+    // Zero says that there was no compaction. No read or watch may depend on what is missing.
+    let compacted = if history.whole_from() > 0 { history.whole_from() } else { -1 };
+    match history.check(database) {
+        Err(DatabaseError::Lost(proof)) if options.config.accept_data_loss => {
+            notes.push(format!("{proof}, so keys may be missing or out of date"));
+        }
+        checked => checked?,
+    }
+    let auth = auth_of(contents, notes).map_err(|what| invalid(bucket::AUTH, what))?;
+    let Imported { store, missing_leases, .. } = import.finish(auth, revision, compacted);
+    if !missing_leases.is_empty() {
+        notes.push(format!(
+            "{} leases that have keys were missing; they were added with the longest time to live, \
+             so that the keys stay",
+            missing_leases.len()
+        ));
+    }
+    if compacted > contents.compacted_revision {
+        notes.push(format!(
+            "the history up to revision {compacted} has gaps and counts as compacted"
+        ));
+    }
+    for alarm in &contents.alarms {
+        let name = AlarmType::try_from(alarm.alarm).map_or("unknown", |alarm| alarm.as_str_name());
+        notes.push(format!(
+            "member {:x} of the old cluster had the alarm {name}; the new cluster begins without \
+             alarms",
+            alarm.member_id
+        ));
+    }
+    Ok(store)
+}
+
+/// Users and roles. A part that grants nothing is left out with a note.
+fn auth_of(contents: &Contents, notes: &mut Vec<String>) -> Result<AuthStore, String> {
+    let mut auth = AuthStore::default();
+    let text = |bytes: &[u8]| {
+        let text = String::from_utf8(bytes.to_vec());
+        text.map_err(|_| format!("name \"{}\" is not UTF-8", bytes.escape_ascii()))
+    };
+    for authpb::Role { name, key_permission } in &contents.roles {
+        let role = text(name)?;
+        let added = auth.apply(&AuthChange::RoleAdd { name: &role });
+        added.map_err(|error| format!("role {role:?}: {error}"))?;
+        for permission in key_permission {
+            let (key, range_end) = (&permission.key[..], &permission.range_end[..]);
+            let granted = access(permission.perm_type).and_then(|access| {
+                let change =
+                    AuthChange::RoleGrantPermission { role: &role, access, key, range_end };
+                auth.apply(&change).ok()
+            });
+            if granted.is_none() {
+                let (key, end) = (key.escape_ascii(), range_end.escape_ascii());
+                notes.push(format!(
+                    "a permission of role {role:?} was left out, because its range is empty: \
+                     \"{key}\" to \"{end}\""
+                ));
+            }
+        }
+    }
+    for authpb::User { name, password, roles, .. } in &contents.users {
+        let (user, hash) = (text(name)?, text(password)?);
+        let password = Some(PasswordHash(&*hash)).filter(|hash| !hash.0.is_empty());
+        let added = auth.apply(&AuthChange::UserAdd { name: &user, password });
+        added.map_err(|error| format!("user {user:?}: {error}"))?;
+        for role in roles {
+            if let Err(error) = auth.apply(&AuthChange::UserGrantRole { user: &user, role }) {
+                notes.push(format!("role {role:?} of user {user:?} was left out: {error}"));
+            }
+        }
+    }
+    if contents.is_auth_enabled {
+        auth.apply(&AuthChange::Enable).map_err(|error| error.to_string())?;
+    }
+    auth.advance_to(contents.auth_revision);
+    Ok(auth)
+}
+
+/// Names the users that etcd lets in with an empty password, which raftd refuses.
+fn note_empty_passwords(auth: &AuthStore, notes: &mut Vec<String>) {
+    let (mut rounds_left, mut unchecked) = (BCRYPT_ROUNDS_MAX, 0);
+    for user in auth.users() {
+        let Ok(Some(hash)) = auth.password_of(user) else { continue };
+        let Ok(parts) = hash.parse::<bcrypt::HashParts>() else { continue };
+        let Some(left) = rounds_left.checked_sub(2_u64.saturating_pow(parts.get_cost())) else {
+            unchecked += 1;
+            continue;
+        };
+        rounds_left = left;
+        if bcrypt::verify("", hash).unwrap_or(false) {
+            notes.push(format!(
+                "user {user:?} has an empty password, with which raftd allows no login; set one \
+                 with 'etcdctl user passwd', for root before the move"
+            ));
+        }
+    }
+    if unchecked > 0 {
+        notes.push(format!(
+            "the passwords of {unchecked} users were not checked; a user with an empty password \
+             cannot log in to raftd"
+        ));
+    }
+}
+
+/// Only bcrypt can tell an empty password. These rounds take some seconds of the outage, and are
+/// enough for 128 users with the default cost.
+const BCRYPT_ROUNDS_MAX: u64 = 128 << 10;

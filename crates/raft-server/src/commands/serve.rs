@@ -1,0 +1,561 @@
+//! Puts a member together and serves its clients until it stops.
+//!
+//! Order of the start: disk, place in the cluster, node and peers, then the client ports; `ready to
+//! serve client requests` is logged when a request would be answered. Read next: `member.rs`,
+//! `clients.rs`.
+
+use std::fmt;
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_runtime::{
+    Corruption, FileOptions, FileStorage, Founding, GroupId, Halted, Host, Keyring, KeyringError,
+    Limits, Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport, Restored,
+    SnapshotPolicy, StartError, Storage as _, StorageError, SyncMode,
+};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinError, JoinSet};
+
+use crate::api::backup::BACKUPS_MAX;
+use crate::auth::{Passwords, Tokens, Users};
+use crate::commands::data_dir;
+use crate::commands::recover::write::{FENCE, Fence, fence_of};
+use crate::config::self_signed::CertificateError;
+use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
+use crate::frontend::accept::{ClientListener, accept};
+use crate::frontend::handshake::{ClientPort, Scope};
+use crate::frontend::listener::Listener;
+use crate::frontend::worker_pool::WorkerPool;
+use crate::member::Member;
+use crate::member::corruption_check::compare_data;
+use crate::member::freshness::{CatchUp, follow_cluster};
+use crate::member::join::{self, MemberIdentity};
+use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
+use crate::member::marker::{self, Marker};
+use crate::member::mirror::MIRROR_VERSION;
+use crate::member::readiness::announce_when_ready;
+use crate::member::state_machine::{Machine, uses_reserve};
+use crate::member::transport;
+use crate::member::trouble;
+use crate::store::auto_compaction::compact_periodically;
+use crate::store::proposer::Log;
+use crate::store::quota::Quota;
+use crate::telemetry::certificate_expiry::watch_certificates;
+use crate::telemetry::logging::{name_member, open_outputs};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::rejected_clients::Refusals;
+use crate::telemetry::systemd::notify;
+
+/// Why a member could not start or had to stop.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ServeError {
+    /// A file or another place for the log cannot be opened.
+    Log(std::io::Error),
+    /// The data directory cannot be used.
+    Storage {
+        /// The directory.
+        path: String,
+        /// What is wrong with it.
+        source: Box<StorageError>,
+    },
+    /// The directory is that of a member of etcd.
+    EtcdDirectory {
+        /// The directory.
+        path: String,
+    },
+    /// The directory has data of both raftd and etcd.
+    MixedDirectory {
+        /// The directory.
+        path: String,
+    },
+    /// The log cannot be in the directory of its own.
+    LogDirectory {
+        /// The directory.
+        path: PathBuf,
+        /// What is in the way.
+        source: std::io::Error,
+    },
+    /// The directory was replaced by a recovery.
+    Recovered {
+        /// The directory.
+        path: String,
+        /// Where it went.
+        fence: Fence,
+    },
+    /// A certificate could not be generated.
+    Certificate(CertificateError),
+    /// Certificates or keys for clients cannot be used.
+    Keyring(KeyringError),
+    /// The node could not start.
+    Start(Box<StartError>),
+    /// A client port could not be opened.
+    Listen {
+        /// The address.
+        address: String,
+        /// What the system said.
+        source: std::io::Error,
+    },
+    /// The cluster to join was not found.
+    Join(join::JoinError),
+    /// The node stopped.
+    Halted(Halted),
+    /// A background task failed, which is a bug.
+    Task(JoinError),
+    /// This member was removed from its cluster.
+    Removed,
+}
+
+impl ServeError {
+    /// The exit status of the program.
+    pub fn exit_status(&self) -> u8 {
+        match self {
+            Self::Log(_)
+            | Self::Storage { .. }
+            | Self::EtcdDirectory { .. }
+            | Self::MixedDirectory { .. }
+            | Self::LogDirectory { .. }
+            | Self::Recovered { .. }
+            | Self::Certificate(_)
+            | Self::Keyring(_)
+            | Self::Start(_)
+            | Self::Listen { .. }
+            | Self::Join(_)
+            | Self::Task(_)
+            | Self::Halted(_) => 1,
+            Self::Removed => REMOVED_STATUS,
+        }
+    }
+}
+
+/// The exit status of a member that was removed: starting it again would not help.
+pub const REMOVED_STATUS: u8 = 3;
+
+impl fmt::Display for ServeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log(_) => f.write_str("cannot open --log-outputs"),
+            Self::Storage { path, source } if source.is_damage() => write!(
+                f,
+                "data directory {path} is damaged and was not changed (if the other members are a \
+                 majority, move it away, start this member with an empty one and run raftctl \
+                 member readmit; otherwise restore a backup; a single-member cluster can start \
+                 without the data after the damage, with --accept-data-loss)"
+            ),
+            Self::Storage { path, .. } => write!(f, "data directory {path}"),
+            Self::EtcdDirectory { path } => write!(
+                f,
+                "data directory {path} has data of etcd in {path}/member; nothing was changed: \
+                 create another directory from it with 'raftd restore --from-etcd-data-dir \
+                 {path}', or from a snapshot of etcd, as docs/server/FROM_ETCD.md describes, and \
+                 start raftd there"
+            ),
+            Self::MixedDirectory { path } => write!(
+                f,
+                "data directory {path} has data of both raftd and etcd: etcd was started in it, as \
+                 by kubeadm upgrade, and each may have writes that the other lacks; nothing was \
+                 changed: to go on with the data of raftd, stop etcd and move {path}/member out of \
+                 the directory; docs/server/FROM_ETCD.md shows how to read the data of etcd"
+            ),
+            Self::LogDirectory { path, .. } => {
+                write!(f, "--wal-dir {} cannot be used", path.display())
+            }
+            Self::Recovered { path, fence } => write!(
+                f,
+                "data directory {path} was replaced by raftd recover: its copy is {}, in cluster \
+                 {}; start this member with --data-dir={}, run raftd recover again if that \
+                 directory does not exist, or remove {path}/{FENCE} to return to the old cluster",
+                fence.into.display(),
+                fence.cluster,
+                fence.into.display()
+            ),
+            Self::Start(error) if matches!(**error, StartError::ForeignDisk { .. }) => f.write_str(
+                "cannot start on the data directory of another member of the cluster; if the \
+                 members have exchanged their peer URLs, add --initial-cluster-state=existing",
+            ),
+            Self::Certificate(_) => f.write_str("cannot generate a certificate"),
+            Self::Keyring(_) => f.write_str("cannot load the certificates for clients"),
+            Self::Start(_) => f.write_str("cannot start"),
+            Self::Listen { address, .. } => write!(f, "cannot listen for clients at {address}"),
+            Self::Join(_) => f.write_str("cannot join the cluster"),
+            Self::Halted(_) => f.write_str("this member stopped"),
+            Self::Task(_) => f.write_str("this member stopped because of a bug"),
+            Self::Removed => f.write_str(
+                "this member was removed from the cluster; to add it again, move its data \
+                 directory away, run raftctl member add, and start it with \
+                 --initial-cluster-state=existing",
+            ),
+        }
+    }
+}
+
+impl std::error::Error for ServeError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Log(source) | Self::LogDirectory { source, .. } | Self::Listen { source, .. } => {
+                Some(source)
+            }
+            Self::Storage { source, .. } => Some(source),
+            Self::Certificate(source) => Some(source),
+            Self::Keyring(source) => Some(source),
+            Self::Start(source) => Some(source),
+            Self::Join(source) => Some(source),
+            Self::Halted(source) => Some(source),
+            Self::Task(source) => Some(source),
+            Self::EtcdDirectory { .. }
+            | Self::MixedDirectory { .. }
+            | Self::Recovered { .. }
+            | Self::Removed => None,
+        }
+    }
+}
+
+/// Time limit for calls in progress when the member stops.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Serves until `stop` resolves or the node stops.
+///
+/// # Errors
+///
+/// [`ServeError`] with a remedy; nothing on disk is lost.
+pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
+    open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let files_max = raise_limit();
+    let mut stop = std::pin::pin!(stop);
+    let (storage, restored) = open_storage(&config)?;
+    config.ports.prepare().map_err(ServeError::Certificate)?;
+    let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
+    let keyring = keyring.map_err(ServeError::Keyring)?;
+    let known = storage.identity().map(|disk| MemberIdentity::of_disk(&config, disk, &restored));
+    drop(restored);
+    let identity = if let Some(identity) = known {
+        identity
+    } else {
+        tokio::select! {
+            () = &mut stop => return Ok(()),
+            found = MemberIdentity::of_empty_disk(&config) => found.map_err(ServeError::Join)?,
+        }
+    };
+    log_start(&config, identity);
+    let (member, host) = start_node(config, storage, identity)?;
+    let refusals = Arc::new(Refusals::new(Arc::clone(&member.metrics)));
+    let listeners = listen(&member.config, keyring.as_ref(), &refusals).await?;
+    let threads = WorkerPool::start()
+        .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
+    let connections_max = connections_for_clients(files_max);
+    let reception = ClientListener::new(&member, refusals, connections_max, threads);
+    let mut acceptors = JoinSet::new();
+    for (listener, port) in listeners {
+        let reception = match port.scope() {
+            Scope::All => reception.clone(),
+            Scope::Probes => reception.for_probes(),
+        };
+        acceptors.spawn(accept(listener, port, reception, member.stopping.subscribe()));
+    }
+    let mut background = spawn_background_tasks(&member);
+    let raft = member.raft.clone();
+    let ended = tokio::select! {
+        () = stop => Ok(()),
+        halted = host.run() => halted.map_err(|halted| match halted {
+            Halted::Removed => ServeError::Removed,
+            Halted::Storage(_) | Halted::StateMachine(_) | Halted::Panicked(_) | _ => {
+                ServeError::Halted(halted)
+            }
+        }),
+        error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
+    };
+    tracing::info!("stopping");
+    notify("STOPPING=1\nSTATUS=stopping");
+    background.abort_all();
+    member.stopping.send_replace(true);
+    let drained = async { while acceptors.join_next().await.is_some() {} };
+    if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
+        tracing::warn!("clients were still connected when the time to stop was over");
+    }
+    raft.shutdown().await;
+    // The system frees the memory of a process at once. Freeing millions of keys takes seconds.
+    std::mem::forget(member.store.clone());
+    tracing::info!("stopped");
+    ended
+}
+
+/// Opens the data directory, if it is one for this member.
+fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
+    let path = config.data_dir.display().to_string();
+    // A fence that cannot be looked at is in a directory that cannot be opened either.
+    if let Ok(Some(fence)) = fence_of(&config.data_dir) {
+        return Err(ServeError::Recovered { path, fence });
+    }
+    if data_dir::is_etcds(&config.data_dir) {
+        return Err(ServeError::EtcdDirectory { path });
+    }
+    if data_dir::is_mixed(&config.data_dir) {
+        return Err(ServeError::MixedDirectory { path });
+    }
+    if let Some(log) = &config.wal_dir {
+        let linked = data_dir::link_log(&config.data_dir, log);
+        linked.map_err(|source| ServeError::LogDirectory { path: log.clone(), source })?;
+    }
+    let failed = |error| ServeError::Storage { path: path.clone(), source: Box::new(error) };
+    let mut storage =
+        FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)?;
+    data_dir::keep_etcd_out_or_warn(&config.data_dir);
+    data_dir::keep_private(&config.data_dir);
+    let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
+    log_recovery(storage.recovery(), &restored);
+    Ok((storage, restored))
+}
+
+/// Logs what an operator should know of the data directory.
+fn log_recovery(report: &RecoveryReport, restored: &Restored) {
+    if !report.foreign.is_empty() {
+        let files: Vec<_> = report.foreign.iter().map(|file| file.display().to_string()).collect();
+        tracing::info!(files = files.join(", "), "ignoring files that are not part of the log");
+    }
+    for damage in &report.lost {
+        tracing::error!("the log is damaged and everything after the damage is lost: {damage}");
+    }
+    // The damaged place stays in its file after a copy has been added to the log.
+    let is_missing = |damage: &&Corruption| {
+        let holes = restored.holes.iter().map(|hole| hole.id.index);
+        holes.into_iter().any(|index| damage.lost.iter().any(|(_, lost)| lost.contains(&index)))
+    };
+    for damage in report.missing.iter().filter(is_missing) {
+        tracing::error!(
+            "damaged entries in the log; copies are fetched from the other members: {damage}"
+        );
+    }
+}
+
+/// What a member does besides answering, until these are dropped.
+fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
+    let mut background = JoinSet::new();
+    background.spawn(follow_cluster(Arc::clone(member)));
+    background.spawn(trouble::log_troubles(Arc::clone(member)));
+    background.spawn(announce_when_ready(Arc::clone(member)));
+    background.spawn(tick_leases(Arc::clone(member)));
+    let (raft, store) = (member.raft.clone(), member.store.clone());
+    background.spawn(compact_periodically(raft, store, member.config.retention));
+    let own = Arc::clone(member);
+    background.spawn(async move { own.quota.watch(&own.raft).await });
+    background.spawn(compare_data(Arc::clone(member)));
+    let (ports, metrics) = (member.config.ports.clone(), Arc::clone(&member.metrics));
+    background.spawn(watch_certificates(ports, metrics));
+    let watchers = Arc::clone(&member.watchers);
+    background.spawn(async move { watchers.serve().await });
+    background
+}
+
+/// Waits until a task fails. Without one of them the member would look healthy and let no lease
+/// expire, or answer no client.
+async fn failed(background: &mut JoinSet<()>, acceptors: &mut JoinSet<()>) -> JoinError {
+    loop {
+        let ended = tokio::select! {
+            Some(ended) = background.join_next() => ended,
+            Some(ended) = acceptors.join_next() => ended,
+            else => std::future::pending().await,
+        };
+        if let Err(error) = ended {
+            return error;
+        }
+    }
+}
+
+/// Opens the ports for clients and for probes.
+async fn listen(
+    config: &Config,
+    keyring: Option<&Arc<Keyring>>,
+    refusals: &Arc<Refusals>,
+) -> Result<Vec<(Listener, ClientPort)>, ServeError> {
+    let mut listeners = Vec::new();
+    let clients = config.listen_client_urls.iter().map(|url| (url, Scope::All));
+    let probes = config.listen_metrics_urls.iter().map(|url| (url, Scope::Probes));
+    for (url, scope) in clients.chain(probes) {
+        let address = url.authority();
+        let listener = Listener::bind(url).await;
+        let listener = listener.map_err(|source| ServeError::Listen { address, source })?;
+        let keyring = keyring.filter(|_| url.scheme().is_tls()).cloned();
+        let names_users = config.ports.client_cert_auth;
+        let port = ClientPort::new(keyring, names_users, scope, Arc::clone(refusals));
+        listeners.push((listener, port));
+    }
+    Ok(listeners)
+}
+
+fn file_options(config: &Config) -> FileOptions {
+    let options = FileOptions::default();
+    let options = if config.accept_data_loss { options.accepting_data_loss() } else { options };
+    match config.sync_mode {
+        SyncMode::Full => options,
+        SyncMode::Normal => options.with_late_sync_power_loss_needs_readmission(),
+        SyncMode::None => options.without_sync_data_may_be_lost(),
+    }
+}
+
+fn log_start(config: &Config, identity: MemberIdentity) {
+    for (name, id) in config.initial_member_ids() {
+        name_member(id.get(), &name);
+    }
+    name_member(identity.member.get(), &config.name);
+    tracing::info!(
+        version = PRODUCT_VERSION,
+        etcd_version = ETCD_VERSION,
+        name = config.name,
+        member = %identity.member,
+        cluster = %identity.cluster,
+        data_dir = %config.data_dir.display(),
+        sync_mode = config.sync_mode.name(),
+        "starting"
+    );
+    let (flags, own) = (config.member_id(), identity.member);
+    if flags != own {
+        tracing::info!(%own, %flags, "using the known id of this member, not that of the flags");
+    }
+}
+
+/// Recovers the node and connects to its peers.
+fn start_node(
+    config: Config,
+    storage: FileStorage,
+    identity: MemberIdentity,
+) -> Result<(Arc<Member>, Host), ServeError> {
+    if storage.identity().is_none() {
+        marker::remove_all(&config.data_dir)
+            .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
+    }
+    let is_extensive = config.has_extensive_metrics;
+    let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
+    let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
+    let machine = Machine { tokens: tokens.clone(), metrics: counted, ..Machine::default() };
+    let (store, announced) = (machine.store.clone(), machine.announced.clone());
+    let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
+    let host = Raft::builder(raft_config(&config, identity))
+        .storage(storage)
+        .state_machine(machine)
+        .transport(transport::transport(&config, announced.clone()))
+        .snapshot_compression(config.snapshot_compression)
+        .trace_one_in(config.trace_one_in)
+        .operation_timeout(config.operation_timeout())
+        .application_version(MIRROR_VERSION)
+        .reserve_for(uses_reserve)
+        .without_trouble_log()
+        .build()
+        .map_err(|error| ServeError::Start(Box::new(error)))?;
+    let cluster_id = identity.cluster_id();
+    let raft = host.handle();
+    let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
+    metrics.count_after(raft.commit_index());
+    let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
+    raft.avoid_leading(corrupt.is_set());
+    let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
+    let log = Log { raft: raft.clone(), metrics: Arc::clone(&metrics) };
+    let users = Users {
+        log: log.clone(),
+        store: store.clone(),
+        kind: config.users.token.clone(),
+        tokens,
+        passwords: Passwords::new(config.users.bcrypt_cost),
+    };
+    let quota = Quota::new(store.clone(), config.quota, Arc::clone(&metrics));
+    let member = Member {
+        raft,
+        log,
+        store,
+        watchers,
+        announced,
+        users,
+        metrics,
+        config,
+        cluster_id,
+        raft_cluster,
+        quota,
+        corrupt,
+        catch_up,
+        mirror,
+        renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
+        backups,
+        stopping: watch::Sender::new(false),
+    };
+    Ok((Arc::new(member), host))
+}
+
+/// The settings of Raft for these settings of a member.
+pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConfig {
+    let members = config.initial_member_ids().into_iter().filter_map(|(name, id)| {
+        let node = NodeId::new(id.get())?;
+        let address = config.initial_cluster.get(&name)?.first()?.authority();
+        Some((node, RaftMember { address: address.into(), incarnation: None }))
+    });
+    let limits = Limits {
+        // A command is a request with a few bytes around it.
+        command_bytes_max: config.max_request_bytes.saturating_add(64 << 10),
+        ..Limits::default()
+    };
+    let snapshots = SnapshotPolicy {
+        entries: config.snapshot_count,
+        keep_entries: config.snapshot_catchup_entries,
+        ..SnapshotPolicy::default()
+    };
+    let raft = if identity.is_founder {
+        RaftConfig::new(identity.member.get(), Vec::new()).with_members(members.collect())
+    } else {
+        RaftConfig::join(identity.member.get())
+    };
+    // A member that was told to join may have the initial members from an earlier start.
+    let founding = match config.initial_cluster_state {
+        ClusterState::New => Founding::Majority,
+        ClusterState::Auto | ClusterState::Existing => Founding::Unanimous,
+    };
+    let raft =
+        if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
+    raft.with_cluster_id(identity.cluster)
+        .with_founding(founding)
+        .with_heartbeat_interval(config.heartbeat_interval)
+        .with_election_timeout(config.election_timeout, 2 * config.election_timeout)
+        .with_preferred_leaders(config.preferred_leaders.iter().map(|id| id.get()).collect())
+        .with_snapshots(snapshots)
+        .with_limits(limits)
+}
+
+/// Raises the limit of this process to what the system allows it, as programs in Go do by
+/// themselves, and gives it.
+fn raise_limit() -> u64 {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    // Where it cannot be raised, the old one holds.
+    let is_raised = limit.current != limit.maximum && setrlimit(Resource::Nofile, raised).is_ok();
+    let current = if is_raised { limit.maximum } else { limit.current };
+    current.unwrap_or(u64::MAX)
+}
+
+/// Connections that clients may have with this limit of open files.
+fn connections_for_clients(limit: u64) -> usize {
+    let left = limit.saturating_sub(RESERVED).max(limit / 2);
+    usize::try_from(left).unwrap_or(usize::MAX).min(CONNECTIONS_MAX)
+}
+
+/// Kept for the log, snapshots and peers: a log that cannot open its next file stops the member.
+/// Refused clients and handshakes of peers can need 160 of them.
+const RESERVED: u64 = 512;
+
+/// Without a limit of the system: about ten gigabytes of idle connections.
+const CONNECTIONS_MAX: usize = 1 << 18;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients leave 512 descriptors to the member, or half of them where there are few.
+    #[test]
+    fn the_member_keeps_some_for_itself() {
+        for (limit, expected) in [(1024, 512), (20_000, 19_488), (200, 100), (u64::MAX, 1 << 18)] {
+            assert_eq!(connections_for_clients(limit), expected, "{limit}");
+        }
+    }
+}

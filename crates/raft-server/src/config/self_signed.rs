@@ -1,0 +1,228 @@
+//! Generated certificates, and warnings before certificates end.
+//!
+//! * `--auto-tls` and `--peer-auto-tls`: a certificate that signs itself. It keeps listeners out
+//!   and proves nothing.
+//! * `raftd dev --tls`: an authority for the cluster, and certificates that it signed.
+//!
+//! Read next: `config/tls.rs`, the settings.
+
+use std::fmt;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use raft_runtime::TlsIdentity;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+};
+
+use crate::clock;
+
+/// A certificate that a member generates for itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SelfSigned {
+    /// Its directory.
+    pub directory: PathBuf,
+    /// The host names and addresses that it is valid for.
+    pub hosts: Vec<String>,
+    /// Its lifetime in years.
+    pub years: u32,
+}
+
+/// Why no certificate was made.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum CertificateError {
+    /// A file cannot be written.
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// A host that no certificate can have, or no randomness.
+    Make(rcgen::Error),
+}
+
+impl fmt::Display for CertificateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File { path, .. } => write!(f, "cannot write {}", path.display()),
+            Self::Make(_) => f.write_str("cannot generate a certificate"),
+        }
+    }
+}
+
+impl std::error::Error for CertificateError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::File { source, .. } => Some(source),
+            Self::Make(source) => Some(source),
+        }
+    }
+}
+
+impl From<rcgen::Error> for CertificateError {
+    fn from(error: rcgen::Error) -> Self {
+        Self::Make(error)
+    }
+}
+
+impl SelfSigned {
+    /// The files it will be in: those that etcd has.
+    pub fn identity(&self) -> TlsIdentity {
+        files(&self.directory, "cert.pem", "key.pem")
+    }
+
+    /// Makes it, unless there is one that is valid for half of its time yet.
+    ///
+    /// # Errors
+    ///
+    /// [`CertificateError`]; a certificate that was there is left as it was, or is gone.
+    pub fn make(&self) -> Result<(), CertificateError> {
+        let identity = self.identity();
+        let made = fs::metadata(&identity.certificate).and_then(|file| file.modified());
+        let made = made.ok().and_then(|made| made.duration_since(UNIX_EPOCH).ok());
+        let now = Duration::from_secs(clock::unix_seconds());
+        if made.is_some_and(|made| now < made + YEAR * self.years / 2) {
+            return Ok(());
+        }
+        let (params, key) = (leaf(&self.hosts, self.years)?, KeyPair::generate()?);
+        write(&identity, &params.self_signed(&key)?.pem(), &key)
+    }
+}
+
+/// Makes an authority, in the file [`AUTHORITY`], and a certificate of it for these hosts, good for
+/// both ends of connections, in the files of [`node`]. The key of the CA is discarded, so that no
+/// further certificate can be signed.
+///
+/// # Errors
+///
+/// [`CertificateError`].
+pub fn found(directory: &Path, hosts: &[String], years: u32) -> Result<(), CertificateError> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params.distinguished_name = named("raftd dev authority");
+    limit(&mut params, years);
+    let key = KeyPair::generate()?;
+    let certificate = params.self_signed(&key)?.pem();
+    let issuer = Issuer::new(params, key);
+    let key = KeyPair::generate()?;
+    write(&node(directory), &leaf(hosts, years)?.signed_by(&key, &issuer)?.pem(), &key)?;
+    write_file(&directory.join(AUTHORITY), &certificate, 0o644)
+}
+
+/// The file with the CA certificate that was [`found`]ed.
+pub const AUTHORITY: &str = "ca.crt";
+
+/// The files with the certificate that it signed.
+pub fn node(directory: &Path) -> TlsIdentity {
+    files(directory, "node.crt", "node.key")
+}
+
+/// The flags of a member that has this certificate, for clients and among members.
+pub fn flags(directory: &Path) -> [String; 5] {
+    let node = node(directory);
+    let (certificate, key) = (node.certificate.display(), node.key.display());
+    [
+        format!("--cert-file={certificate}"),
+        format!("--key-file={key}"),
+        format!("--peer-cert-file={certificate}"),
+        format!("--peer-key-file={key}"),
+        format!("--peer-trusted-ca-file={}", directory.join(AUTHORITY).display()),
+    ]
+}
+
+fn files(directory: &Path, certificate: &str, key: &str) -> TlsIdentity {
+    TlsIdentity { certificate: directory.join(certificate), key: directory.join(key) }
+}
+
+/// The parameters of a certificate for these hosts.
+fn leaf(hosts: &[String], years: u32) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name = named("raftd");
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    limit(&mut params, years);
+    Ok(params)
+}
+
+fn named(name: &str) -> DistinguishedName {
+    let mut named = DistinguishedName::new();
+    named.push(DnType::CommonName, name);
+    named
+}
+
+/// Valid from an hour ago, as clocks differ, for so many years.
+fn limit(params: &mut CertificateParams, years: u32) {
+    let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(clock::unix_seconds());
+    params.not_before = now - Duration::from_hours(1);
+    params.not_after = now + YEAR * years;
+}
+
+const YEAR: Duration = Duration::from_hours(365 * 24);
+
+/// Writes a certificate and its key, which only this user can read.
+fn write(identity: &TlsIdentity, certificate: &str, key: &KeyPair) -> Result<(), CertificateError> {
+    if let Some(directory) = identity.key.parent() {
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        made.map_err(|source| CertificateError::File { path: directory.to_owned(), source })?;
+    }
+    write_file(&identity.key, &key.serialize_pem(), 0o600)?;
+    write_file(&identity.certificate, certificate, 0o644)
+}
+
+/// Replaces a file as a whole.
+fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
+    let new = path.with_extension("new");
+    let written = || {
+        // One that was left behind may have another mode.
+        _ = fs::remove_file(&new);
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+        file.write_all(text.as_bytes())?;
+        fs::rename(&new, path)
+    };
+    written().map_err(|source| CertificateError::File { path: path.to_owned(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use raft_runtime::{Keyring, Tls};
+
+    use super::*;
+
+    /// A self-signed certificate is kept from start to start, and only its owner can read the key.
+    #[test]
+    fn a_certificate_is_made_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let hosts = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
+        let own = SelfSigned { directory: dir.path().join("fixtures/peer"), hosts, years: 1 };
+        own.make().unwrap();
+        let read = || fs::read(own.identity().key).unwrap();
+        let key = read();
+        own.make().unwrap();
+        assert_eq!(read(), key);
+        let mode = fs::metadata(own.identity().key).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let certificate = File::options().write(true).open(own.identity().certificate).unwrap();
+        certificate.set_modified(UNIX_EPOCH).unwrap();
+        own.make().unwrap();
+        assert!(read() != key, "it was too old");
+    }
+
+    /// What an authority signed can be used with it.
+    #[test]
+    fn an_authority_signs_for_a_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+        let own = node(dir.path());
+        Keyring::open(Tls::mutual(own.certificate, own.key, dir.path().join(AUTHORITY))).unwrap();
+    }
+}

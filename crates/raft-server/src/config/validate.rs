@@ -1,0 +1,409 @@
+//! From flags to a checked [`Config`]: etcd's defaults and etcd's rules.
+//!
+//! All rules are checked, so that one start reports all problems. Read next: `config/table.rs` for
+//! the flags.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::addresses::{Addresses, ports, words};
+use super::auth::{TOKEN_SECONDS_MAX, users};
+use super::clients::{clients, time};
+use super::flag_table::flag;
+use super::logs::{log_format, log_level, log_outputs, log_rotation};
+use super::retention::{quota, retention};
+use super::tls;
+use super::url::Url;
+use super::{ClusterState, Config, ConfigError};
+use raft_runtime::{SnapshotCompression, SyncMode};
+
+use crate::config::go_flags::{Parsed, integer, switch};
+use crate::config::ids::MemberId;
+
+/// Fills in defaults, checks every rule, and gives the settings or all violations.
+pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
+    lower_to_limits(&mut parsed, warnings);
+    let name = parsed.text("name").unwrap_or("default").to_owned();
+    check_name(&name, &mut parsed.problems);
+    let data_dir = directory(&parsed, "data-dir");
+    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(format!("{name}.etcd")));
+
+    let addresses = Addresses::read(&mut parsed);
+    let initial_cluster = initial_cluster(&name, &addresses.advertise_peer, &mut parsed);
+    check_membership(&name, &addresses.advertise_peer, &initial_cluster, &mut parsed.problems);
+    let ports = ports(&mut parsed, &data_dir, &addresses, &initial_cluster);
+    warnings.extend(tls::warnings(&ports, &addresses.listen_peer));
+    let initial_cluster_token = parsed.text("initial-cluster-token").unwrap_or("etcd-cluster");
+    let initial_cluster_token = initial_cluster_token.to_owned();
+    let id = |urls: &[Url]| MemberId::of(urls, &initial_cluster_token);
+    let ids = initial_cluster.iter().map(|(name, urls)| (name.as_str(), id(urls))).collect();
+    let preferred_leaders = preferred_leaders(&mut parsed, &ids);
+    let (heartbeat_interval, election_timeout) = timing(&mut parsed);
+    let log_outputs = log_outputs(&mut parsed);
+
+    let config = Config {
+        wal_dir: directory(&parsed, "wal-dir"),
+        name,
+        data_dir,
+        listen_client_urls: addresses.listen_client,
+        listen_metrics_urls: addresses.listen_metrics,
+        advertise_client_urls: addresses.advertise_client,
+        listen_peer_urls: addresses.listen_peer,
+        initial_advertise_peer_urls: addresses.advertise_peer,
+        ports,
+        initial_cluster,
+        initial_cluster_token,
+        initial_cluster_state: cluster_state(&mut parsed),
+        heartbeat_interval,
+        election_timeout,
+        preferred_leaders,
+        snapshot_count: snapshot_count(&mut parsed),
+        snapshot_catchup_entries: parsed.number(
+            flag("snapshot-catchup-entries"),
+            5_000,
+            (0, SNAPSHOT_ENTRIES.1),
+        ),
+        retention: retention(&mut parsed, warnings),
+        quota: quota(&mut parsed),
+        snapshot_compression: snapshot_compression(&mut parsed),
+        max_request_bytes: max_request_bytes(&mut parsed, warnings),
+        max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
+        clients: clients(&mut parsed),
+        cors: allowed(&parsed, "cors"),
+        host_whitelist: allowed(&parsed, "host-whitelist"),
+        has_extensive_metrics: has_extensive_metrics(&mut parsed),
+        checks: checks(&mut parsed, warnings),
+        sync_mode: sync_mode(&mut parsed, warnings),
+        users: users(&mut parsed, warnings),
+        accept_data_loss: accept_data_loss(&parsed, warnings),
+        allows_downgrade: parsed.is_on("allow-downgrade"),
+        log_level: log_level(&mut parsed),
+        log_format: log_format(&mut parsed),
+        log_rotation: log_rotation(&mut parsed, &log_outputs),
+        log_outputs,
+        trace_one_in: parsed.number(flag("trace-one-in"), 0, (0, u64::MAX)),
+        warnings: warnings.clone(),
+    };
+    if parsed.problems.is_empty() {
+        Ok(config)
+    } else {
+        Err(ConfigError { violations: parsed.problems })
+    }
+}
+
+/// etcd takes any number for these flags, and operators write a huge one to mean no limit.
+fn lower_to_limits(parsed: &mut Parsed, warnings: &mut Vec<String>) {
+    for (name, max) in [
+        ("snapshot-count", SNAPSHOT_ENTRIES.1),
+        ("snapshot-catchup-entries", SNAPSHOT_ENTRIES.1),
+        ("max-request-bytes", REQUEST_BYTES.1),
+        ("max-txn-ops", TXN_OPS_MAX as u64),
+        ("auth-token-ttl", TOKEN_SECONDS_MAX),
+        ("self-signed-cert-validity", tls::VALIDITY_YEARS_MAX.into()),
+    ] {
+        let number = parsed.text(name).and_then(integer);
+        if let Some(number) = number.filter(|number| *number > max.into()) {
+            warnings.push(format!("--{name}={number} is above the limit; {max} is used"));
+            parsed.values.insert(name, max.to_string());
+        }
+    }
+}
+
+fn directory(parsed: &Parsed, name: &str) -> Option<PathBuf> {
+    parsed.text(name).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// Reads the count; zero is the default, as in etcd.
+fn snapshot_count(parsed: &mut Parsed) -> u64 {
+    let count = parsed.number(flag("snapshot-count"), 0, (0, SNAPSHOT_ENTRIES.1));
+    if count == 0 { 10_000 } else { count }
+}
+
+/// Reads a list of what is allowed; empty for anything, which etcd also writes as `*`.
+fn allowed(parsed: &Parsed, name: &str) -> Vec<String> {
+    let words: Vec<String> =
+        words(parsed.text(name).unwrap_or_default()).map(str::to_owned).collect();
+    if words.iter().any(|word| word == "*") { Vec::new() } else { words }
+}
+
+fn has_extensive_metrics(parsed: &mut Parsed) -> bool {
+    match parsed.text("metrics").unwrap_or_default() {
+        "" | "basic" => false,
+        "extensive" => true,
+        other => {
+            let problem = format!("--metrics {other:?} is invalid: expected basic or extensive");
+            parsed.problems.push(problem);
+            false
+        }
+    }
+}
+
+fn max_request_bytes(parsed: &mut Parsed, warnings: &mut Vec<String>) -> u64 {
+    let bytes = parsed.number(flag("max-request-bytes"), 1_572_864, REQUEST_BYTES);
+    if bytes > 10 << 20 {
+        let why = "is above the recommended 10485760: large requests delay small ones";
+        warnings.push(format!("--max-request-bytes={bytes} {why}"));
+    }
+    bytes
+}
+
+fn check_name(name: &str, problems: &mut Vec<String>) {
+    if name.is_empty() {
+        problems.push("--name is empty; write for example --name=n1".to_owned());
+    } else if name.contains([',', '=', '/']) || name.contains(char::is_whitespace) {
+        problems.push(format!(
+            "--name {name:?} is invalid: commas, equals signs, slashes and spaces are not allowed; \
+             write for example --name=n1"
+        ));
+    }
+}
+
+/// Reads `n1=url,n1=url,n2=url`. Without the flag the cluster is this member alone.
+fn initial_cluster(name: &str, own: &[Url], parsed: &mut Parsed) -> BTreeMap<String, Vec<Url>> {
+    let Some(text) = parsed.text("initial-cluster").map(str::to_owned) else {
+        return BTreeMap::from([(name.to_owned(), own.to_vec())]);
+    };
+    if words(&text).next().is_none() {
+        let problem = "--initial-cluster is empty; leave it out for a cluster of this member alone";
+        parsed.problems.push(problem.to_owned());
+    }
+    let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
+    let mut owner: BTreeMap<Url, String> = BTreeMap::new();
+    for part in words(&text) {
+        let Some((member, url)) = part.split_once('=').filter(|(member, _)| !member.is_empty())
+        else {
+            parsed.problems.push(format!(
+                "--initial-cluster: {part:?} is not name=url; write for example \
+                 --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380"
+            ));
+            continue;
+        };
+        match Url::parse(url) {
+            Ok(url) => {
+                if let Some(first) = owner.insert(url.clone(), member.to_owned()) {
+                    let whom = if first == member {
+                        format!("{member} twice")
+                    } else {
+                        format!("both {first} and {member}")
+                    };
+                    parsed.problems.push(format!(
+                        "--initial-cluster gives {url} to {whom}; each peer URL belongs to one \
+                         member, once"
+                    ));
+                } else {
+                    members.entry(member.to_owned()).or_default().push(url);
+                }
+            }
+            Err(problem) => {
+                parsed.problems.push(format!("--initial-cluster: {member}: {problem}"));
+            }
+        }
+    }
+    for urls in members.values_mut() {
+        urls.sort();
+    }
+    members
+}
+
+fn check_membership(
+    name: &str,
+    own: &[Url],
+    members: &BTreeMap<String, Vec<Url>>,
+    problems: &mut Vec<String>,
+) {
+    // A member list that could not be read at all already has its own sentence.
+    if members.is_empty() || own.is_empty() {
+        return;
+    }
+    let Some(listed) = members.get(name) else {
+        let names: Vec<&str> = members.keys().map(String::as_str).collect();
+        problems.push(format!(
+            "--name {name} is not in --initial-cluster, which lists {}; add {name}={} to it or \
+             correct --name",
+            names.join(", "),
+            own[0]
+        ));
+        return;
+    };
+    if listed.as_slice() != own {
+        problems.push(format!(
+            "--initial-cluster gives {name} the peer URLs {}, but --initial-advertise-peer-urls \
+             are {}; both must be equal",
+            listed_urls(listed),
+            listed_urls(own)
+        ));
+    }
+}
+
+fn listed_urls(urls: &[Url]) -> String {
+    urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn cluster_state(parsed: &mut Parsed) -> ClusterState {
+    match parsed.text("initial-cluster-state").unwrap_or("new") {
+        "" | "new" => ClusterState::New,
+        "auto" => ClusterState::Auto,
+        "existing" => ClusterState::Existing,
+        other => {
+            let problem = format!(
+                "--initial-cluster-state {other:?} is invalid: expected new, to bootstrap a \
+                 cluster, auto, to bootstrap it only if all of its members are empty, or \
+                 existing, to join one"
+            );
+            parsed.problems.push(problem);
+            ClusterState::New
+        }
+    }
+}
+
+/// Reads `n1,8e9e05c52164694d`: names of --initial-cluster, and ids as they are shown.
+fn preferred_leaders(parsed: &mut Parsed, known: &BTreeMap<&str, MemberId>) -> Vec<MemberId> {
+    let text = parsed.text("preferred-leaders").unwrap_or_default().to_owned();
+    let mut preferred = Vec::new();
+    for word in words(&text) {
+        let id = known.get(word).copied();
+        let id = id.or_else(|| u64::from_str_radix(word, 16).ok().map(MemberId::from));
+        match id.filter(|id| id.get() != 0) {
+            Some(id) if preferred.contains(&id) => {
+                parsed.problems.push(format!("--preferred-leaders names {word} twice"));
+            }
+            Some(id) => preferred.push(id),
+            None => parsed.problems.push(format!(
+                "--preferred-leaders: {word:?} is neither a name in --initial-cluster nor an id; \
+                 write for example --preferred-leaders=n1,8e9e05c52164694d"
+            )),
+        }
+    }
+    preferred
+}
+
+fn timing(parsed: &mut Parsed) -> (Duration, Duration) {
+    let heartbeat = parsed.number(flag("heartbeat-interval"), 100_u64, (1, ELECTION_MS_MAX));
+    let election = parsed.number(flag("election-timeout"), 1000_u64, (1, u64::from(u32::MAX)));
+    if election < 5 * heartbeat {
+        parsed.problems.push(format!(
+            "--election-timeout {election} ms is less than five times --heartbeat-interval \
+             {heartbeat} ms, so that a few late heartbeats would start an election; write at least \
+             --election-timeout={}",
+            5 * heartbeat
+        ));
+    }
+    if election > ELECTION_MS_MAX {
+        parsed.problems.push(format!(
+            "--election-timeout {election} ms is above 50 s, the time that the cluster would be \
+             without a leader; write at most --election-timeout={ELECTION_MS_MAX}"
+        ));
+    }
+    (Duration::from_millis(heartbeat), Duration::from_millis(election))
+}
+
+fn snapshot_compression(parsed: &mut Parsed) -> SnapshotCompression {
+    match parsed.text("snapshot-compression") {
+        None | Some("none") => SnapshotCompression::None,
+        Some("zstd") => SnapshotCompression::Zstd,
+        Some(other) => {
+            let problem =
+                format!("--snapshot-compression {other:?} is invalid: expected none or zstd");
+            parsed.problems.push(problem);
+            SnapshotCompression::None
+        }
+    }
+}
+
+fn accept_data_loss(parsed: &Parsed, warnings: &mut Vec<String>) -> bool {
+    let is_on = parsed.is_on("accept-data-loss");
+    if is_on {
+        warnings.push("--accept-data-loss is meant for one start; remove it afterwards".to_owned());
+    }
+    is_on
+}
+
+/// What an acknowledged write survives; anything but the default leaves a warning.
+fn sync_mode(parsed: &mut Parsed, warnings: &mut Vec<String>) -> SyncMode {
+    let unsafe_switch = parsed.is_on("unsafe-no-fsync");
+    let mode = match parsed.text("sync-mode") {
+        None if unsafe_switch => SyncMode::None,
+        None | Some("full") => SyncMode::Full,
+        Some("normal") => SyncMode::Normal,
+        Some("none") => SyncMode::None,
+        Some(other) => {
+            let problem =
+                format!("--sync-mode {other:?} is invalid: expected full, normal or none");
+            parsed.problems.push(problem);
+            SyncMode::Full
+        }
+    };
+    if unsafe_switch && mode != SyncMode::None {
+        let problem = "--unsafe-no-fsync and --sync-mode contradict each other; leave out one";
+        parsed.problems.push(problem.to_owned());
+    }
+    if mode != SyncMode::Full {
+        warnings.push(format!(
+            "--sync-mode={}: a power failure may lose acknowledged writes; this member then has to \
+             be readmitted",
+            mode.name()
+        ));
+    }
+    mode
+}
+
+/// As etcd: a longer timeout would keep a cluster without leader for too long.
+const ELECTION_MS_MAX: u64 = 50_000;
+
+/// More operations do not fit into a request of a usual size.
+const TXN_OPS_MAX: usize = 1 << 20;
+
+/// From a request that can hold anything to the largest message a member should have in memory.
+const REQUEST_BYTES: (u64, u64) = (1024, 1 << 30);
+
+/// Fewer than this would make snapshots all the time; more than the upper end is never.
+const SNAPSHOT_ENTRIES: (u64, u64) = (1, 1 << 40);
+
+/// When the data of the members is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataChecks {
+    /// Once after the start. Default no.
+    pub at_start: bool,
+    /// Again and again. Default never.
+    pub interval: Option<Duration>,
+}
+
+/// Reads the flags. etcd compares at two occasions, on a timer and at compacted revisions, with a
+/// flag for each; here both are the same comparison, made as often as the more frequent one.
+fn checks(parsed: &mut Parsed, warnings: &mut Vec<String>) -> DataChecks {
+    let [initial, compact] = gates(parsed, warnings);
+    let initial = initial || parsed.is_on("initial-corrupt-check");
+    let compact = compact || parsed.is_on("compact-hash-check-enabled");
+    let on_timer =
+        time(parsed, "corrupt-check-time", Duration::ZERO).filter(|time| !time.is_zero());
+    let at_compactions = time(parsed, "compact-hash-check-time", COMPACT_TIME).filter(|_| compact);
+    let interval = on_timer.into_iter().chain(at_compactions).min();
+    DataChecks { at_start: initial, interval }
+}
+
+/// Reads the gates of etcd that turn comparisons on, and warns of others.
+fn gates(parsed: &mut Parsed, warnings: &mut Vec<String>) -> [bool; 2] {
+    let text = parsed.text("feature-gates").unwrap_or_default().to_owned();
+    let mut is_on = [false; 2];
+    for word in words(&text) {
+        let (name, value) = word.split_once('=').unwrap_or((word, ""));
+        let Some(value) = switch(value.trim()) else {
+            parsed.problems.push(format!(
+                "--feature-gates: {word:?} is invalid: expected a name with true or false, such as \
+                 {}",
+                flag("feature-gates").example
+            ));
+            continue;
+        };
+        match name.trim() {
+            "InitialCorruptCheck" => is_on[0] = value,
+            "CompactHashCheck" => is_on[1] = value,
+            _ => warnings.push(format!("--feature-gates: {word} has no effect")),
+        }
+    }
+    is_on
+}
+
+/// Time between two comparisons at compacted revisions, as etcd.
+const COMPACT_TIME: Duration = Duration::from_mins(1);

@@ -1,0 +1,13 @@
+//! The text of an error with its causes, for logs and terminals.
+
+/// An error with all its causes, but for those that its text has already.
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |error| error.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}

@@ -1,0 +1,258 @@
+//! The client ports: accepts connections and serves each, HTTP/1.1 or HTTP/2.
+//!
+//! Any host that reaches the port can connect and send anything, so there are limits on the number
+//! of connections, the time until a request, and its size. An honest client meets none of them.
+//!
+//! Read next: `connection_limiter.rs`, the limit of connections; `client_port.rs`, how a connection
+//! begins; `router.rs`, what becomes of a request.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use raft_api::tonic::body::Body;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::api::memory_budget::MemoryBudget;
+use crate::config::ClientConfig;
+use crate::frontend::connection_info::Client;
+use crate::frontend::connection_limiter::{ConnectionLimiter, ConnectionPermit};
+use crate::frontend::handshake::ClientPort;
+use crate::frontend::http2::Http2;
+use crate::frontend::listener::Listener;
+use crate::frontend::metered_io::MeteredStream;
+use crate::frontend::router::Router;
+use crate::frontend::worker_pool::WorkerPool;
+use crate::member::Member;
+use crate::shutdown::asked_to_stop;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::rejected_clients::{Refusal, Refusals};
+
+/// What all client ports of a member share. Clones are the same.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientListener {
+    config: ClientConfig,
+    router: Arc<Router>,
+    limiter: Arc<ConnectionLimiter>,
+    memory: Arc<MemoryBudget>,
+    refusals: Arc<Refusals>,
+    threads: Arc<WorkerPool>,
+}
+
+impl ClientListener {
+    /// Room for so many connections.
+    pub(crate) fn new(
+        member: &Arc<Member>,
+        refusals: Arc<Refusals>,
+        connections_max: usize,
+        threads: WorkerPool,
+    ) -> Self {
+        Self {
+            config: member.config.clients,
+            router: Arc::new(Router::new(Arc::clone(member), Arc::clone(&refusals))),
+            limiter: ConnectionLimiter::new(connections_max, Arc::clone(&member.metrics)),
+            memory: MemoryBudget::for_requests_of(member.config.max_request_bytes),
+            refusals,
+            threads: Arc::new(threads),
+        }
+    }
+
+    /// The same for ports that serve probes alone: they are answered also while clients have taken
+    /// all places.
+    pub(crate) fn for_probes(&self) -> Self {
+        // Counted apart, as they are no clients.
+        let limiter = ConnectionLimiter::new(PROBES_MAX, Arc::new(Metrics::new()));
+        Self { limiter, ..self.clone() }
+    }
+}
+
+/// Connections of probes and collectors of metrics.
+const PROBES_MAX: usize = 64;
+
+/// Accepts clients until asked to stop, then waits for their calls to end.
+pub(crate) async fn accept(
+    listener: Listener,
+    port: ClientPort,
+    clients: ClientListener,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let mut connections = tokio::task::JoinSet::new();
+    loop {
+        // Finished tasks are removed also while new connections keep coming, or they would pile up.
+        while connections.try_join_next().is_some() {}
+        let accepted = tokio::select! {
+            biased;
+            () = asked_to_stop(&mut stopped) => break,
+            accepted = listener.accept() => accepted,
+            Some(_) = connections.join_next() => continue,
+        };
+        match accepted {
+            Ok((stream, from)) => match clients.limiter.take(from.ip()) {
+                Ok(permit) => {
+                    let (thread, load) = clients.threads.least_loaded();
+                    let serving = clients.clone().serve(
+                        (stream, from),
+                        permit,
+                        port.clone(),
+                        stopped.clone(),
+                    );
+                    connections.spawn_on(
+                        async move {
+                            serving.await;
+                            drop(load);
+                        },
+                        thread,
+                    );
+                }
+                Err(refusal) => clients.refusals.record(refusal, Some(from), &refusal),
+            },
+            // The client left before it was let in.
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                // Mostly too many open files: others must close some first.
+                clients.refusals.record(Refusal::Accept, None, &error);
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    while connections.join_next().await.is_some() {}
+}
+
+/// The answer to a request in plaintext for a host that is not listed.
+fn misdirected() -> Response<Body> {
+    let text = "this host is not in --host-whitelist of the member; use a listed one, or https\n";
+    let mut answer = Response::new(Body::new(Full::from(text)));
+    *answer.status_mut() = StatusCode::MISDIRECTED_REQUEST;
+    answer
+}
+
+/// Time without a word from a client's machine until it is asked whether it is there.
+const ALIVE_TIME: Duration = Duration::from_mins(1);
+/// The same, until it is asked again.
+const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a failed accept.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// All headers of a request of HTTP/1.1. The largest that clients send are tokens.
+const HEADERS_BYTES_MAX: usize = 32 << 10;
+/// Time for the headers of a request of HTTP/1.1, and between two requests.
+const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
+/// Time for a request that crosses the farewell to a connection without any.
+const FAREWELL_TIME_MAX: Duration = Duration::from_secs(10);
+
+impl ClientListener {
+    /// Serves one connection until it ends, or has to.
+    async fn serve(
+        self,
+        (stream, from): (std::net::TcpStream, SocketAddr),
+        permit: ConnectionPermit,
+        port: ClientPort,
+        mut stopped: watch::Receiver<bool>,
+    ) {
+        // Answers are small, and a client waits for each.
+        let _ = stream.set_nodelay(true);
+        // A client that only listens may have vanished without closing its connection.
+        let alive = TcpKeepalive::new().with_time(ALIVE_TIME).with_interval(ALIVE_INTERVAL);
+        let _ = SockRef::from(&stream).set_tcp_keepalive(&alive);
+        let stream = match TcpStream::from_std(stream) {
+            Ok(stream) => stream,
+            Err(error) => return self.refusals.record(Refusal::Accept, Some(from), &error),
+        };
+        let (permit, metrics) = (Arc::new(permit), Arc::clone(&self.router.member.metrics));
+        let greeted = async {
+            let (stream, name) = port.open(stream, from).await?;
+            let mut stream = MeteredStream::new(stream, metrics, Arc::clone(&permit));
+            let speaks_http2 = stream.speaks_http2().await.ok()?;
+            Some((stream, name, speaks_http2))
+        };
+        let greeted = tokio::select! {
+            greeted = greeted => greeted,
+            () = asked_to_stop(&mut stopped) => None,
+            refusal = permit.evicted() => {
+                return self.refusals.record(refusal, Some(from), &refusal);
+            }
+        };
+        let Some((stream, name, speaks_http2)) = greeted else { return };
+        let budget = self.memory.open(permit.address_bytes());
+        let client = Client { from, name, permit, budget, scope: port.scope() };
+        if speaks_http2 {
+            let router = Arc::clone(&self.router);
+            let connection = Http2::new(stream, client.clone(), router, self.config);
+            return self.drive(connection, Http2::leave, &client, stopped).await;
+        }
+        let (router, client) = (&self.router, &client);
+        let service = service_fn(|request: Request<Incoming>| {
+            client.permit.mark_active();
+            let is_allowed =
+                port.trusts_hosts() || router.member.config.allows_host(request.headers());
+            async move {
+                Ok::<_, Infallible>(if is_allowed {
+                    router.answer_http1(request, client).await
+                } else {
+                    misdirected()
+                })
+            }
+        });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEADERS_TIME_MAX)
+            .max_buf_size(HEADERS_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades();
+        let leave = http1::UpgradeableConnection::graceful_shutdown;
+        self.drive(connection, leave, client, stopped).await;
+    }
+
+    /// Waits for the end of a connection, and brings it about when there is a reason.
+    async fn drive<C, E>(
+        &self,
+        connection: C,
+        leave: fn(Pin<&mut C>),
+        Client { from, permit, .. }: &Client,
+        mut stopped: watch::Receiver<bool>,
+    ) where
+        C: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let mut connection = std::pin::pin!(connection);
+        let served = tokio::select! {
+            // First, so that a request that is there was seen before the place is lost.
+            biased;
+            served = connection.as_mut() => served,
+            () = asked_to_stop(&mut stopped) => {
+                leave(connection.as_mut());
+                connection.await
+            }
+            refusal = permit.evicted() => {
+                self.refusals.record(refusal, Some(*from), &refusal);
+                // Others wait for the place. A request that has just arrived is answered first.
+                if refusal != Refusal::Unused && permit.is_new() {
+                    return;
+                }
+                // The first request may be on its way, which is answered then.
+                leave(connection.as_mut());
+                match timeout(FAREWELL_TIME_MAX, connection.as_mut()).await {
+                    Ok(served) => served,
+                    Err(_) if permit.is_new() => return,
+                    Err(_) => connection.await,
+                }
+            }
+        };
+        if let Err(error) = served {
+            tracing::debug!(%from, %error, "client connection closed");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! A client, as its requests see it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use http::Extensions;
+
+use crate::api::memory_budget::ConnectionBudget;
+use crate::config::ids::ClientName;
+use crate::frontend::connection_limiter::ConnectionPermit;
+use crate::frontend::handshake::Scope;
+use crate::frontend::probes::is_probe;
+
+/// The client of a connection. Clones are the same.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub(crate) from: SocketAddr,
+    /// The common name of its certificate.
+    pub(crate) name: Option<ClientName>,
+    pub(crate) permit: Arc<ConnectionPermit>,
+    /// The memory that its requests hold.
+    pub(crate) budget: Arc<ConnectionBudget>,
+    pub(crate) scope: Scope,
+}
+
+impl Client {
+    /// Whether its port serves this path.
+    pub(crate) fn is_served(&self, path: &str) -> bool {
+        self.scope == Scope::All || is_probe(path)
+    }
+
+    /// Passes the name in the client's certificate to the services, as an extension of the request.
+    pub(crate) fn extend(&self, extensions: &mut Extensions) {
+        if let Some(name) = &self.name {
+            extensions.insert(name.clone());
+        }
+    }
+}

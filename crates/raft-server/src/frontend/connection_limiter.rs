@@ -1,0 +1,278 @@
+//! Limits the number of client connections, and closes those without a request to make room.
+//!
+//! * A connection is a *newcomer* until its first request. At the limit, the oldest connection that
+//!   has made no request is closed. A client that opens connections and never finishes a handshake
+//!   so only loses its own: others make a request within milliseconds.
+//! * Clients at one address get seven of eight places at most, so that there are some for others.
+//!
+//! Read next: `clients.rs`, which acts on all this.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::rejected_clients::Refusal;
+
+/// All client connections of a member.
+#[derive(Debug)]
+pub struct ConnectionLimiter {
+    max: usize,
+    taken: Mutex<Connections>,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Debug, Default)]
+struct Connections {
+    count: usize,
+    by_address: BTreeMap<IpAddr, AddressUsage>,
+    /// By the order in which they came.
+    without_request: BTreeMap<u64, NewConnection>,
+    next: u64,
+}
+
+/// The connections from one address.
+#[derive(Debug, Default)]
+struct AddressUsage {
+    count: usize,
+    bytes: Arc<AtomicU64>,
+}
+
+#[derive(Debug)]
+struct NewConnection {
+    address: IpAddr,
+    leave: Arc<Notify>,
+}
+
+/// The permit of one connection. Dropping it releases the connection.
+#[derive(Debug)]
+pub struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
+    address: IpAddr,
+    address_bytes: Arc<AtomicU64>,
+    number: u64,
+    is_new: AtomicBool,
+    /// Bytes that the client sent, inside of TLS.
+    received_bytes: AtomicU64,
+    /// Rung when others need the place.
+    leave: Arc<Notify>,
+}
+
+impl ConnectionLimiter {
+    /// Allows `max` connections, and sets the metric of the limit.
+    pub fn new(max: usize, metrics: Arc<Metrics>) -> Arc<Self> {
+        metrics.client_connections_max.set_count(max as u64);
+        Arc::new(Self { max, taken: Mutex::default(), metrics })
+    }
+
+    /// Admits a connection from this address.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::Full`] or [`Refusal::Address`].
+    pub fn take(self: &Arc<Self>, from: IpAddr) -> Result<ConnectionPermit, Refusal> {
+        let address = neighbourhood(from);
+        let mut taken = self.taken();
+        let neighbours = taken.by_address.get(&address).map_or(0, |neighbours| neighbours.count);
+        let (neighbours_max, is_full) = (self.max - self.max / 8, taken.count >= self.max);
+        if is_full || neighbours >= neighbours_max {
+            let refusal = if is_full { Refusal::Full } else { Refusal::Address };
+            // A closed connection counts until its task ends, which is soon.
+            if taken.count.max(neighbours + self.max / 8) >= self.max + LEAVING_MAX {
+                return Err(refusal);
+            }
+            let mut new_connections = taken.without_request.iter();
+            let oldest = new_connections
+                .find(|(_, new_connection)| is_full || new_connection.address == address);
+            let oldest = *oldest.ok_or(refusal)?.0;
+            if let Some(new_connection) = taken.without_request.remove(&oldest) {
+                new_connection.leave.notify_one();
+            }
+        }
+        let (number, leave) = (taken.next, Arc::new(Notify::new()));
+        taken.next += 1;
+        taken.count += 1;
+        self.metrics.client_connections.set_count(taken.count as u64);
+        taken.without_request.insert(number, NewConnection { address, leave: Arc::clone(&leave) });
+        let neighbours = taken.by_address.entry(address).or_default();
+        neighbours.count += 1;
+        let address_bytes = Arc::clone(&neighbours.bytes);
+        drop(taken);
+        let (is_new, received_bytes) = (AtomicBool::new(true), AtomicU64::new(0));
+        let limiter = Arc::clone(self);
+        Ok(ConnectionPermit {
+            limiter,
+            address,
+            address_bytes,
+            number,
+            is_new,
+            received_bytes,
+            leave,
+        })
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Connections> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ConnectionPermit {
+    /// Memory held by the requests of all connections from this address.
+    pub fn address_bytes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.address_bytes)
+    }
+
+    /// Records that the client sent data.
+    pub fn count_received(&self, bytes: u64) {
+        self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether the connection has made no request yet.
+    pub fn is_new(&self) -> bool {
+        self.is_new.load(Ordering::Relaxed)
+    }
+
+    /// Records a request. After the first one, the connection is not closed in favour of others.
+    pub fn mark_active(&self) {
+        // Looked at first, because all but the first request end here.
+        if self.is_new() && self.is_new.swap(false, Ordering::Relaxed) {
+            self.limiter.taken().without_request.remove(&self.number);
+        }
+    }
+
+    /// Waits until the connection has to be closed, and returns the reason; never returns once it
+    /// has made a request in time.
+    pub async fn evicted(&self) -> Refusal {
+        let dawdled = async {
+            sleep(GREETING_TIME_MAX).await;
+            let has_spoken = self.received_bytes.load(Ordering::Relaxed) >= GREETING_BYTES;
+            if !has_spoken && self.is_new() {
+                return Refusal::Silent;
+            }
+            sleep(FIRST_REQUEST_TIME_MAX).await;
+            if self.is_new() {
+                return Refusal::Unused;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            refusal = dawdled => refusal,
+            () = self.leave.notified() => Refusal::Crowded,
+        }
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut taken = self.limiter.taken();
+        taken.count -= 1;
+        self.limiter.metrics.client_connections.set_count(taken.count as u64);
+        taken.without_request.remove(&self.number);
+        if let Some(neighbours) = taken.by_address.get_mut(&self.address) {
+            neighbours.count -= 1;
+            if neighbours.count == 0 {
+                taken.by_address.remove(&self.address);
+            }
+        }
+    }
+}
+
+/// The key by which addresses are counted: a host with an IPv6 address usually has all with the
+/// same first 64 bits.
+fn neighbourhood(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(own) => IpAddr::V6(Ipv6Addr::from_bits(own.to_bits() >> 64 << 64)),
+        own @ IpAddr::V4(_) => own,
+    }
+}
+
+/// Connections that were sent away and are not gone yet; some of the descriptors that the member
+/// keeps for itself.
+const LEAVING_MAX: usize = 32;
+
+/// Time limit for the first bytes of a plaintext connection.
+const GREETING_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// What HTTP/2 begins with: 24 bytes by which it is known, and settings, which may be none.
+const GREETING_BYTES: u64 = 24 + 9;
+
+/// Time from then to the first request. Clients connect ahead of time, and again at no cost.
+const FIRST_REQUEST_TIME_MAX: Duration = Duration::from_mins(2);
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn address(last: u8) -> IpAddr {
+        IpAddr::V4(Ipv4Addr::new(10, 0, 0, last))
+    }
+
+    fn limiter(max: usize) -> Arc<ConnectionLimiter> {
+        ConnectionLimiter::new(max, Arc::new(Metrics::new()))
+    }
+
+    /// At the limit, the oldest connection without a request is closed. If all have made one, new
+    /// connections are refused.
+    #[tokio::test]
+    async fn newcomers_make_room() {
+        let limiter = limiter(3);
+        let take = |last| limiter.take(address(last));
+        let (first, second, third) = (take(1).unwrap(), take(2).unwrap(), take(3).unwrap());
+        first.mark_active();
+        let fourth = take(4).unwrap();
+        assert_eq!(second.evicted().await, Refusal::Crowded);
+        drop(second);
+        third.mark_active();
+        fourth.mark_active();
+        assert_eq!(take(5).unwrap_err(), Refusal::Full);
+        drop(first);
+        take(5).unwrap();
+        assert_eq!(limiter.taken().count, 2);
+    }
+
+    /// One address gets seven of eight places, however it is written, and so does one network of
+    /// IPv6.
+    #[test]
+    fn one_address_leaves_some_for_others() {
+        for (from, same, other) in [
+            ("10.0.0.1", "::ffff:10.0.0.1", "10.0.0.2"),
+            ("2001:db8::1", "2001:db8::ffff:1", "2001:db8:0:1::1"),
+        ] {
+            let limiter = limiter(16);
+            let take = |text: &str| limiter.take(text.parse().unwrap());
+            let taken: Vec<ConnectionPermit> = (0..14).map(|_| take(from).unwrap()).collect();
+            taken[1..].iter().for_each(ConnectionPermit::mark_active);
+            let new_connection = take(same).unwrap();
+            new_connection.mark_active();
+            assert_eq!(take(same).unwrap_err(), Refusal::Address);
+            let stranger = take(other).unwrap();
+            let [own, others] = [&new_connection, &stranger].map(ConnectionPermit::address_bytes);
+            assert!(Arc::ptr_eq(&own, &taken[0].address_bytes) && !Arc::ptr_eq(&own, &others));
+            drop(stranger);
+            drop((taken, new_connection));
+            take(same).unwrap();
+            assert!(limiter.taken().by_address.is_empty(), "nothing is kept of who left");
+        }
+    }
+
+    /// A silent connection is closed soon, one that only sent a preface later, and one that has
+    /// made a request never.
+    #[tokio::test(start_paused = true)]
+    async fn time_runs_until_the_first_request() {
+        let limiter = limiter(8);
+        let permit = limiter.take(address(1)).unwrap();
+        permit.count_received(GREETING_BYTES - 1);
+        assert_eq!(permit.evicted().await, Refusal::Silent);
+        permit.count_received(1);
+        assert_eq!(permit.evicted().await, Refusal::Unused);
+        permit.mark_active();
+        tokio::time::timeout(Duration::from_hours(24), permit.evicted()).await.unwrap_err();
+    }
+}

@@ -1,0 +1,496 @@
+//! The API in JSON, for clients without gRPC: `curl -d '{"key": "Zm9v"}' …/v3/kv/range`.
+//!
+//! * A request becomes the message of a call, goes the way of all calls, and its answer becomes
+//!   JSON. So nothing is allowed here, refused or counted that is not elsewhere.
+//! * Names are those of the protocol, bytes are base64, 64-bit numbers are text; what has its
+//!   default value is left out. Unknown fields are ignored.
+//! * A streamed answer has one line for each message: `{"result":{…}}`, or `{"error":{…}}` at its
+//!   end.
+//! * A header `Grpc-Metadata-NAME` is the metadata NAME of the call, and `Grpc-Timeout` the time
+//!   until its answer.
+//!
+//! Read next: `grpc.rs`; `gateway/websocket.rs`.
+
+pub(crate) mod cors;
+mod counted_socket;
+mod websocket;
+
+use std::fmt::Display;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::header::{
+    ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, ORIGIN,
+};
+use http::request::Parts;
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions,
+};
+use raft_api::EtcdError;
+use raft_api::tonic::body::Body;
+use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use raft_api::tonic::codegen::tokio_stream::{self, StreamExt as _};
+use raft_api::tonic::{Code, Status};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::api::encoding::framing::{PREFIX_BYTES, framed, message_len, too_long};
+use crate::api::memory_budget::Reservation;
+use crate::frontend::connection_info::Client;
+use crate::frontend::grpc::{Services, deadline};
+use crate::member::HAS_LEADER;
+
+pub(crate) use self::websocket::{accept, is_websocket};
+
+/// Whether a path, be there a query behind it or not, is a method. `/v3beta/` is an old name.
+pub(crate) fn is_method(path: &str) -> bool {
+    method_at(path).is_some()
+}
+
+/// Whether the answer is a stream without an end.
+pub(crate) fn is_stream(path: &str) -> bool {
+    find(path).is_some_and(|(_, method)| method.is_server_streaming())
+}
+
+/// The longest request, where messages may have so many bytes: base64 is a third longer than what
+/// it stands for.
+pub(crate) const fn text_bytes_max(message_bytes_max: usize) -> usize {
+    message_bytes_max.saturating_mul(2)
+}
+
+fn method_at(path: &str) -> Option<&'static str> {
+    let path = path.split('?').next()?;
+    let rest = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))?;
+    ROUTES.iter().find(|(route, _)| *route == rest).map(|(_, method)| *method)
+}
+
+/// Answers a request for a method.
+pub(crate) async fn answer(
+    services: &Services,
+    (parts, body, reservation): (&Parts, Bytes, Arc<Reservation>),
+    client: &Client,
+) -> Response<Body> {
+    if parts.method != Method::POST {
+        let mut refusal = Response::new(Body::new(Full::from("Method Not Allowed\n")));
+        *refusal.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+        refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+        return refusal;
+    }
+    let Some((path, method)) = find(parts.uri.path()) else {
+        return refuse(&Status::not_found("Not Found"));
+    };
+    let messages = match read(&method, &body, services.member.config.message_bytes_max()) {
+        Ok(messages) => messages,
+        Err(status) => return refuse(&status),
+    };
+    drop(body);
+    let mut request = call(&path, &parts.headers);
+    identify(&mut request, &parts.headers, client);
+    request.extensions_mut().insert(Arc::clone(&reservation));
+    let needs_leader = request.headers().get(HAS_LEADER).is_some_and(|value| value == "true");
+    if needs_leader
+        && !method.is_client_streaming()
+        && let Err(status) = services.member.must_have_leader().await
+    {
+        return refuse(&status);
+    }
+    let answering = begin(services.call_with(request, messages, client.from), method, reservation);
+    let Some(limit) = parts.headers.get("grpc-timeout") else { return answering.await };
+    match deadline::read(limit.as_bytes()) {
+        Ok(limit) => {
+            let answer = timeout(limit, answering).await;
+            let exceeded = || refuse(&Status::deadline_exceeded("context deadline exceeded"));
+            answer.unwrap_or_else(|_| exceeded())
+        }
+        Err(status) => refuse(&Status::invalid_argument(status.message())),
+    }
+}
+
+/// Translates an answer; returns when it begins, or once it is complete if it is one message.
+async fn begin(
+    answering: impl Future<Output = Response<Body>>,
+    method: MethodDescriptor,
+    reservation: Arc<Reservation>,
+) -> Response<Body> {
+    let answer = answering.await;
+    let mut answers = Answers::of(answer, method, Arc::clone(&reservation));
+    if answers.method.is_server_streaming() {
+        return go_on(answers).await;
+    }
+    match answers.next().await {
+        Some(Ok(message)) => in_pieces(reservation.offer(message.into())),
+        Some(Err(status)) => refuse(&status),
+        None => refuse(&Status::internal("the call had no answer")),
+    }
+}
+
+/// An answer that leaves piece by piece. HTTP/1.1 would copy a whole one into its buffer, where the
+/// memory budget no longer counts it.
+fn in_pieces(message: Bytes) -> Response<Body> {
+    let len = message.len();
+    let pieces = (0..len)
+        .step_by(PIECE_BYTES)
+        .map(move |at| Ok::<_, Status>(Frame::data(message.slice(at..len.min(at + PIECE_BYTES)))));
+    let mut answer =
+        as_json(StatusCode::OK, Body::new(StreamBody::new(tokio_stream::iter(pieces))));
+    answer.headers_mut().insert(CONTENT_LENGTH, len.into());
+    answer
+}
+
+/// A call of a method, with the metadata that its client gave in headers.
+fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
+    let mut request = Request::new(Body::empty());
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = path.parse().expect("the path of a method is one");
+    let metadata = headers.iter().filter_map(|(name, value)| {
+        let name = name.as_str();
+        let given = name.strip_prefix("grpc-metadata-").filter(|name| !is_reserved(name));
+        let name = given.or_else(|| (name == AUTHORIZATION).then_some(name))?;
+        Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value.clone()))
+    });
+    request.headers_mut().extend(metadata);
+    let grpc = HeaderValue::from_static("application/grpc");
+    request.headers_mut().insert(CONTENT_TYPE, grpc);
+    request
+}
+
+/// Lets the certificate of the client name the user, unless a web page makes the call: a browser
+/// shows its certificate in the calls of every site.
+fn identify(request: &mut Request<Body>, headers: &HeaderMap, client: &Client) {
+    if !headers.contains_key(ORIGIN) {
+        client.extend(request.extensions_mut());
+    }
+}
+
+/// Whether a header belongs to gRPC and is no metadata.
+fn is_reserved(name: &str) -> bool {
+    name.starts_with("grpc-") || ["content-type", "te", "user-agent"].contains(&name)
+}
+
+fn find(path: &str) -> Option<(String, MethodDescriptor)> {
+    let name = method_at(path)?;
+    let (service, method) = name.split_once('/')?;
+    let service = POOL.get_service_by_name(service)?;
+    let method = service.methods().find(|known| known.name() == method)?;
+    Some((format!("/{name}"), method))
+}
+
+/// Reads one message, or several for a client stream. None at all is an empty one.
+fn read(method: &MethodDescriptor, body: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
+    let things = body.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
+    if things > THINGS_MAX {
+        return Err(EtcdError::TooManyOps.into());
+    }
+    let messages = translate_request(method, body);
+    let messages = messages.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    match message_len(&messages).filter(|len| *len > bytes_max) {
+        Some(len) => Err(too_long(len, bytes_max)),
+        None => Ok(messages),
+    }
+}
+
+fn translate_request(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, serde_json::Error> {
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
+    let mut messages = BytesMut::new();
+    let mut rest = serde_json::Deserializer::from_slice(body);
+    while messages.is_empty() || method.is_client_streaming() {
+        if rest.end().is_ok() {
+            if messages.is_empty() {
+                messages.extend_from_slice(&framed(&DynamicMessage::new(method.input())));
+            }
+            break;
+        }
+        let message =
+            DynamicMessage::deserialize_with_options(method.input(), &mut rest, &options)?;
+        messages.extend_from_slice(&framed(&message));
+    }
+    rest.end()?;
+    Ok(messages.freeze())
+}
+
+/// The messages of an answer, as JSON, and its status if that is an error.
+struct Answers {
+    body: Body,
+    came: BytesMut,
+    /// The status, once it is known.
+    status: Option<Status>,
+    method: MethodDescriptor,
+    /// Takes the memory of a long answer that is one message, which may be the whole store.
+    reservation: Option<Arc<Reservation>>,
+}
+
+impl Answers {
+    fn of(answer: Response<Body>, method: MethodDescriptor, reservation: Arc<Reservation>) -> Self {
+        let (parts, body) = answer.into_parts();
+        let reservation = (!method.is_server_streaming()).then_some(reservation);
+        Self { body, came: BytesMut::new(), status: failure(&parts.headers), method, reservation }
+    }
+
+    async fn next(&mut self) -> Option<Result<String, Status>> {
+        loop {
+            if let Some(len) = message_len(&self.came).filter(|len| *len >= LONG_BYTES)
+                && let Some(reservation) = self.reservation.take()
+            {
+                // The message and its JSON, which is a third longer, are in memory together.
+                reservation.grow_for_answer(len as u64 * 5 / 2).await;
+            }
+            if let Some(len) = message_len(&self.came)
+                && self.came.len() >= PREFIX_BYTES + len
+            {
+                self.came.advance(PREFIX_BYTES);
+                let (message, method) = (self.came.split_to(len).freeze(), self.method.clone());
+                if len < LONG_BYTES {
+                    return Some(translate(&method, message));
+                }
+                // Others are served by this thread, too.
+                let translated = spawn_blocking(move || translate(&method, message)).await;
+                return Some(translated.unwrap_or_else(|_| Err(EtcdError::Stopped.into())));
+            }
+            if let Some(status) = self.status.take() {
+                return Some(Err(status));
+            }
+            match self.body.frame().await?.map(Frame::into_data) {
+                Ok(Ok(data)) => self.came.extend_from_slice(&data),
+                Ok(Err(frame)) => {
+                    self.status = frame.into_trailers().ok().as_ref().and_then(failure);
+                }
+                Err(status) => self.status = Some(status),
+            }
+        }
+    }
+}
+
+/// Says a message of an answer in JSON.
+fn translate(method: &MethodDescriptor, message: Bytes) -> Result<String, Status> {
+    let internal = |error: &dyn Display| Status::internal(error.to_string());
+    let message =
+        DynamicMessage::decode(method.output(), message).map_err(|error| internal(&error))?;
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    let mut json = serde_json::Serializer::new(Vec::new());
+    message.serialize_with_options(&mut json, &options).map_err(|error| internal(&error))?;
+    String::from_utf8(json.into_inner()).map_err(|error| internal(&error))
+}
+
+/// The status in headers or trailers, unless it is a success.
+fn failure(headers: &HeaderMap) -> Option<Status> {
+    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
+}
+
+/// Translates a streamed answer message by message. One that begins with an error has its code.
+async fn go_on(mut answers: Answers) -> Response<Body> {
+    let mut next = answers.next().await;
+    if let Some(Err(status)) = next {
+        let code = status_code(status.code());
+        return as_json(code, Body::new(Full::from(describe_next(Err(status)))));
+    }
+    let (lines, waiting) = mpsc::channel(LINES_MAX);
+    tokio::spawn(async move {
+        while let Some(answer) = next {
+            let line = describe_next(answer) + "\n";
+            if lines.send(Bytes::from(line)).await.is_err() {
+                return;
+            }
+            next = tokio::select! {
+                next = answers.next() => next,
+                () = lines.closed() => return,
+            };
+        }
+    });
+    let lines = ReceiverStream::new(waiting).map(|line| Ok::<_, Status>(Frame::data(line)));
+    as_json(StatusCode::OK, Body::new(StreamBody::new(lines)))
+}
+
+/// Says an error.
+pub(crate) fn refuse(status: &Status) -> Response<Body> {
+    as_json(status_code(status.code()), Body::new(Full::from(describe(status))))
+}
+
+/// An error in the JSON of etcd 3.5. Later ones leave `error` out, and clients miss it.
+fn describe(status: &Status) -> String {
+    let (code, message) = (i32::from(status.code()), json!(status.message()));
+    format!("{{\"error\":{message},\"code\":{code},\"message\":{message}}}")
+}
+
+/// A message of an answer that goes on, or the error at its end.
+fn describe_next(answer: Result<String, Status>) -> String {
+    match answer {
+        Ok(message) => format!("{{\"result\":{message}}}"),
+        Err(status) => format!("{{\"error\":{}}}", describe_end(&status)),
+    }
+}
+
+/// An error of a streamed answer, with the code under its names in etcd 3.6 and 3.5.
+fn describe_end(status: &Status) -> String {
+    let (code, message) = (i32::from(status.code()), json!(status.message()));
+    let http = status_code(status.code()).as_u16();
+    format!("{{\"code\":{code},\"grpc_code\":{code},\"http_code\":{http},\"message\":{message}}}")
+}
+
+fn as_json(code: StatusCode, body: Body) -> Response<Body> {
+    let mut answer = Response::new(body);
+    *answer.status_mut() = code;
+    let json = HeaderValue::from_static("application/json");
+    answer.headers_mut().insert(CONTENT_TYPE, json);
+    answer
+}
+
+/// What HTTP calls a code of gRPC.
+fn status_code(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// All messages of the protocol.
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    let pool = DescriptorPool::decode(raft_api::FILE_DESCRIPTOR_SET);
+    pool.expect("the description of the protocol is made with the crate")
+});
+
+/// Time for a request over HTTP/1.1, and for a message over a web socket.
+pub(crate) const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
+
+/// A request has at most so many things in it: each is much larger in memory than in JSON.
+const THINGS_MAX: usize = 50_000;
+
+/// To translate a longer message takes milliseconds.
+const LONG_BYTES: usize = 256 << 10;
+
+/// A piece of a long answer.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// Lines that wait for the client to take them.
+const LINES_MAX: usize = 4;
+
+/// The methods behind `/v3/`, as etcd has them.
+pub const ROUTES: &[(&str, &str)] = &[
+    ("kv/range", "etcdserverpb.KV/Range"),
+    ("kv/put", "etcdserverpb.KV/Put"),
+    ("kv/deleterange", "etcdserverpb.KV/DeleteRange"),
+    ("kv/txn", "etcdserverpb.KV/Txn"),
+    ("kv/compaction", "etcdserverpb.KV/Compact"),
+    ("watch", "etcdserverpb.Watch/Watch"),
+    ("lease/grant", "etcdserverpb.Lease/LeaseGrant"),
+    ("lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
+    ("kv/lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
+    ("lease/keepalive", "etcdserverpb.Lease/LeaseKeepAlive"),
+    ("lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
+    ("kv/lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
+    ("lease/leases", "etcdserverpb.Lease/LeaseLeases"),
+    ("kv/lease/leases", "etcdserverpb.Lease/LeaseLeases"),
+    ("cluster/member/add", "etcdserverpb.Cluster/MemberAdd"),
+    ("cluster/member/remove", "etcdserverpb.Cluster/MemberRemove"),
+    ("cluster/member/update", "etcdserverpb.Cluster/MemberUpdate"),
+    ("cluster/member/list", "etcdserverpb.Cluster/MemberList"),
+    ("cluster/member/promote", "etcdserverpb.Cluster/MemberPromote"),
+    ("maintenance/alarm", "etcdserverpb.Maintenance/Alarm"),
+    ("maintenance/status", "etcdserverpb.Maintenance/Status"),
+    ("maintenance/defragment", "etcdserverpb.Maintenance/Defragment"),
+    ("maintenance/hash", "etcdserverpb.Maintenance/Hash"),
+    ("maintenance/hashkv", "etcdserverpb.Maintenance/HashKV"),
+    ("maintenance/snapshot", "etcdserverpb.Maintenance/Snapshot"),
+    ("maintenance/transfer-leadership", "etcdserverpb.Maintenance/MoveLeader"),
+    ("maintenance/downgrade", "etcdserverpb.Maintenance/Downgrade"),
+    ("auth/enable", "etcdserverpb.Auth/AuthEnable"),
+    ("auth/disable", "etcdserverpb.Auth/AuthDisable"),
+    ("auth/status", "etcdserverpb.Auth/AuthStatus"),
+    ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
+    ("auth/user/add", "etcdserverpb.Auth/UserAdd"),
+    ("auth/user/get", "etcdserverpb.Auth/UserGet"),
+    ("auth/user/list", "etcdserverpb.Auth/UserList"),
+    ("auth/user/delete", "etcdserverpb.Auth/UserDelete"),
+    ("auth/user/changepw", "etcdserverpb.Auth/UserChangePassword"),
+    ("auth/user/grant", "etcdserverpb.Auth/UserGrantRole"),
+    ("auth/user/revoke", "etcdserverpb.Auth/UserRevokeRole"),
+    ("auth/role/add", "etcdserverpb.Auth/RoleAdd"),
+    ("auth/role/get", "etcdserverpb.Auth/RoleGet"),
+    ("auth/role/list", "etcdserverpb.Auth/RoleList"),
+    ("auth/role/delete", "etcdserverpb.Auth/RoleDelete"),
+    ("auth/role/grant", "etcdserverpb.Auth/RoleGrantPermission"),
+    ("auth/role/revoke", "etcdserverpb.Auth/RoleRevokePermission"),
+    ("lock/lock", "v3lockpb.Lock/Lock"),
+    ("lock/unlock", "v3lockpb.Lock/Unlock"),
+    ("election/campaign", "v3electionpb.Election/Campaign"),
+    ("election/proclaim", "v3electionpb.Election/Proclaim"),
+    ("election/leader", "v3electionpb.Election/Leader"),
+    ("election/observe", "v3electionpb.Election/Observe"),
+    ("election/resign", "v3electionpb.Election/Resign"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn messages(path: &str, body: &str) -> Result<Vec<DynamicMessage>, String> {
+        let (_, method) = find(path).unwrap();
+        let mut bytes =
+            read(&method, body.as_bytes(), usize::MAX).map_err(|error| error.to_string())?;
+        let mut messages = Vec::new();
+        while let Some(len) = message_len(&bytes) {
+            bytes.advance(PREFIX_BYTES);
+            let message = DynamicMessage::decode(method.input(), bytes.split_to(len)).unwrap();
+            messages.push(message);
+        }
+        Ok(messages)
+    }
+
+    #[test]
+    fn every_route_leads_to_a_method() {
+        for (route, method) in ROUTES {
+            let (path, found) = find(&format!("/v3/{route}")).unwrap_or_else(|| panic!("{route}"));
+            assert_eq!(path, format!("/{method}"));
+            assert!(method.ends_with(found.name()) && is_method(&format!("/v3beta/{route}")));
+        }
+        assert!(
+            is_method("/v3/kv/txn?pretty") && is_stream("/v3/watch") && !is_stream("/v3/kv/txn")
+        );
+        assert!(!is_method("/v3/kv") && !is_method("/v3alpha/kv/put") && !is_method("/kv/put"));
+    }
+
+    /// Metadata comes with a prefix, and does not replace what gRPC itself says in headers.
+    #[test]
+    fn headers_with_a_prefix_are_metadata() {
+        let mut headers = HeaderMap::new();
+        for name in ["grpc-metadata-token", "authorization", "grpc-metadata-content-type", "x"] {
+            headers.insert(name, HeaderValue::from_static("given"));
+        }
+        let request = call("/etcdserverpb.KV/Range", &headers);
+        let value = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
+        assert_eq!([value("token"), value("authorization")], [Some(&b"given"[..]); 2]);
+        assert_eq!(value("content-type"), Some(&b"application/grpc"[..]));
+        assert_eq!(request.headers().len(), 3);
+    }
+
+    /// Both spellings of names, and numbers as numbers or text; what is unknown is ignored, and
+    /// nothing is an empty message.
+    #[test]
+    fn requests_are_read_as_clients_write_them() {
+        let one = |body| messages("/v3/kv/range", body).unwrap().remove(0);
+        let plain = one(r#"{"key": "Zm9v", "range_end": "Zm9w", "limit": 2}"#);
+        assert_eq!(plain, one(r#"{"key": "Zm9v", "rangeEnd": "Zm9w", "limit": "2", "new": []}"#));
+        assert_eq!(one(""), one("{}"));
+        assert!(messages("/v3/kv/range", "{} {}").unwrap_err().contains("trailing"));
+        assert!(messages("/v3/kv/range", r#"{"key": 1}"#).is_err());
+        let asked = r#"{"create_request": {"key": "Zm9v"}} {"progress_request": {}}"#;
+        assert_eq!(messages("/v3/watch", asked).unwrap().len(), 2);
+    }
+}

@@ -1,0 +1,227 @@
+//! Methods of the API over a web socket, for clients in browsers: many watches over one connection.
+//!
+//! Each message of the client is a message of the call in JSON, and each answer is a message of its
+//! own, as with the web socket proxy in etcd. When the client closes the socket, its call ends.
+//!
+//! Read next: `counted_socket.rs`, the limits.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::header::{
+    AUTHORIZATION, CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+    SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
+};
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use hyper::body::Incoming;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use prost_reflect::MethodDescriptor;
+use raft_api::tonic::Status;
+use raft_api::tonic::body::Body;
+use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use sha1::{Digest as _, Sha1};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use super::counted_socket::{Count, CountedSocket};
+use super::{
+    ARRIVAL_TIME_MAX, Answers, call, cors, describe, describe_next, find, identify, read, refuse,
+    text_bytes_max,
+};
+use crate::api::memory_budget::Reservation;
+use crate::frontend::connection_info::Client;
+use crate::frontend::grpc::Services;
+use crate::shutdown::asked_to_stop;
+
+type Socket = WebSocketStream<CountedSocket<TokioIo<Upgraded>>>;
+
+/// Whether a request asks for a web socket.
+pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
+    let upgrade = headers.get(UPGRADE).map(HeaderValue::as_bytes);
+    upgrade.is_some_and(|protocol| protocol.eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Answers a request for a web socket, and serves a call over it.
+pub(crate) fn accept(
+    services: &Arc<Services>,
+    mut request: Request<Incoming>,
+    reservation: Arc<Reservation>,
+    client: &Client,
+) -> Response<Body> {
+    let upgrade = hyper::upgrade::on(&mut request);
+    let (parts, _) = request.into_parts();
+    let mut headers = parts.headers;
+    let key = headers.get(SEC_WEBSOCKET_KEY).cloned();
+    let is_known = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
+    let (Some(key), true, Some((path, method))) = (key, is_known, find(parts.uri.path())) else {
+        let text = "a web socket needs the headers Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
+        return refuse(&Status::invalid_argument(text));
+    };
+    // A browser does not ask for permission before it opens a web socket.
+    if !cors::is_allowed(&services.member.config.cors, &headers) {
+        return refuse(&Status::permission_denied("the origin of this page is not in --cors"));
+    }
+    let token = token_in_protocol(&headers);
+    let mut answer = Response::new(Body::empty());
+    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    answer.headers_mut().insert(UPGRADE, HeaderValue::from_static("websocket"));
+    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    answer.headers_mut().insert(SEC_WEBSOCKET_ACCEPT, proof(&key));
+    if let Some(token) = token {
+        answer.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        headers.insert(AUTHORIZATION, token);
+    }
+    let mut request = call(&path, &headers);
+    identify(&mut request, &headers, client);
+    let (services, client) = (Arc::clone(services), client.clone());
+    tokio::spawn(async move {
+        // It fails if the client left before it had the answer.
+        if let Ok(upgraded) = upgrade.await {
+            serve(&services, upgraded, (request, method), (reservation, client)).await;
+        }
+    });
+    answer
+}
+
+/// Serves a call until it ends, the client closes the socket, or the member stops. The connection
+/// and what its request holds count until then.
+async fn serve(
+    services: &Services,
+    upgraded: Upgraded,
+    (mut request, method): (Request<Body>, MethodDescriptor),
+    (reservation, client): (Arc<Reservation>, Client),
+) {
+    let message_bytes_max = services.member.config.message_bytes_max();
+    let bytes_max = text_bytes_max(message_bytes_max);
+    let limits = WebSocketConfig::default()
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .max_message_size(Some(bytes_max))
+        .max_frame_size(Some(bytes_max));
+    let (upgraded, count) = CountedSocket::new(TokioIo::new(upgraded), Arc::clone(&reservation));
+    let socket = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits)).await;
+    let (answers, asked) = socket.split();
+    let (messages, mut body) = mpsc::channel::<Result<Bytes, Status>>(1);
+    request.extensions_mut().insert(Arc::clone(&reservation));
+    let answering = async {
+        let answer = if method.is_client_streaming() {
+            let body = ReceiverStream::new(body).map(|data| data.map(Frame::data));
+            services.call_for(request.map(|_| Body::new(StreamBody::new(body))), client.from).await
+        } else {
+            match timeout(ARRIVAL_TIME_MAX, body.recv()).await {
+                Ok(Some(Ok(message))) => services.call_with(request, message, client.from).await,
+                Ok(Some(Err(status))) => status.into_http(),
+                Ok(None) | Err(_) => return,
+            }
+        };
+        send(Answers::of(answer, method.clone(), reservation), &method, answers).await;
+    };
+    let mut stopping = services.member.stopping.subscribe();
+    tokio::select! {
+        () = answering => {}
+        () = receive((asked, &count), (&method, message_bytes_max), messages) => {}
+        () = asked_to_stop(&mut stopping) => {}
+    }
+}
+
+/// Passes on what the client says, until it closes the socket.
+async fn receive(
+    (mut asked, count): (SplitStream<Socket>, &Count),
+    (method, bytes_max): (&MethodDescriptor, usize),
+    messages: mpsc::Sender<Result<Bytes, Status>>,
+) {
+    let mut messages = Some(messages);
+    while let Some(Ok(message)) = asked.next().await {
+        if !message.is_text() && !message.is_binary() {
+            if message.is_ping() && !count.admits_ping() {
+                return;
+            }
+            count.end_control_frame(message.len());
+            continue;
+        }
+        count.end_message();
+        let Some(open) = &messages else { continue };
+        let message = read(method, &message.into_data(), bytes_max);
+        let is_last = message.is_err() || !method.is_client_streaming();
+        // Where nothing is taken any more the call is over, and its answer on the way.
+        if open.send(message).await.is_err() || is_last {
+            messages = None;
+        }
+    }
+}
+
+/// Sends the answers, and closes the socket after the last one.
+async fn send(
+    mut answers: Answers,
+    method: &MethodDescriptor,
+    mut client: SplitSink<Socket, Message>,
+) {
+    while let Some(answer) = answers.next().await {
+        let text = match answer {
+            Ok(message) if !method.is_server_streaming() => message,
+            Err(status) if !method.is_server_streaming() => describe(&status),
+            answer => describe_next(answer),
+        };
+        if client.send(Message::text(text)).await.is_err() {
+            return;
+        }
+    }
+    // It fails if the client closed it first.
+    _ = client.close().await;
+}
+
+/// Proves that the server understood the request (RFC 6455 section 4.2.2).
+fn proof(key: &HeaderValue) -> HeaderValue {
+    let digest = Sha1::new().chain_update(key).chain_update(GUID).finalize();
+    let text = BASE64_STANDARD.encode(digest);
+    HeaderValue::from_str(&text).expect("base64 is a value")
+}
+
+/// A token that a browser gives as protocols, `Bearer, TOKEN`, because it can give no headers.
+fn token_in_protocol(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
+    let token = protocols.strip_prefix("Bearer")?.trim_start().strip_prefix(',')?.trim();
+    HeaderValue::from_str(&format!("Bearer {token}")).ok()
+}
+
+/// Of the protocol.
+const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// Most messages are short, and an idle socket keeps this buffer.
+const READ_BUFFER_BYTES: usize = 4 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The example of RFC 6455.
+    #[test]
+    fn the_proof_is_that_of_the_rfc() {
+        let key = HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ==");
+        assert_eq!(proof(&key), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    }
+
+    #[test]
+    fn browsers_give_a_token_as_a_protocol() {
+        let token = |protocols| {
+            let headers = HeaderMap::from_iter([(
+                SEC_WEBSOCKET_PROTOCOL,
+                HeaderValue::from_static(protocols),
+            )]);
+            token_in_protocol(&headers)
+        };
+        for protocols in ["Bearer, abc.1", "Bearer,abc.1"] {
+            assert_eq!(token(protocols).unwrap(), "Bearer abc.1");
+        }
+        assert_eq!(token("chat"), None);
+    }
+}

@@ -1,0 +1,401 @@
+//! Calls of gRPC, each given to its service.
+//!
+//! * They are counted by method and code, under the names of Go's middleware.
+//! * While authentication is on, the caller of every call is identified before its service sees it.
+//! * Calls of the store go straight to it. All others, and whatever is unusual about one, take the
+//!   way through tonic, which knows all of gRPC.
+//!
+//! Read next: `grpc/store_call.rs`, `grpc/range_message.rs`, `grpc/credentials.rs`; `api/kv.rs`.
+
+pub(crate) mod compression;
+mod credentials;
+pub(crate) mod deadline;
+mod deep_txn;
+mod go_status;
+mod kv_fast_path;
+
+use std::future::ready;
+use std::mem;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::{Extensions, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body_util::Full;
+use raft_api::EtcdError;
+use raft_api::etcdserverpb::auth_server::AuthServer;
+use raft_api::etcdserverpb::cluster_server::ClusterServer;
+use raft_api::etcdserverpb::kv_server::KvServer;
+use raft_api::etcdserverpb::lease_server::LeaseServer;
+use raft_api::etcdserverpb::maintenance_server::MaintenanceServer;
+use raft_api::etcdserverpb::watch_server::WatchServer;
+use raft_api::health::health_server::HealthServer;
+use raft_api::membership::membership_server::MembershipServer;
+use raft_api::mirrorpb::mirror_server::MirrorServer;
+use raft_api::tonic::body::Body;
+use raft_api::tonic::{Code, Status};
+use raft_api::v3electionpb::election_server::ElectionServer;
+use raft_api::v3lockpb::lock_server::LockServer;
+use raft_http2::Head;
+use tower_service::Service as _;
+
+use self::go_status::speak_like_go;
+use self::kv_fast_path::StoreCall;
+use crate::api::encoding::GRPC_ENCODING;
+
+use crate::api::Api;
+use crate::api::encoding::{GRPC_STATUS, Reply};
+use crate::api::memory_budget::Reservation;
+use crate::auth::{ACCESS, audit};
+use crate::frontend::connection_info::Client;
+use crate::frontend::probes::not_found;
+use crate::member::Member;
+use crate::telemetry::metrics::MethodMetrics;
+
+/// The services of the API.
+#[derive(Debug)]
+pub(crate) struct Services {
+    pub(crate) member: Arc<Member>,
+    api: Arc<Api>,
+    kv: KvServer<Api>,
+    watch: WatchServer<Api>,
+    lease: LeaseServer<Api>,
+    cluster: ClusterServer<Api>,
+    maintenance: MaintenanceServer<Api>,
+    auth: AuthServer<Api>,
+    lock: LockServer<Api>,
+    election: ElectionServer<Api>,
+    health: HealthServer<Api>,
+    membership: MembershipServer<Api>,
+    mirror: MirrorServer<Api>,
+}
+
+/// A request over HTTP/2 that can be answered.
+pub(crate) struct IncomingRequest {
+    pub(crate) head: Head,
+    pub(crate) body: IncomingBody,
+    /// Why nothing is done for it.
+    pub(crate) refusal: Option<Status>,
+    /// What it holds until its answer left.
+    pub(crate) reservation: Arc<Reservation>,
+}
+
+/// The body of a request.
+pub(crate) enum IncomingBody {
+    /// All of it, or as much as matters.
+    Complete(Bytes),
+    /// More comes while the request is answered.
+    Streaming(Body),
+}
+
+/// A reply on its way.
+pub(crate) type PendingReply = Pin<Box<dyn Future<Output = Reply> + Send>>;
+
+impl Services {
+    /// The services of a member.
+    pub(crate) fn new(member: &Arc<Member>) -> Self {
+        let (api, member) = (Arc::new(Api(Arc::clone(member))), Arc::clone(member));
+        let bytes_max = member.config.message_bytes_max();
+        macro_rules! service {
+            ($server:ident) => {
+                $server::from_arc(Arc::clone(&api)).max_decoding_message_size(bytes_max)
+            };
+        }
+        Self {
+            kv: service!(KvServer),
+            watch: service!(WatchServer),
+            lease: service!(LeaseServer),
+            cluster: service!(ClusterServer),
+            maintenance: service!(MaintenanceServer),
+            auth: service!(AuthServer),
+            lock: service!(LockServer),
+            election: service!(ElectionServer),
+            health: service!(HealthServer),
+            membership: service!(MembershipServer),
+            mirror: service!(MirrorServer),
+            api,
+            member,
+        }
+    }
+
+    /// Answers one call of this client, for as long as the client gives it time.
+    pub(crate) fn answer(
+        self: &Arc<Self>,
+        asked: IncomingRequest,
+        client: &Client,
+    ) -> PendingReply {
+        let method = self.begin(asked.head.path(), asked.head.field(API_VERSION));
+        let timer = method.as_ref().and_then(MethodMetrics::answer_timer);
+        let limit = asked.head.field("grpc-timeout").map(deadline::read).transpose();
+        let answering = match limit {
+            Ok(None) => self.answer_call(asked, client, method),
+            Ok(Some(limit)) => {
+                let answering = self.answer_call(asked, client, method.clone());
+                deadline::within(limit, answering, method)
+            }
+            Err(status) => answered(status.into_http(), method.as_deref()),
+        };
+        let Some(timer) = timer else { return answering };
+        Box::pin(async move {
+            let _timer = timer;
+            answering.await
+        })
+    }
+
+    fn answer_call(
+        self: &Arc<Self>,
+        mut asked: IncomingRequest,
+        client: &Client,
+        method: Option<Arc<MethodMetrics>>,
+    ) -> PendingReply {
+        let is_gzip = match self.unpack(&mut asked) {
+            Ok(is_gzip) => is_gzip && compression::accepts_gzip(&asked.head),
+            Err(status) => return answered(status.into_http(), method.as_deref()),
+        };
+        if let (Some(method), IncomingBody::Complete(body)) = (&method, &asked.body)
+            && let Some(call) = StoreCall::read(asked.head.path(), body)
+        {
+            let gzip = is_gzip.then_some(asked.reservation);
+            return self.ask_store(call, (&asked.head, gzip), client, Arc::clone(method));
+        }
+        let body = match asked.body {
+            IncomingBody::Complete(body) => Body::new(Full::from(body)),
+            IncomingBody::Streaming(body) => body,
+        };
+        let Some(mut request) = request(&asked.head, body, client) else {
+            return malformed(method.as_deref());
+        };
+        request.extensions_mut().insert(asked.reservation);
+        request.headers_mut().remove(GRPC_ENCODING);
+        let (services, from) = (Arc::clone(self), client.from);
+        Box::pin(async move {
+            let answer = services.go_on(method, request, from).await;
+            Reply::Http(if is_gzip { compression::compress_messages(answer) } else { answer })
+        })
+    }
+
+    /// Decompresses the message of a request that came whole. Returns whether it may have been
+    /// compressed, or why nothing is done for the request.
+    fn unpack(&self, asked: &mut IncomingRequest) -> Result<bool, Status> {
+        if let Some(status) = asked.refusal.take() {
+            return Err(status);
+        }
+        let is_gzip = compression::is_gzip(&asked.head)?;
+        if let IncomingBody::Complete(body) = &mut asked.body {
+            let bytes_max = self.member.config.message_bytes_max();
+            let packed_len = body.len();
+            *body = compression::decompressed(mem::take(body), is_gzip, bytes_max)?;
+            if body.len() > packed_len {
+                let more = (body.len() - packed_len) as u64;
+                asked.reservation.grow(more).map_err(|_| EtcdError::TooManyRequests)?;
+            }
+        }
+        Ok(is_gzip)
+    }
+
+    /// Answers a call that did not come as gRPC, while its messages arrive.
+    pub(crate) async fn call_for(
+        &self,
+        request: Request<Body>,
+        from: SocketAddr,
+    ) -> Response<Body> {
+        let method = self.begin(request.uri().path(), None);
+        let _timer = method.as_ref().and_then(MethodMetrics::answer_timer);
+        self.go_on(method, request, from).await
+    }
+
+    /// Answers a call that did not come as gRPC, with all of its messages. A long answer of the
+    /// store is encoded only when it is read.
+    pub(crate) async fn call_with(
+        &self,
+        request: Request<Body>,
+        messages: Bytes,
+        from: SocketAddr,
+    ) -> Response<Body> {
+        let path = request.uri().path();
+        let Some(Ok(call)) = StoreCall::read(path, &messages) else {
+            return self.call_for(request.map(|_| Body::new(Full::from(messages))), from).await;
+        };
+        let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };
+        let _timer = method.answer_timer();
+        match ask_store_for(Arc::clone(&self.api), call, (request, None), from, &method).await {
+            Reply::Message(message) => Response::new(Body::new(Full::from(message))),
+            Reply::Http(answer) => answer,
+        }
+    }
+
+    /// Counts that a call began.
+    fn begin(&self, path: &str, version: Option<&[u8]>) -> Option<Arc<MethodMetrics>> {
+        let metrics = &self.member.metrics;
+        let method = metrics.rpc.method(path).cloned()?;
+        metrics.client_requests.count(version, method.is_stream());
+        method.started.inc();
+        method.received.add(u64::from(!method.is_client_stream()));
+        Some(method)
+    }
+
+    async fn go_on(
+        &self,
+        method: Option<Arc<MethodMetrics>>,
+        mut request: Request<Body>,
+        from: SocketAddr,
+    ) -> Response<Body> {
+        let uri = request.uri().clone();
+        let mut answer = match credentials::check(&self.member, &mut request, from).await {
+            Ok(caller) => {
+                let answer = self.call(method.is_some(), request).await;
+                if let Some(caller) = &caller {
+                    audit::answered(caller, uri.path(), from, answer.headers());
+                }
+                answer
+            }
+            Err(status) => status.into_http(),
+        };
+        if answer.headers().contains_key(GRPC_STATUS) {
+            speak_like_go(answer.headers_mut());
+        }
+        count(method.as_deref(), &answer);
+        answer
+    }
+
+    /// Answers a call of the store.
+    fn ask_store(
+        &self,
+        call: Result<StoreCall, Status>,
+        (head, gzip): (&Head, Option<Arc<Reservation>>),
+        client: &Client,
+        method: Arc<MethodMetrics>,
+    ) -> PendingReply {
+        let call = match call {
+            Ok(call) => call,
+            Err(status) => return answered(status.into_http(), Some(&method)),
+        };
+        let api = Arc::clone(&self.api);
+        if !credentials::are_needed(&self.member) {
+            return Box::pin(async move {
+                reply(call.answer(api, Extensions::new(), gzip).await, &method)
+            });
+        }
+        let Some(request) = request(head, Body::empty(), client) else {
+            return malformed(Some(&method));
+        };
+        let from = client.from;
+        Box::pin(async move { ask_store_for(api, call, (request, gzip), from, &method).await })
+    }
+
+    /// Passes a call to its service. `is_known`: the API has such a method.
+    async fn call(&self, is_known: bool, request: Request<Body>) -> Response<Body> {
+        let path = request.uri().path();
+        let named = path.strip_prefix('/').unwrap_or(path).rsplit_once('/');
+        let Some((service, method)) = named else {
+            return Status::unimplemented(format!("malformed method name: {path:?}")).into_http();
+        };
+        if !is_known {
+            let text = if has_service(service) {
+                format!("unknown method {method} for service {service}")
+            } else {
+                format!("unknown service {service}")
+            };
+            return Status::unimplemented(text).into_http();
+        }
+        let Ok(answer) = match service {
+            "etcdserverpb.KV" => self.kv.clone().call(request).await,
+            "etcdserverpb.Watch" => self.watch.clone().call(request).await,
+            "etcdserverpb.Lease" => self.lease.clone().call(request).await,
+            "etcdserverpb.Cluster" => self.cluster.clone().call(request).await,
+            "etcdserverpb.Maintenance" => self.maintenance.clone().call(request).await,
+            "etcdserverpb.Auth" => self.auth.clone().call(request).await,
+            "v3lockpb.Lock" => self.lock.clone().call(request).await,
+            "v3electionpb.Election" => self.election.clone().call(request).await,
+            "grpc.health.v1.Health" => self.health.clone().call(request).await,
+            "raft.v1.Membership" => self.membership.clone().call(request).await,
+            "mirrorpb.Mirror" => self.mirror.clone().call(request).await,
+            _ => Ok(Status::internal(format!("{service} has rules and is not there")).into_http()),
+        };
+        answer
+    }
+}
+
+/// Answers a call of the store for the caller that the request names.
+async fn ask_store_for(
+    api: Arc<Api>,
+    call: StoreCall,
+    (mut request, gzip): (Request<Body>, Option<Arc<Reservation>>),
+    from: SocketAddr,
+    method: &MethodMetrics,
+) -> Reply {
+    let caller = match credentials::check(&api.0, &mut request, from).await {
+        Ok(caller) => caller,
+        Err(status) => return reply(Err(status), method),
+    };
+    let (parts, _) = request.into_parts();
+    let reply = reply(call.answer(api, parts.extensions, gzip).await, method);
+    if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
+        audit::answered(caller, parts.uri.path(), from, answer.headers());
+    }
+    reply
+}
+
+/// The header in which clients of etcd send the version of their API.
+const API_VERSION: &str = "client-api-version";
+
+/// The answer is known already.
+fn answered(answer: Response<Body>, method: Option<&MethodMetrics>) -> PendingReply {
+    count(method, &answer);
+    Box::pin(ready(Reply::Http(answer)))
+}
+
+pub(crate) fn malformed(method: Option<&MethodMetrics>) -> PendingReply {
+    let mut answer = Response::new(Body::empty());
+    *answer.status_mut() = StatusCode::BAD_REQUEST;
+    answered(answer, method)
+}
+
+/// Counts an answer that may be an error.
+fn count(method: Option<&MethodMetrics>, answer: &Response<Body>) {
+    let Some(method) = method else { return };
+    let code = answer.headers().get(GRPC_STATUS);
+    let code = code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
+    if code == Code::Ok {
+        if method.is_client_stream() {
+            // The service counts it (`Streamed`).
+            return;
+        }
+        method.sent.inc();
+    }
+    method.handled(code);
+}
+
+/// Counts what is sent for a call of the store.
+fn reply(answer: Result<Reply, Status>, method: &MethodMetrics) -> Reply {
+    match answer {
+        Ok(reply) => {
+            method.sent.inc();
+            method.handled(Code::Ok);
+            reply
+        }
+        Err(status) => {
+            method.handled(status.code());
+            Reply::Http(status.into_http())
+        }
+    }
+}
+
+/// The same request as others know it. `None` if it has no path, or none that is one.
+pub(crate) fn request(head: &Head, body: Body, client: &Client) -> Option<Request<Body>> {
+    let mut request = Request::builder().method(head.method()).uri(head.path());
+    for field in head.fields() {
+        let name = HeaderName::from_bytes(&field.name).ok()?;
+        request = request.header(name, HeaderValue::from_maybe_shared(field.value.clone()).ok()?);
+    }
+    let mut request = request.body(body).ok()?;
+    client.extend(request.extensions_mut());
+    Some(request)
+}
+
+/// Whether the API has a service of this name.
+fn has_service(service: &str) -> bool {
+    let mut methods = ACCESS.iter().filter_map(|(path, _)| path.strip_prefix('/')?.split_once('/'));
+    methods.any(|(known, _)| known == service)
+}

@@ -1,0 +1,165 @@
+//! gzip, the compression that Go's gRPC servers know.
+//!
+//! * Messages of a request are decompressed when they arrive, so that all limits count the bytes
+//!   that a service gets.
+//! * An answer is compressed if its request was, as Go's servers do it, and if the client accepts
+//!   that.
+
+use std::io::{Read as _, Write as _};
+use std::sync::Arc;
+use std::{iter, mem};
+
+use bytes::{Bytes, BytesMut};
+use flate2::Compression;
+use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
+use http::{HeaderValue, Response};
+use http_body_util::BodyExt as _;
+use raft_api::tonic::Status;
+use raft_api::tonic::body::Body;
+use raft_http2::Head;
+use tokio::task::spawn_blocking;
+
+use crate::api::encoding::GRPC_ENCODING;
+use crate::api::encoding::GRPC_STATUS;
+use crate::api::encoding::framing::{PREFIX_BYTES, message_len};
+use crate::api::encoding::response::Answer;
+use crate::api::memory_budget::Reservation;
+
+/// Whether the messages of a request may be compressed.
+///
+/// # Errors
+///
+/// A status for a compression that the server does not know.
+pub(crate) fn is_gzip(head: &Head) -> Result<bool, Status> {
+    match head.field(GRPC_ENCODING) {
+        None | Some(b"" | b"identity") => Ok(false),
+        Some(b"gzip") => Ok(true),
+        Some(other) => Err(Status::unimplemented(format!(
+            "grpc: Decompressor is not installed for grpc-encoding \"{}\"",
+            other.escape_ascii()
+        ))),
+    }
+}
+
+/// Whether the client takes compressed answers.
+pub(super) fn accepts_gzip(head: &Head) -> bool {
+    let accepted = head.field("grpc-accept-encoding").unwrap_or_default();
+    accepted.split(|byte| *byte == b',').any(|encoding| encoding.trim_ascii() == b"gzip")
+}
+
+/// A message behind its prefix, decompressed if it is compressed.
+///
+/// # Errors
+///
+/// The status of Go's gRPC, for a message that is longer than `bytes_max` too.
+pub(crate) fn decompressed(
+    message: Bytes,
+    is_gzip: bool,
+    bytes_max: usize,
+) -> Result<Bytes, Status> {
+    let is_whole = message_len(&message).is_some_and(|len| message.len() == PREFIX_BYTES + len);
+    // What is not one whole message is refused by tonic.
+    if !is_whole || message[0] == 0 {
+        return Ok(message);
+    }
+    if !is_gzip {
+        let text = "grpc: compressed flag set with identity or empty encoding";
+        return Err(Status::internal(text));
+    }
+    let mut plain = vec![0; PREFIX_BYTES];
+    // One byte more tells that it is too long.
+    let limit = bytes_max as u64 + 1;
+    let compressed = &message[PREFIX_BYTES..];
+    MultiGzDecoder::new(compressed).take(limit).read_to_end(&mut plain).map_err(|error| {
+        Status::internal(format!("grpc: failed to decompress the received message: {error}"))
+    })?;
+    let len = plain.len() - PREFIX_BYTES;
+    if len > bytes_max {
+        let text =
+            format!("grpc: received message after decompression larger than max {bytes_max}");
+        return Err(Status::resource_exhausted(text));
+    }
+    let len = u32::try_from(len).expect("a message is shorter than 4 GiB");
+    plain[1..PREFIX_BYTES].copy_from_slice(&len.to_be_bytes());
+    Ok(plain.into())
+}
+
+/// The same answer, compressed, if there is memory for it: a message is compressed whole, because
+/// its length comes first.
+pub(super) async fn compress(answer: Answer, reservation: Arc<Reservation>) -> Answer {
+    let plain = answer.clone();
+    let grow = move |bytes| reservation.grow(bytes).ok();
+    let compressed = spawn_blocking(move || compressed(answer.into_pieces(), grow)).await;
+    compressed.ok().flatten().map_or(plain, Answer::Compressed)
+}
+
+/// The same answer of another service, whose messages are compressed when they leave.
+pub(super) fn compress_messages(mut answer: Response<Body>) -> Response<Body> {
+    if answer.headers().contains_key(GRPC_STATUS) {
+        return answer;
+    }
+    answer.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    answer.map(|body| {
+        Body::new(body.map_frame(|frame| {
+            frame.map_data(|mut data| {
+                let mut packed = BytesMut::new();
+                while let Some(len) = message_len(&data) {
+                    let end = data.len().min(PREFIX_BYTES + len);
+                    let message = data.split_to(end);
+                    let compressed = compressed(iter::once(message.clone()), |_| Some(()));
+                    packed.extend_from_slice(&compressed.unwrap_or(message));
+                }
+                packed.freeze()
+            })
+        }))
+    })
+}
+
+/// A message in pieces, the first with its prefix, as one that is compressed. `None` if `grow`
+/// refuses the memory for it.
+fn compressed(
+    pieces: impl Iterator<Item = Bytes>,
+    grow: impl Fn(u64) -> Option<()>,
+) -> Option<Bytes> {
+    let mut gzip = GzEncoder::new(vec![1; PREFIX_BYTES], Compression::default());
+    let (mut prefix, mut held) = (PREFIX_BYTES, 0);
+    for piece in pieces {
+        gzip.write_all(&piece[mem::take(&mut prefix)..]).ok()?;
+        let len = gzip.get_ref().len();
+        grow((len - held) as u64)?;
+        held = len;
+    }
+    let mut compressed = gzip.finish().ok()?;
+    let len = u32::try_from(compressed.len() - PREFIX_BYTES).ok()?;
+    compressed[1..PREFIX_BYTES].copy_from_slice(&len.to_be_bytes());
+    Some(compressed.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_api::tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn messages_are_decompressed_up_to_the_limit() {
+        let plain = Bytes::from([&[0, 0, 0, 0, 100][..], &[7; 100]].concat());
+        let pieces = [plain.slice(..50), plain.slice(50..)];
+        let gzip = compressed(pieces.into_iter(), |_| Some(())).unwrap();
+        assert!(gzip[0] == 1 && gzip.len() < plain.len());
+        assert_eq!(decompressed(gzip.clone(), true, 100).unwrap(), plain);
+        assert_eq!(decompressed(plain.clone(), true, 100).unwrap(), plain);
+        let mut damaged = gzip.to_vec();
+        *damaged.last_mut().unwrap() += 1;
+        for (message, is_gzip, bytes_max, code) in [
+            (gzip.clone(), true, 99, Code::ResourceExhausted),
+            (gzip, false, 100, Code::Internal),
+            (damaged.into(), true, 100, Code::Internal),
+            (Bytes::from_static(b"\x01\0\0\0\x02no"), true, 100, Code::Internal),
+        ] {
+            let status = decompressed(message, is_gzip, bytes_max).unwrap_err();
+            assert_eq!(status.code(), code, "{status}");
+        }
+    }
+}

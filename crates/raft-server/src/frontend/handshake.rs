@@ -1,0 +1,99 @@
+//! Accepts a client's connection: the TLS handshake if the port uses TLS, and the name in the
+//! client's certificate.
+//!
+//! Each connection has its own task by now, so a slow handshake delays no other client.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_runtime::{Keyring, Socket, TlsError};
+use tokio::net::TcpStream;
+
+use crate::config::ids::ClientName;
+use crate::telemetry::rejected_clients::{Refusal, Refusals};
+
+/// What clients can request at a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The API, the console, metrics and probes.
+    All,
+    /// Metrics and probes alone.
+    Probes,
+}
+
+/// The settings of a client port. Clones share them.
+#[derive(Clone, Debug)]
+pub struct ClientPort {
+    /// `None` for plaintext.
+    keyring: Option<Arc<Keyring>>,
+    /// Whether certificates name users.
+    names_users: bool,
+    scope: Scope,
+    refusals: Arc<Refusals>,
+}
+
+impl ClientPort {
+    /// Creates a port, which uses TLS if there is a keyring.
+    pub fn new(
+        keyring: Option<Arc<Keyring>>,
+        names_users: bool,
+        scope: Scope,
+        refusals: Arc<Refusals>,
+    ) -> Self {
+        Self { keyring, names_users, scope, refusals }
+    }
+
+    /// What it serves.
+    pub fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// Whether a request may name any host, as etcd decides it: pages in browsers cannot reach a
+    /// port with TLS under a name of their own, and may see the metrics.
+    pub fn trusts_hosts(&self) -> bool {
+        self.keyring.is_some() || self.scope == Scope::Probes
+    }
+
+    /// Opens a connection. `None` if it failed, which was logged then.
+    pub async fn open(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+    ) -> Option<(Socket, Option<ClientName>)> {
+        let opened = match &self.keyring {
+            Some(keyring) => keyring.accept(stream, HANDSHAKE_TIME_MAX).await,
+            None => plaintext(stream).await,
+        };
+        match opened {
+            Ok(socket) => {
+                let name = self.names_users.then(|| socket.client_name()).flatten();
+                Some((socket, name.map(|name| ClientName(name.into()))))
+            }
+            Err(error) => {
+                self.report_failure(from, &error);
+                None
+            }
+        }
+    }
+
+    fn report_failure(&self, from: SocketAddr, error: &TlsError) {
+        // Balancers look whether the port is open, and hang up.
+        if matches!(error, TlsError::HungUp | TlsError::Io(_)) {
+            tracing::debug!(%from, %error, "client disconnected before its first request");
+        } else {
+            self.refusals.record(Refusal::Handshake, Some(from), error);
+        }
+    }
+}
+
+/// Lets plaintext through. Peeks at the first byte; the caller limits the time.
+async fn plaintext(stream: TcpStream) -> Result<Socket, TlsError> {
+    let mut first = [0];
+    stream.peek(&mut first).await.map_err(TlsError::Io)?;
+    // No method of HTTP begins with this byte, and every handshake of TLS does.
+    if first == [22] { Err(TlsError::Encrypted) } else { Ok(Socket::from(stream)) }
+}
+
+/// Time limit for the TLS handshake.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);

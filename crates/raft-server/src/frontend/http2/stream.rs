@@ -1,0 +1,162 @@
+//! One request and its answer: it arrives, it is answered, and the answer leaves.
+//!
+//! What a request holds in memory counts from its headers until the last of its answer left. Read
+//! next: `request_body.rs`, `messages.rs`, `response_body.rs`.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use raft_api::tonic::Status;
+use raft_api::tonic::body::Body;
+use raft_http2::{Connection, Head};
+
+use super::messages::{self, MessageDecoder, Refused};
+use super::request_body::RequestBody;
+use super::response_body::ResponseBody;
+use crate::api::memory_budget::Reservation;
+use crate::frontend::connection_info::Client;
+use crate::frontend::grpc::compression::is_gzip;
+use crate::frontend::grpc::{IncomingBody, IncomingRequest, PendingReply};
+use crate::frontend::router::Router;
+use crate::telemetry::rejected_clients::Refusal;
+
+/// A request until its answer has been sent.
+pub(super) struct Stream {
+    reservation: Arc<Reservation>,
+    waker: Waker,
+    stage: Stage,
+    /// Where the rest of a request goes that is answered while it comes.
+    source: Option<MessageDecoder>,
+    /// Whether it is a streaming call, in which the client has no time limit.
+    is_streaming: bool,
+    /// Whether it is among those that wait for room.
+    pub(super) is_blocked: bool,
+}
+
+enum Stage {
+    RequestBody(RequestBody),
+    PendingReply(PendingReply),
+    ResponseBody(ResponseBody),
+}
+
+/// The result of advancing a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// Its waker will be called.
+    Waits,
+    /// It sent a frame of data and has more.
+    HadTurn,
+    /// Its data has no room.
+    Blocked,
+    /// It is over.
+    Done,
+}
+
+/// The router, and the client that it answers.
+pub(super) type Sides<'a> = (&'a Arc<Router>, &'a Client);
+
+impl Stream {
+    /// Begins one for a request.
+    pub(super) fn begin(asked: Head, waker: Waker, (router, client): Sides<'_>) -> Self {
+        let reservation = client.budget.begin();
+        let refusal = reservation.is_refused().then(|| router.refuse_busy(client));
+        Self {
+            reservation,
+            waker,
+            stage: Stage::RequestBody(RequestBody::new(asked, refusal)),
+            source: None,
+            is_streaming: false,
+            is_blocked: false,
+        }
+    }
+
+    /// Whether the request is answered when all of it came. A gRPC client may wait for an error
+    /// before it sends a message.
+    pub(super) fn waits_for_body(&self, router: &Router) -> bool {
+        let Stage::RequestBody(request) = &self.stage else { return false };
+        let head = &request.head;
+        let is_plain = request.is_text && !router.is_stream(head);
+        request.refusal.is_none() && (is_plain || router.wants_body(head))
+    }
+
+    /// Takes a part of the body. Returns whether the request can be answered now.
+    pub(super) fn take(
+        &mut self,
+        data: &[u8],
+        is_complete: bool,
+        (router, client): Sides<'_>,
+    ) -> bool {
+        if let Some(source) = &mut self.source {
+            let bytes_max = router.member.config.message_bytes_max();
+            match source.take(data, bytes_max) {
+                Ok(()) if !is_complete => return false,
+                Ok(()) => source.end(),
+                Err(Refused::Busy) => source.fail(router.refuse_busy(client)),
+                Err(Refused::Invalid(status)) => source.fail(status),
+            }
+            self.source = None;
+            return false;
+        }
+        // A client may send the rest of its request after the answer.
+        let Stage::RequestBody(request) = &mut self.stage else { return false };
+        let taken = request.take(data, &self.reservation, router.member.config.message_bytes_max());
+        if taken.is_err() {
+            request.refusal = Some(router.refuse_busy(client));
+        }
+        taken.unwrap_or(true) || is_complete
+    }
+
+    /// Lets the server answer what came. `is_complete`: nothing more will.
+    pub(super) fn answer(&mut self, (router, client): Sides<'_>, is_complete: bool) {
+        let Stage::RequestBody(request) = &mut self.stage else { return };
+        let RequestBody { head, body, refusal, .. } = std::mem::take(request);
+        self.is_streaming = router.is_stream(&head);
+        let body = if is_complete || !self.is_streaming {
+            IncomingBody::Complete(body.into())
+        } else {
+            // An unknown compression is refused with the call.
+            let is_gzip = is_gzip(&head).unwrap_or_default();
+            let (source, inflow) = messages::open(Arc::clone(&self.reservation), is_gzip);
+            self.source = Some(source);
+            IncomingBody::Streaming(Body::new(inflow))
+        };
+        let asked =
+            IncomingRequest { head, body, refusal, reservation: Arc::clone(&self.reservation) };
+        self.stage = Stage::PendingReply(router.answer(asked, client));
+    }
+
+    /// Goes on as far as it can.
+    pub(super) fn advance(&mut self, stream: u32, connection: &mut Connection) -> Progress {
+        let mut context = Context::from_waker(&self.waker);
+        if let Stage::PendingReply(answering) = &mut self.stage {
+            let Poll::Ready(reply) = answering.as_mut().poll(&mut context) else {
+                return Progress::Waits;
+            };
+            let Some(response) = ResponseBody::begin(reply, stream, connection) else {
+                return Progress::Done;
+            };
+            self.stage = Stage::ResponseBody(response);
+        }
+        let Stage::ResponseBody(response) = &mut self.stage else { return Progress::Waits };
+        response.advance(stream, connection, &mut context)
+    }
+
+    /// Notes a look at it. Returns whether its request has to be answered as it is: too little
+    /// came.
+    pub(super) fn is_late(&mut self, (router, client): Sides<'_>) -> bool {
+        let Stage::RequestBody(request) = &mut self.stage else { return false };
+        let is_late = request.is_late();
+        if is_late {
+            router.refuse(Refusal::Late, client);
+            request.refusal = Some(Status::deadline_exceeded("the request did not arrive in time"));
+        }
+        is_late
+    }
+
+    /// Notes a look at it. Returns whether its client takes nothing of the answer.
+    pub(super) fn is_untaken(&mut self) -> bool {
+        let Stage::ResponseBody(response) = &mut self.stage else { return false };
+        // The service holds little memory until then.
+        response.is_untaken() && !self.is_streaming
+    }
+}

@@ -1,0 +1,103 @@
+//! A stream that counts its bytes (inside of TLS), and ends when the client stops reading.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use raft_http2::PREFACE;
+use raft_runtime::Socket;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+use crate::frontend::connection_limiter::ConnectionPermit;
+use crate::telemetry::metrics::Metrics;
+
+/// A client connection whose bytes are counted in the metrics.
+#[derive(Debug)]
+pub struct MeteredStream {
+    stream: Socket,
+    metrics: Arc<Metrics>,
+    permit: Arc<ConnectionPermit>,
+    /// What was read to find out what the client speaks, and is read again.
+    first: Vec<u8>,
+    /// Runs while nothing can be written.
+    deadline: Option<Pin<Box<Sleep>>>,
+}
+
+impl MeteredStream {
+    /// Counts the bytes of this connection.
+    pub fn new(stream: Socket, metrics: Arc<Metrics>, permit: Arc<ConnectionPermit>) -> Self {
+        Self { stream, metrics, permit, first: Vec::new(), deadline: None }
+    }
+
+    /// Waits for the first bytes: returns whether the client uses HTTP/2, else it is HTTP/1.1. A
+    /// client that agreed on HTTP/2 with TLS has to use it.
+    ///
+    /// # Errors
+    ///
+    /// The error of the connection, or `UnexpectedEof` if the client closed it.
+    pub async fn speaks_http2(&mut self) -> io::Result<bool> {
+        let mut first = Vec::with_capacity(PREFACE.len());
+        while PREFACE.starts_with(&first) && first.len() < PREFACE.len() {
+            if self.read_buf(&mut first).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        self.first = first;
+        Ok(self.first == PREFACE || self.stream.alpn_protocol() == Some(b"h2"))
+    }
+}
+
+/// Time limit for a client that reads nothing. A socket counts as writable only when a third of its
+/// buffer is free, which takes a slow line long.
+pub(crate) const TAKING_TIME_MAX: Duration = Duration::from_mins(5);
+
+impl AsyncRead for MeteredStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.first.is_empty() {
+            let len = self.first.len().min(buffer.remaining());
+            buffer.put_slice(&self.first[..len]);
+            self.first.drain(..len);
+            return Poll::Ready(Ok(()));
+        }
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        let bytes = (buffer.filled().len() - before) as u64;
+        self.metrics.client_received_bytes.add(bytes);
+        self.permit.count_received(bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for MeteredStream {
+    /// Counts what was written. Where nothing could be, the client has some time to take what is on
+    /// its way.
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(context, bytes) {
+            self.deadline = None;
+            self.metrics.client_sent_bytes.add(written.as_ref().map_or(0, |bytes| *bytes as u64));
+            return Poll::Ready(written);
+        }
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(TAKING_TIME_MAX)));
+        ready!(deadline.as_mut().poll(context));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

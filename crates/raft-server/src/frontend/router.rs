@@ -1,0 +1,253 @@
+//! One request of the client port: gRPC, JSON, a page of the console or an operations endpoint.
+//!
+//! gRPC is recognized by the content type, as in etcd, so one port serves all of them. Read next:
+//! `grpc.rs`; `gateway.rs` for JSON; `http.rs`, the operations endpoints.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::header::CONTENT_LENGTH;
+use http::request::Parts;
+use http::{Method, Request, Response};
+use http_body::Body as _;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use raft_api::EtcdError;
+use raft_api::tonic::Status;
+use raft_api::tonic::body::Body;
+use raft_http2::Head;
+use tokio::time::timeout;
+
+use crate::api::Api;
+use crate::api::encoding::Reply;
+use crate::api::encoding::framing::{is_grpc, too_long};
+use crate::api::memory_budget::Reservation;
+use crate::frontend::connection_info::Client;
+use crate::frontend::console::Console;
+use crate::frontend::gateway::{self, cors};
+use crate::frontend::grpc::{
+    IncomingBody, IncomingRequest, PendingReply, Services, malformed, request,
+};
+use crate::frontend::probes::{Operations, not_found, overloaded};
+use crate::member::{HAS_LEADER, Member};
+use crate::telemetry::rejected_clients::{Refusal, Refusals};
+
+/// Everything behind the client port.
+#[derive(Debug)]
+pub(crate) struct Router {
+    pub(crate) member: Arc<Member>,
+    services: Arc<Services>,
+    operations: Operations<Api>,
+    console: Console,
+    refusals: Arc<Refusals>,
+}
+
+/// A read without an answer returns its own error before the health check times out.
+const CHECK_MARGIN: Duration = Duration::from_secs(1);
+
+impl Router {
+    /// Answers requests for a member; refused ones are counted there.
+    pub(crate) fn new(member: Arc<Member>, refusals: Arc<Refusals>) -> Self {
+        let timeout = member.config.operation_timeout() + CHECK_MARGIN;
+        let (api, metrics) = (Api(Arc::clone(&member)), Arc::clone(&member.metrics));
+        Self {
+            services: Arc::new(Services::new(&member)),
+            operations: Operations::new(api, metrics, timeout),
+            console: Console::new(Arc::clone(&member)),
+            refusals,
+            member,
+        }
+    }
+
+    /// Tells that a client was refused something.
+    pub(crate) fn refuse(&self, refusal: Refusal, client: &Client) {
+        self.refusals.record(refusal, Some(client.from), &refusal);
+    }
+
+    /// The same, where a client holds too much; gives what it hears.
+    pub(crate) fn refuse_busy(&self, client: &Client) -> Status {
+        self.refuse(Refusal::Busy, client);
+        EtcdError::TooManyRequests.into()
+    }
+
+    /// Whether the answer depends on the whole body.
+    pub(crate) fn wants_body(&self, head: &Head) -> bool {
+        if !is_grpc(head.field("content-type")) {
+            return self.has_method(head.path());
+        }
+        self.member.metrics.rpc.method(head.path()).is_some() && !self.is_stream(head)
+    }
+
+    /// Whether it is a bidirectional stream.
+    pub(crate) fn is_stream(&self, head: &Head) -> bool {
+        let method = self.member.metrics.rpc.method(head.path());
+        method.is_some_and(|method| method.is_client_stream()) || gateway::is_stream(head.path())
+    }
+
+    /// Answers one request of this client.
+    pub(crate) fn answer(
+        self: &Arc<Self>,
+        asked: IncomingRequest,
+        client: &Client,
+    ) -> PendingReply {
+        if !client.is_served(asked.head.path()) {
+            return Box::pin(async { Reply::Http(not_found().map(Body::new)) });
+        }
+        if !is_grpc(asked.head.field("content-type")) {
+            return self.answer_plain(asked, client);
+        }
+        let needs_leader = asked.head.field(HAS_LEADER).is_some_and(|value| value == b"true");
+        // Streams end some time after the leader is lost.
+        if !needs_leader || self.member.leader() != 0 || self.is_stream(&asked.head) {
+            return self.services.answer(asked, client);
+        }
+        let (router, client) = (Arc::clone(self), client.clone());
+        Box::pin(async move {
+            let Err(status) = router.member.must_have_leader().await else {
+                return router.services.answer(asked, &client).await;
+            };
+            if let Some(method) = router.member.metrics.rpc.method(asked.head.path()) {
+                method.started.inc();
+                method.handled(status.code());
+            }
+            Reply::Http(status.into_http())
+        })
+    }
+
+    /// Answers a request that is not gRPC.
+    fn answer_plain(self: &Arc<Self>, asked: IncomingRequest, client: &Client) -> PendingReply {
+        let body = if let IncomingBody::Complete(body) = asked.body { body } else { Bytes::new() };
+        let Some(request) = request(&asked.head, Body::empty(), client) else {
+            return malformed(None);
+        };
+        let (router, client) = (Arc::clone(self), client.clone());
+        Box::pin(async move {
+            let (request, _) = request.into_parts();
+            let mut answer = if request.method == Method::OPTIONS {
+                Response::new(Body::empty())
+            } else if !router.has_method(request.uri.path()) {
+                let mut answer = router.operate(&request, &client, &asked.reservation).await;
+                let len = answer.body().size_hint().lower();
+                answer.headers_mut().insert(CONTENT_LENGTH, len.into());
+                answer.map(Body::new)
+            } else if let Some(status) = asked.refusal {
+                gateway::refuse(&status)
+            } else {
+                gateway::answer(&router.services, (&request, body, asked.reservation), &client)
+                    .await
+            };
+            let (origins, path) = (&router.member.config.cors, request.uri.path());
+            cors::allow(origins, path, &request.headers, answer.headers_mut());
+            let is_only_asked = request.method == Method::HEAD;
+            Reply::Http(answer.map(|body| if is_only_asked { Body::empty() } else { body }))
+        })
+    }
+
+    /// Answers a request over HTTP/1.1, which is never gRPC.
+    pub(crate) async fn answer_http1(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        client: &Client,
+    ) -> Response<Body> {
+        if !client.is_served(request.uri().path()) {
+            return not_found().map(Body::new);
+        }
+        let (headers, uri) = (request.headers().clone(), request.uri().clone());
+        let mut answer = if request.method() == Method::OPTIONS {
+            Response::new(Body::empty())
+        } else {
+            self.answer_served(request, client).await
+        };
+        cors::allow(&self.member.config.cors, uri.path(), &headers, answer.headers_mut());
+        answer
+    }
+
+    async fn answer_served(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        client: &Client,
+    ) -> Response<Body> {
+        let reservation = client.budget.begin();
+        if reservation.is_refused() {
+            self.refuse(Refusal::Busy, client);
+        }
+        let is_method = self.has_method(request.uri().path()) && !reservation.is_refused();
+        if is_method && gateway::is_websocket(request.headers()) {
+            return gateway::accept(&self.services, request, reservation, client);
+        }
+        // Keeps the reservation until the answer, if no service reads the body.
+        let (mut request, body) = request.into_parts();
+        if is_method {
+            let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
+            let Ok(body) =
+                timeout(gateway::ARRIVAL_TIME_MAX, take_body(body, &reservation, bytes_max)).await
+            else {
+                return gateway::refuse(&Status::deadline_exceeded("the request did not arrive"));
+            };
+            return match body {
+                // Keeps the reservation until the answer, even if the service drops it earlier.
+                Ok(body) => {
+                    let asked = (&request, body, Arc::clone(&reservation));
+                    gateway::answer(&self.services, asked, client).await
+                }
+                Err(Some(status)) => gateway::refuse(&status),
+                Err(None) => gateway::refuse(&self.refuse_busy(client)),
+            };
+        }
+        client.extend(&mut request.extensions);
+        let (parts, body) = self.operate(&request, client, &reservation).await.into_parts();
+        let Ok(body) = body.collect().await;
+        Response::from_parts(parts, Body::new(Full::from(reservation.offer(body.to_bytes()))))
+    }
+
+    /// Whether something is a method of the API in JSON, and there is that.
+    fn has_method(&self, path: &str) -> bool {
+        self.member.config.clients.has_gateway && gateway::is_method(path)
+    }
+
+    /// Answers a browser, a probe or a collector of metrics.
+    async fn operate(
+        &self,
+        request: &Parts,
+        client: &Client,
+        reservation: &Arc<Reservation>,
+    ) -> Response<Full<Bytes>> {
+        if reservation.is_refused() {
+            return overloaded();
+        }
+        if request.uri.path() == "/metrics" {
+            self.member.refresh_metrics();
+            let (metrics, memory) = (&self.member.metrics, client.budget.memory());
+            metrics.client_request_bytes.set_count(memory.used());
+            metrics.client_request_bytes_max.set_count(memory.max());
+        }
+        let answer = match self.console.answer(request, client.from).await {
+            Some(answer) => answer,
+            None => self.operations.answer(&request.method, &request.uri).await,
+        };
+        // Metrics are long, and not every client reads them to the end.
+        let len = answer.body().size_hint().lower();
+        if reservation.grow(len).is_ok() { answer } else { overloaded() }
+    }
+}
+
+/// Takes a whole body. Otherwise returns the error: a malformed request, or the memory limit.
+async fn take_body(
+    mut body: Incoming,
+    reservation: &Reservation,
+    bytes_max: usize,
+) -> Result<Bytes, Option<Status>> {
+    let mut all = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| Status::cancelled(error.to_string()))?;
+        // Trailers have no meaning here.
+        let Ok(data) = frame.into_data() else { continue };
+        reservation.grow(data.len() as u64).map_err(|_| None)?;
+        all.extend_from_slice(&data);
+        if all.len() > bytes_max {
+            return Err(Some(too_long(all.len(), bytes_max)));
+        }
+    }
+    Ok(all.freeze())
+}

@@ -1,0 +1,137 @@
+//! Alarms: what this member finds out about itself, and what clients raise.
+//!
+//! Those of clients are notes in the log (`../state_machine.rs`), so they are the same on all
+//! members and last until they are disarmed, as with etcd.
+
+use std::collections::BTreeSet;
+
+use raft_api::EtcdError;
+use raft_api::etcdserverpb::alarm_request::AlarmAction;
+use raft_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use raft_api::tonic::Status;
+
+use crate::auth::{Access, Caller};
+use crate::member::Member;
+use crate::member::freshness::Freshness;
+use crate::member::state_machine::note;
+use crate::store::proposer::{partly_applied, read_refused, write_refused};
+
+impl Member {
+    /// The alarms that clients raised, each with the member it was raised for; 0 for none.
+    fn raised_alarms(&self) -> Vec<(u64, AlarmType)> {
+        self.announced.notes().iter().filter_map(|note| read(note)).collect()
+    }
+
+    /// Whether clients raised an alarm for any member.
+    pub(crate) fn has_raised(&self, alarm: AlarmType) -> bool {
+        self.raised_alarms().iter().any(|(_, raised)| *raised == alarm)
+    }
+
+    /// All alarms: what this member finds out about itself, and what clients raised.
+    pub(crate) fn alarms(&self) -> BTreeSet<(u64, AlarmType)> {
+        let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
+        let own = [(lacks_space, AlarmType::Nospace), (self.corrupt.is_set(), AlarmType::Corrupt)];
+        let own = own.into_iter().filter(|(is_raised, _)| *is_raised);
+        let others = self.members_with_other_data().into_iter().map(|id| (id, AlarmType::Corrupt));
+        own.map(|(_, alarm)| (self.id(), alarm)).chain(others).chain(self.raised_alarms()).collect()
+    }
+
+    /// Lists, raises or disarms alarms; returns those that it was about.
+    pub(crate) async fn change_alarms(
+        &self,
+        action: AlarmAction,
+        request: AlarmRequest,
+        caller: Option<&Caller>,
+    ) -> Result<Vec<AlarmMember>, Status> {
+        let AlarmRequest { member_id, alarm, .. } = request;
+        let alarm = AlarmType::try_from(alarm)
+            .map_err(|_| Status::invalid_argument(format!("etcdserver: unknown alarm {alarm}")))?;
+        // Others may have raised one. Without a quorum this member tells what it knows.
+        let is_cut_off = |freshness| {
+            freshness == Freshness::CutOff
+                || freshness == Freshness::Electing && action == AlarmAction::Get
+        };
+        let has_quorum =
+            self.read_index_or(is_cut_off).await.map_err(|error| read_refused(&error))?;
+        let access = if action == AlarmAction::Get { Access::User } else { Access::Root };
+        self.users.must_still_have(access, caller)?;
+        let is_any = alarm == AlarmType::None;
+        let raised = self.raised_alarms();
+        let mut all = self.alarms();
+        all.retain(|(_, kind)| is_any || *kind == alarm);
+        let listed: BTreeSet<(u64, AlarmType)> = match action {
+            AlarmAction::Get => all,
+            AlarmAction::Activate if is_any => BTreeSet::new(),
+            AlarmAction::Activate => {
+                if raised.len() >= ALARMS_MAX {
+                    return Err(EtcdError::TooManyRequests.into());
+                }
+                if !has_quorum {
+                    return Err(EtcdError::NoLeader.into());
+                }
+                self.write_note(&text(member_id, alarm), true).await?;
+                BTreeSet::from([(member_id, alarm)])
+            }
+            AlarmAction::Deactivate => {
+                let is_all = is_any && member_id == 0;
+                let is_meant = |raised: &(u64, AlarmType)| is_all || *raised == (member_id, alarm);
+                let meant: Vec<_> = raised.iter().copied().filter(is_meant).collect();
+                if !has_quorum && !meant.is_empty() {
+                    return Err(EtcdError::NoLeader.into());
+                }
+                for (done, (member, alarm)) in meant.iter().enumerate() {
+                    let written = self.write_note(&text(*member, *alarm), false).await;
+                    written
+                        .map_err(|error| if done > 0 { partly_applied(error) } else { error })?;
+                }
+                if is_any || alarm == AlarmType::Nospace {
+                    self.quota.disarm();
+                }
+                // The alarm of another member says nothing about the data of this one.
+                let is_own = member_id == 0 || member_id == self.id();
+                if is_own && (is_any || alarm == AlarmType::Corrupt) {
+                    self.set_corrupt(false).await;
+                }
+                all.retain(|listed| is_meant(listed) || is_own && !raised.contains(listed));
+                all
+            }
+        };
+        let listed = listed.into_iter();
+        Ok(listed
+            .map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() })
+            .collect())
+    }
+
+    /// Writes a note about the cluster into the log, or removes it.
+    pub(crate) async fn write_note(&self, text: &str, valid: bool) -> Result<(), Status> {
+        let written = self.raft.propose(note(text, valid)).await;
+        written.map(drop).map_err(|error| write_refused(&error))
+    }
+}
+
+/// Alarms that clients raised at the same time. Every write looks at them.
+const ALARMS_MAX: usize = 100;
+
+/// An alarm as a note.
+fn text(member: u64, alarm: AlarmType) -> String {
+    format!("alarm {} {member:x}", alarm.as_str_name())
+}
+
+fn read(note: &str) -> Option<(u64, AlarmType)> {
+    let (alarm, member) = note.strip_prefix("alarm ")?.split_once(' ')?;
+    Some((u64::from_str_radix(member, 16).ok()?, AlarmType::from_str_name(alarm)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An alarm is the same after its way through the log; other notes are no alarms.
+    #[test]
+    fn an_alarm_is_a_note() {
+        for alarm in [(0, AlarmType::Nospace), (u64::MAX, AlarmType::Corrupt)] {
+            assert_eq!(read(&text(alarm.0, alarm.1)), Some(alarm));
+        }
+        assert_eq!(read("downgrade 3.5.0"), None);
+    }
+}

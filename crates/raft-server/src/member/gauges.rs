@@ -1,0 +1,180 @@
+//! What the node and the store know about themselves, copied into the metrics for each scrape.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use raft_api::etcdserverpb::AlarmType;
+use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
+
+use crate::config::CLUSTER_VERSION;
+use crate::member::Member;
+use crate::telemetry::metrics::Gauge;
+use crate::telemetry::metrics::Histogram;
+
+impl Member {
+    /// Brings the gauges up to date, before they are shown.
+    pub fn refresh_metrics(&self) {
+        let measured = self.raft.metrics();
+        let (status, network) = (measured.status(), measured.network());
+        let metrics = &self.metrics;
+        self.refresh_node(&status);
+        metrics.proposals_pending.set_count(measured.pending_proposals());
+        metrics.heartbeat_send_failures.raise_to(measured.late_heartbeats());
+        self.refresh_membership(&status.membership, &network);
+        self.refresh_disk(&measured.storage());
+        self.refresh_snapshots(&measured.snapshots());
+        self.refresh_network(&network);
+        self.refresh_store();
+        *metrics.node.lock().unwrap_or_else(PoisonError::into_inner) = measured.families();
+    }
+
+    fn refresh_node(&self, status: &Status) {
+        let metrics = &self.metrics;
+        metrics.has_leader.set_flag(status.leader.is_some());
+        metrics.is_leader.set_flag(status.role == RoleName::Leader);
+        metrics.is_learner.set_flag(status.role == RoleName::Learner);
+        let mut leaders = metrics.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        metrics.leader_changes.add(leaders.count_new(&self.raft.recent_events()));
+        drop(leaders);
+        metrics.proposals_committed.set_count(self.raft.commit_index().get());
+        metrics.proposals_applied.set_count(self.raft.applied_index().get());
+        metrics.proposals_failed.raise_to(status.counters.proposals_failed);
+        if status.leader.is_some() {
+            metrics.cluster_version.at(&[CLUSTER_VERSION]).set(1.0);
+        }
+        metrics.server_id.at(&[&hexadecimal(self.raft.id())]).set(1.0);
+    }
+
+    fn refresh_store(&self) {
+        let (metrics, store) = (&self.metrics, self.store.stats());
+        // As with etcd. Zero would be a quota that is always exceeded.
+        metrics.quota_bytes.set(-1.0);
+        self.config.quota.iter().for_each(|quota| metrics.quota_bytes.set_count(*quota));
+        self.refresh_alarms();
+        metrics.db_bytes.set_count(store.bytes);
+        metrics.db_in_use_bytes.set_count(store.bytes);
+        metrics.keys.set_count(store.keys);
+        metrics.pending_events.set_count(self.watchers.pending_events());
+        set_signed(&metrics.current_revision, store.revision);
+        metrics.auth_revision.set_count(self.store.auth().revision());
+        set_signed(&metrics.compact_revision, store.compacted_revision);
+    }
+
+    /// The series of etcd exist only while an alarm is raised, so an alert cannot tell them from a
+    /// wrong name. Those of raftd always exist.
+    fn refresh_alarms(&self) {
+        let alarms = self.alarms();
+        let labels = |(id, alarm): &(u64, AlarmType)| {
+            vec![format!("{id:x}"), alarm.as_str_name().to_owned()]
+        };
+        self.metrics.alarms.set_present(&alarms.iter().map(labels).collect());
+        for kind in [AlarmType::Nospace, AlarmType::Corrupt] {
+            let is_active = alarms.iter().any(|(_, alarm)| *alarm == kind);
+            self.metrics.alarm_active.at(&[kind.as_str_name()]).set_flag(is_active);
+        }
+    }
+
+    fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
+        let is_heard = |node: &NodeId| {
+            let peer = network.peers.get(node);
+            *node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected)
+        };
+        let metrics = &self.metrics;
+        metrics.members.set_count(membership.members().len() as u64);
+        metrics.voters.set_count(membership.voters().len() as u64);
+        metrics.learners.set_count(membership.learners().count() as u64);
+        metrics.is_joint.set_flag(membership.is_joint());
+        metrics.failures_tolerated.set_count(failures_tolerated(membership, is_heard));
+        let me = hexadecimal(self.raft.id());
+        let known = membership.members().keys();
+        let known = known.map(|node| vec![me.clone(), hexadecimal(*node)]).collect();
+        metrics.known_peers.set_present(&known);
+    }
+
+    fn refresh_disk(&self, storage: &StorageStats) {
+        let (metrics, sync, write) = (&self.metrics, storage.sync, storage.write);
+        metrics.wal_fsync_seconds.take_over(&sync.doubling, sync.total.as_secs_f64());
+        metrics.wal_write_seconds.take_over(&write.doubling, write.total.as_secs_f64());
+        metrics.wal_write_bytes.set_count(storage.bytes_written);
+    }
+
+    /// The latest of the snapshots since the last scrape stands for them.
+    fn refresh_snapshots(&self, snapshots: &SnapshotStats) {
+        let observe = |series: &Histogram, count, last| {
+            if let Some(took) = last
+                && count > series.count()
+            {
+                series.observe_duration(took);
+            }
+        };
+        let metrics = &self.metrics;
+        observe(&metrics.snapshot_save_seconds, snapshots.built, snapshots.last_build);
+        observe(&metrics.snapshot_receive_seconds, snapshots.received, snapshots.last_receive);
+    }
+
+    fn refresh_network(&self, network: &NetStats) {
+        let metrics = &self.metrics;
+        let me = hexadecimal(self.raft.id());
+        for (node, peer) in &network.peers {
+            let node = hexadecimal(*node);
+            metrics.peer_sent_bytes.at(&[&node]).raise_to(peer.sent.bytes);
+            metrics.peer_received_bytes.at(&[&node]).raise_to(peer.received.bytes);
+            let dropped = peer.dropped;
+            let lost = dropped.full + dropped.down + dropped.too_large + dropped.broken;
+            metrics.peer_sent_failures.at(&[&node]).raise_to(lost);
+            metrics.peer_received_failures.at(&[&node]).raise_to(peer.faults.total());
+            metrics.active_peers.at(&[&me, &node]).set_flag(peer.is_connected);
+            metrics.disconnected_peers.at(&[&me, &node]).raise_to(peer.breaks);
+            let trips = &peer.round_trips;
+            let series = metrics.peer_round_trip_seconds.at(&[&node]);
+            series.take_over(trips.buckets(), trips.total().as_secs_f64());
+        }
+    }
+}
+
+/// How many of the voters that are heard may fail, so that those left are a quorum, of both halves
+/// while the membership is joint.
+fn failures_tolerated(membership: &Membership, is_heard: impl Fn(&NodeId) -> bool) -> u64 {
+    let spare = |voters: &BTreeSet<NodeId>| {
+        let quorum = voters.len() / 2 + 1;
+        voters.iter().filter(|node| is_heard(node)).count().saturating_sub(quorum)
+    };
+    let halves = [membership.voters(), membership.outgoing()];
+    let spares = halves.into_iter().filter(|half| !half.is_empty()).map(spare);
+    spares.min().unwrap_or_default() as u64
+}
+
+fn hexadecimal(node: NodeId) -> String {
+    format!("{:x}", node.get())
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a gauge is a float; revisions stay far below 2^53")]
+fn set_signed(gauge: &Gauge, value: i64) {
+    gauge.set(value as f64);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    /// Three of three tolerate one failure, two of three none, and below a quorum it is none too.
+    #[test]
+    fn only_connected_voters_tolerate_failures() {
+        let members = |ids: &[u64]| {
+            let member = |id: &u64| (node(*id), raft_runtime::Member::default());
+            Membership::bootstrap(ids.iter().map(member).collect::<BTreeMap<_, _>>())
+        };
+        let three = members(&[1, 2, 3]);
+        for (heard, expected) in [(3, 1), (2, 0), (1, 0)] {
+            let is_heard = |node: &NodeId| node.get() <= heard;
+            assert_eq!(failures_tolerated(&three, is_heard), expected, "{heard} of 3");
+        }
+        assert_eq!(failures_tolerated(&members(&[1, 2, 3, 4, 5]), |_| true), 2);
+    }
+}

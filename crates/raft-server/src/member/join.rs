@@ -1,0 +1,441 @@
+//! Finds the ids of this member and its cluster before the node starts: from the disk, from the
+//! flags, or from the members of a running cluster.
+//!
+//! * A disk that has an identity keeps it, whatever the `--initial-…` flags say. Only the disk of
+//!   another member of the same cluster is refused.
+//! * The id of a running cluster cannot be computed from an `--initial-cluster` that has changed
+//!   since, so a joining member asks the running ones.
+//! * The id of a joining member is the one under which the running members look for it. Only if it
+//!   was not added yet, the flags give the id that it will get.
+//! * Only a member of a *new* cluster begins with a membership. A joining member waits to be added.
+//!
+//! Read next: `server.rs`, which starts the node.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_runtime::{
+    ClusterId, Identity, Membership, Protection, RefusalCode, Restored, probe, wanted_node_at_any,
+};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::config::ids::MemberId;
+use crate::config::{ClusterState, Config, Url};
+use crate::member::Member;
+use crate::member::transport;
+use crate::member::trouble;
+use crate::telemetry::systemd::notify;
+
+/// The ids of a member, and how a disk without a log is initialized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberIdentity {
+    /// This member.
+    pub member: MemberId,
+    /// The cluster it belongs to.
+    pub cluster: ClusterId,
+    /// Whether it creates the cluster together with the other members of `--initial-cluster`.
+    /// Otherwise it waits to be added.
+    pub is_founder: bool,
+}
+
+impl MemberIdentity {
+    /// The ids of a member whose data directory has some.
+    ///
+    /// The disk of another member gets the ids of the flags, and the node will refuse to start on
+    /// it.
+    pub fn of_disk(config: &Config, disk: Identity, restored: &Restored) -> Self {
+        let (own, founded) = (MemberId::from(disk.peer.node.get()), cluster(config));
+        let may_found = config.initial_cluster_state != ClusterState::Existing;
+        if may_found && is_of_another_member(config, own, restored) {
+            return Self { member: config.member_id(), cluster: founded, is_founder: true };
+        }
+        // A disk that was to join may not have heard of its membership yet. Starting with the
+        // membership of the flags would let this member vote before it was added.
+        let is_founder = may_found && disk.cluster == founded && own == config.member_id();
+        Self { member: own, cluster: disk.cluster, is_founder }
+    }
+
+    /// The ids of a member with an empty data directory: those of the flags, unless it joins.
+    ///
+    /// # Errors
+    ///
+    /// [`JoinError`]; nothing was written.
+    pub async fn of_empty_disk(config: &Config) -> Result<Self, JoinError> {
+        let first = Self { member: config.member_id(), cluster: cluster(config), is_founder: true };
+        if config.initial_cluster_state == ClusterState::Existing {
+            return Self::learned(config).await;
+        }
+        // A restored or recovered cluster has the id of the flags only for clients. Its members
+        // would refuse the questions of this one, which might then found the cluster again.
+        let (others, protection) = (other_addresses(config), &config.ports.peers);
+        let (found, _) =
+            timeout(PROBE_TIME_MAX, ask_all(&others, protection)).await.unwrap_or_default();
+        let successors =
+            found.values().map(|other| Self { cluster: other.cluster, is_founder: false, ..first });
+        let mut successors = successors
+            .filter(|it| it.cluster != first.cluster && it.cluster_id() == first.cluster_id());
+        Ok(successors.next().unwrap_or(first))
+    }
+
+    /// The ids of a new member of a running cluster.
+    ///
+    /// # Errors
+    ///
+    /// [`JoinError`]; nothing was written.
+    pub async fn learned(config: &Config) -> Result<Self, JoinError> {
+        // The running members may still have to be started.
+        let patience = (2 * LEARN_TIME_MAX).as_micros();
+        notify(&format!("EXTEND_TIMEOUT_USEC={patience}\nSTATUS=looking for the cluster to join"));
+        let (cluster, round) = learn_cluster(config).await?;
+        // A name server that was slow for this member is slow for those that dial it. They may have
+        // to wait for a lookup that began before the name existed, and then for their next one.
+        let member = learn_member(config, cluster, INVITATION_TIME_MAX + 2 * round).await;
+        Ok(Self { member, cluster, is_founder: false })
+    }
+
+    /// The cluster id as etcd's clients see it.
+    pub fn cluster_id(&self) -> u64 {
+        // Cluster ids of etcd have 64 bits; those of Raft have room for more.
+        u64::try_from(self.cluster.get() & u128::from(u64::MAX)).unwrap_or_default()
+    }
+}
+
+/// Whether the flags name this member as another one than the owner of the disk, within the cluster
+/// of that disk.
+fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -> bool {
+    let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
+    let newest = restored.memberships.last().or(of_snapshot).or(restored.created.as_ref());
+    let members = newest.into_iter().flat_map(Membership::members);
+    let is_at =
+        |urls: &[Url], address: &[u8]| urls.iter().any(|url| url.authority().as_bytes() == address);
+    let has_other_place = members.into_iter().any(|(node, member)| {
+        let is_here = is_at(&config.initial_advertise_peer_urls, &member.address);
+        if node.get() == owner.get() {
+            !is_here && config.initial_cluster.values().any(|urls| is_at(urls, &member.address))
+        } else {
+            is_here
+        }
+    });
+    owner != config.member_id()
+        && (has_other_place || config.initial_member_ids().into_values().any(|id| id == owner))
+}
+
+/// The other members of `--initial-cluster`, with each of their addresses.
+fn other_addresses(config: &Config) -> Vec<(String, String)> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    others.flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.authority()))).collect()
+}
+
+fn cluster(config: &Config) -> ClusterId {
+    ClusterId::new(u128::from(config.cluster_id()))
+}
+
+/// Why a joining member could not find its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// Only this member is listed.
+    Alone,
+    /// None of the listed members answered.
+    Unanswered {
+        /// For how long they were asked.
+        limit: Duration,
+        /// What each said last.
+        last: Vec<String>,
+    },
+    /// The listed members belong to different clusters.
+    Divided {
+        /// The answering members, by cluster.
+        found: Vec<String>,
+    },
+    /// A member with the same id is running at another address.
+    Taken {
+        /// The id.
+        member: MemberId,
+        /// The address that was asked.
+        address: String,
+    },
+}
+
+impl fmt::Display for JoinError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Alone => f.write_str(
+                "--initial-cluster-state=existing joins a running cluster, but --initial-cluster \
+                 has only this member: add the members of the running cluster to \
+                 --initial-cluster, or use --initial-cluster-state=new to create a cluster",
+            ),
+            Self::Unanswered { limit, last } => write!(
+                f,
+                "no member of --initial-cluster reported its cluster within {} s; start them or \
+                 correct their URLs: {}",
+                limit.as_secs(),
+                last.join("; ")
+            ),
+            Self::Divided { found } => write!(
+                f,
+                "the members of --initial-cluster belong to different clusters: {}; list only \
+                 members of the cluster to join",
+                found.join(", ")
+            ),
+            Self::Taken { member, address } => write!(
+                f,
+                "{address} is listed as the URL of another member, but member {member} answers, \
+                 which is the id of this one: correct --initial-cluster"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for JoinError {}
+
+/// The id under which the members of the cluster look for this one. Members made it with a token of
+/// their own, so that the token of the flags need not be right.
+async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> MemberId {
+    let listen = transport::addresses(&config.listen_peer_urls);
+    let wanted = wanted_node_at_any(&listen, &config.ports.peers, cluster);
+    // The members try the URLs of this one in turn.
+    let turns = u32::try_from(config.initial_advertise_peer_urls.len()).unwrap_or(u32::MAX);
+    let limit = limit.saturating_mul(turns).min(LEARN_TIME_MAX / 2);
+    match timeout(limit, wanted).await {
+        Ok(Ok(node)) => node.get().into(),
+        // It was not added yet. An address that cannot be used is an error when the node starts.
+        Ok(Err(_)) | Err(_) => config.member_id(),
+    }
+}
+
+/// Asks the other listed members, again and again for a bounded time. Also returns how long the
+/// slowest round of questions took.
+async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinError> {
+    let addresses = other_addresses(config);
+    if addresses.is_empty() {
+        return Err(JoinError::Alone);
+    }
+    let began = clock::now();
+    let mut told: Option<std::time::Instant> = None;
+    let mut slowest = Duration::ZERO;
+    loop {
+        let asked = clock::now();
+        let (found, last) = ask_all(&addresses, &config.ports.peers).await;
+        slowest = slowest.max(asked.elapsed());
+        if let Some(cluster) = agreed(config.member_id(), &found)? {
+            tracing::info!(
+                cluster = %format_args!("{cluster}"),
+                answers = found.len(),
+                "found the cluster to join"
+            );
+            return Ok((cluster, slowest));
+        }
+        if began.elapsed() > LEARN_TIME_MAX {
+            return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });
+        }
+        if told.is_none_or(|told| told.elapsed() > LEARN_TELL_INTERVAL) {
+            told = Some(clock::now());
+            tracing::info!(
+                answers = last.join("; "),
+                "asking the members of --initial-cluster which cluster to join"
+            );
+        }
+        sleep(LEARN_INTERVAL).await;
+    }
+}
+
+/// The members that answered, by address, and the errors of the others.
+async fn ask_all(
+    addresses: &[(String, String)],
+    protection: &Protection,
+) -> (BTreeMap<String, Identity>, Vec<String>) {
+    let mut asked = JoinSet::new();
+    for (name, address) in addresses.iter().cloned() {
+        let protection = protection.clone();
+        asked.spawn(async move {
+            let answer = probe(&address, &protection, PROBE_TIME_MAX).await;
+            (name, address, answer)
+        });
+    }
+    let (mut found, mut last) = (BTreeMap::new(), Vec::new());
+    while let Some(answered) = asked.join_next().await {
+        match answered {
+            Ok((_, address, Ok(identity))) => drop(found.insert(address, identity)),
+            Ok((name, address, Err(error))) => last.push(format!("{name} at {address}: {error}")),
+            // A question that panicked has said so in the log.
+            Err(_) => {}
+        }
+    }
+    last.sort();
+    (found, last)
+}
+
+/// The cluster of all members that answered; `None` if none did.
+fn agreed(
+    own: MemberId,
+    found: &BTreeMap<String, Identity>,
+) -> Result<Option<ClusterId>, JoinError> {
+    let is_own = |identity: &Identity| identity.peer.node.get() == own.get();
+    if let Some((address, _)) = found.iter().find(|(_, identity)| is_own(identity)) {
+        return Err(JoinError::Taken { member: own, address: address.clone() });
+    }
+    let mut clusters: Vec<ClusterId> = found.values().map(|identity| identity.cluster).collect();
+    clusters.sort_unstable();
+    clusters.dedup();
+    match clusters[..] {
+        [] => Ok(None),
+        [cluster] => Ok(Some(cluster)),
+        _ => Err(JoinError::Divided {
+            found: found
+                .iter()
+                .map(|(address, identity)| format!("{address} to {}", identity.cluster))
+                .collect(),
+        }),
+    }
+}
+
+/// Waits until this member is in the membership, and logs from time to time what it waits for.
+pub async fn wait_to_be_added(member: &Arc<Member>) {
+    let me = member.raft.id();
+    let mut status = member.raft.status();
+    loop {
+        let added = status.wait_for(|status| status.membership.members().contains_key(&me));
+        tokio::select! {
+            // An error means that the node stopped; there is nothing to wait for.
+            _ = added => return,
+            () = sleep(WAITING_TELL_DELAY) => {}
+        }
+        // A refused member has another problem, which `trouble.rs` logs.
+        if trouble::refusal(member).is_some() || !member.raft.troubles().is_empty() {
+            continue;
+        }
+        let refused = member.raft.metrics().network().refused.into_values();
+        let wrong = refused.map(|count| count.last).find(|it| it.code == RefusalCode::WrongNode);
+        if let Some(refusal) = wrong {
+            tracing::error!(
+                refusal = refusal.sentence,
+                "this member was started before it was added, and the cluster gave it another id: \
+                 stop it, move its data directory away, and start it again"
+            );
+        }
+        let config = &member.config;
+        let urls: Vec<String> =
+            config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
+        tracing::info!(
+            member = %format_args!("{:x}", me.get()),
+            command = format!("raftctl member add {} --peer-urls={}", config.name, urls.join(",")),
+            "waiting to be added: run this command against the cluster; all members need the same \
+             --initial-cluster-token"
+        );
+        let added = status.wait_for(|status| status.membership.members().contains_key(&me));
+        if timeout(WAITING_TELL_INTERVAL, added).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Long enough to start the other members manually.
+const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
+
+/// Members dial one that was added once a second, and longer where its machine did not answer.
+const INVITATION_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Between two rounds of questions.
+const LEARN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Between two lines about what is waited for.
+const LEARN_TELL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A member that is there answers in a round trip or two.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The leader contacts a member that was added before it started within this time.
+const WAITING_TELL_DELAY: Duration = Duration::from_secs(1);
+
+/// Time between two log lines about waiting to be added.
+const WAITING_TELL_INTERVAL: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use raft_runtime::{Incarnation, NodeId, Peer};
+
+    use super::*;
+
+    fn config(state: &str, cluster: &str) -> Config {
+        let arguments = [
+            "--name=b".to_owned(),
+            "--initial-advertise-peer-urls=http://b:1".to_owned(),
+            format!("--initial-cluster={cluster}"),
+            format!("--initial-cluster-state={state}"),
+        ];
+        Config::parse(&arguments, &[]).unwrap()
+    }
+
+    fn identity(node: u64, cluster: u128) -> Identity {
+        let peer = Peer { node: NodeId::new(node).unwrap(), incarnation: Incarnation::new(1) };
+        Identity { cluster: ClusterId::new(cluster), peer }
+    }
+
+    /// A disk with these members at these addresses.
+    fn restored(members: &[(u64, &'static str)]) -> Restored {
+        let member = |(node, address): &(u64, &'static str)| {
+            let member = raft_runtime::Member { address: (*address).into(), incarnation: None };
+            (NodeId::new(*node).unwrap(), member)
+        };
+        let created = Some(Membership::bootstrap(members.iter().map(member).collect()));
+        Restored { created, ..Restored::default() }
+    }
+
+    #[test]
+    fn a_disk_keeps_its_ids_and_founds_only_the_cluster_of_its_flags() {
+        let two = "a=http://a:1,b=http://b:1";
+        let (new, blank) = (config("new", two), Restored::default());
+        let first =
+            MemberIdentity { member: new.member_id(), cluster: cluster(&new), is_founder: true };
+        let own = identity(first.member.get(), first.cluster.get());
+        assert_eq!(MemberIdentity::of_disk(&new, own, &blank), first);
+        assert_eq!(MemberIdentity::of_disk(&config("auto", two), own, &blank), first);
+
+        let waits = MemberIdentity { is_founder: false, ..first };
+        let grown = config("new", "a=http://a:1,b=http://b:1,c=http://c:1");
+        assert_eq!(MemberIdentity::of_disk(&grown, own, &blank), waits);
+        assert_eq!(MemberIdentity::of_disk(&config("existing", two), own, &blank), waits);
+
+        let elsewhere = MemberIdentity::of_disk(&new, identity(77, 9), &restored(&[(77, "x:1")]));
+        assert_eq!((elsewhere.member.get(), elsewhere.cluster.get()), (77, 9));
+    }
+
+    /// The token may differ, so the addresses tell whose disk it is.
+    #[test]
+    fn the_disk_of_another_member_of_the_cluster_does_not_get_its_own_ids() {
+        let two = "a=http://a:1,b=http://b:1";
+        for members in [&[(77, "a:1")][..], &[(77, "x:1"), (78, "b:1")]] {
+            let of = |state| {
+                MemberIdentity::of_disk(&config(state, two), identity(77, 9), &restored(members))
+            };
+            assert_ne!(of("new").member.get(), 77, "{members:?}");
+            assert_eq!(of("existing").member.get(), 77, "members may exchange their addresses");
+        }
+    }
+
+    /// All members that answer must be in one cluster, and none may have the id of this one.
+    #[test]
+    fn one_cluster_is_joined_and_not_two() {
+        let own = MemberId::from(3);
+        let found = |answers: &[(u64, u128)]| {
+            let found = answers
+                .iter()
+                .map(|(node, cluster)| (format!("h{node}:1"), identity(*node, *cluster)));
+            agreed(own, &found.collect())
+        };
+        assert_eq!(found(&[]), Ok(None));
+        assert_eq!(found(&[(1, 9), (2, 9)]), Ok(Some(ClusterId::new(9))));
+        let text = found(&[(1, 9), (2, 10)]).unwrap_err().to_string();
+        assert!(text.contains("h1:1 to 9, h2:1 to a"), "{text}");
+        let text = found(&[(1, 9), (3, 9)]).unwrap_err().to_string();
+        assert!(
+            text.starts_with("h3:1 is listed as the URL of another member, but member 3 answers"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,386 @@
+//! The replicated state machine: the key-value store, and the announcements of members.
+//!
+//! * A command is one of the store, or an *announcement*: a member's name and URLs, which etcd's
+//!   clients ask for. They travel through the log, so every member shows the same list.
+//! * A *note* is an announcement about the cluster: an alarm that a client raised, or a downgrade.
+//!   It has an id that no member has, so members of earlier versions keep it and pass it on.
+//! * Or it is an issued token, which all members store (`auth/tokens.rs`), or a step of a mirror
+//!   (`mirror.rs`).
+//! * The first byte distinguishes them: the store's commands start with the version of their
+//!   format.
+//!
+//! Read next: `member.rs`, which proposes both.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raft_api::etcdserverpb::Member;
+use raft_api::prost::Message;
+use raft_kv::{Action, LeaseChange, Proposal, SharedStore, decode_answer};
+use raft_runtime::{
+    EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
+};
+
+use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
+use crate::config::ids::MemberId;
+use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
+use crate::store::watchers::Watchers;
+use crate::telemetry::logging::name_member;
+use crate::telemetry::metrics::{BatchClock, Metrics};
+
+/// The first byte of an announcement; far above any version of the store's commands.
+const ANNOUNCEMENT: u8 = 0xa0;
+
+/// Set in the length of the announcements of a snapshot if the state of a mirror follows them.
+const HAS_MIRROR: u64 = 1 << 63;
+
+/// The announced members by id, and notes. Clones are the same list.
+#[derive(Clone, Debug, Default)]
+pub struct Announced(Arc<Announcements>);
+
+#[derive(Debug, Default)]
+struct Announcements {
+    all: RwLock<BTreeMap<u64, Member>>,
+    /// Read without the lock, because every write asks for alarms.
+    has_notes: AtomicBool,
+}
+
+impl Announced {
+    /// The last announcement of a member.
+    pub fn get(&self, id: u64) -> Option<Member> {
+        self.read().get(&id).cloned()
+    }
+
+    /// The notes, in no particular order.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        if !self.0.has_notes.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        self.read().values().filter_map(text_of_note).map(str::to_owned).collect()
+    }
+
+    /// Removes all announcements.
+    pub(crate) fn clear(&self) {
+        self.change(BTreeMap::clear);
+    }
+
+    pub(crate) fn insert(&self, member: Member) {
+        name_member(member.id, &member.name);
+        self.change(|all| {
+            if member.is_learner && member.peer_urls.is_empty() {
+                all.remove(&member.id);
+            } else {
+                all.insert(member.id, member);
+            }
+        });
+    }
+
+    /// Announcement by announcement, each behind its length.
+    fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        for member in self.read().values() {
+            out.put_slice(&member.encode_length_delimited_to_vec());
+        }
+        out.freeze()
+    }
+
+    fn replace(&self, mut bytes: Bytes) -> Result<(), SnapshotError> {
+        let mut members = BTreeMap::new();
+        while !bytes.is_empty() {
+            let member = Member::decode_length_delimited(&mut bytes)
+                .map_err(|error| SnapshotError::malformed(format!("announcement: {error}")))?;
+            name_member(member.id, &member.name);
+            members.insert(member.id, member);
+        }
+        self.change(|all| *all = members);
+        Ok(())
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, Member>)) {
+        let mut all: RwLockWriteGuard<'_, _> =
+            self.0.all.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut all);
+        let has_notes = all.values().any(|member| text_of_note(member).is_some());
+        self.0.has_notes.store(has_notes, Ordering::Release);
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<u64, Member>> {
+        self.0.all.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The text of an announcement that is a note. Members never announce themselves as learners.
+fn text_of_note(member: &Member) -> Option<&str> {
+    member.peer_urls.first().filter(|_| member.is_learner).map(String::as_str)
+}
+
+/// A note as a command for the log; or, if it is not `valid`, the command that removes it.
+pub(crate) fn note(text: &str, valid: bool) -> Bytes {
+    let peer_urls = valid.then(|| text.to_owned()).into_iter().collect();
+    let id = MemberId::of([text], "").get();
+    announcement(&Member { id, peer_urls, is_learner: true, ..Member::default() })
+}
+
+/// An announcement as a command for the log.
+pub fn announcement(member: &Member) -> Bytes {
+    let mut out = BytesMut::with_capacity(1 + member.encoded_len());
+    out.put_u8(ANNOUNCEMENT);
+    out.put_slice(&member.encode_to_vec());
+    out.freeze()
+}
+
+/// Whether a command may use the space that a full disk keeps free: it makes the store smaller, or
+/// an operator needs it to get there.
+pub(crate) fn uses_reserve(command: &[u8]) -> bool {
+    if let Some(&(ANNOUNCEMENT | TOKEN)) | None = command.first() {
+        return true;
+    }
+    Proposal::decode(command).is_ok_and(|proposal| match proposal.action {
+        Action::Command(command) => !command.has_put(),
+        Action::Lease(change) => matches!(change, LeaseChange::Revoke { .. }),
+        Action::Auth(_) | Action::Forget(_) => true,
+    })
+}
+
+/// Whether a client granted, renewed or revoked a lease with this command.
+fn has_changed_lease(command: &[u8], answer: &Bytes) -> bool {
+    let Ok(Proposal { action: Action::Lease(change), .. }) = Proposal::decode(command) else {
+        return false;
+    };
+    !matches!(change, LeaseChange::Tick { .. }) && matches!(decode_answer(answer), Ok(Ok(_)))
+}
+
+/// The state machine of a member. The server keeps clones of its parts to read them.
+#[derive(Debug)]
+pub struct Machine {
+    /// Keys and values.
+    pub store: SharedStore,
+    /// Names and URLs.
+    pub announced: Announced,
+    /// The watches.
+    pub watchers: Arc<Watchers>,
+    /// Issued tokens: not in snapshots, because each member expires them itself.
+    pub tokens: Tokens,
+    /// The state of a mirror into this cluster.
+    pub(crate) mirror: Mirror,
+    /// Where applied commands are counted.
+    pub metrics: Arc<Metrics>,
+    /// Measures them.
+    pub(crate) clock: BatchClock,
+}
+
+impl Default for Machine {
+    fn default() -> Self {
+        let store = SharedStore::new();
+        Self {
+            watchers: Arc::new(Watchers::new(store.clone())),
+            store,
+            announced: Announced::default(),
+            tokens: Tokens::default(),
+            mirror: Mirror::default(),
+            metrics: Arc::default(),
+            clock: BatchClock::default(),
+        }
+    }
+}
+
+impl Machine {
+    /// Applies a command of the store, and counts it, unless it was counted before a restart.
+    fn apply_to_store(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
+        let before = SharedStore::is_compaction(command).then(|| {
+            // Watches that are up to date get their events before the history is compacted.
+            self.watchers.catch_up();
+            self.store.stats()
+        });
+        if !self.metrics.is_new(id.index) {
+            return self.store.apply(id, command);
+        }
+        self.clock.begin();
+        let (metrics, clock) = (&self.metrics, &mut self.clock);
+        let answer = self.store.apply_seen(command, |action, answer| {
+            metrics.applied(action, answer, clock.lap());
+        });
+        if let Some(before) = &before {
+            metrics.compacted(before, &self.store.stats());
+        }
+        answer
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        // Watches that are up to date get their events before the state is replaced.
+        self.watchers.catch_up();
+        let mut cursor = SnapshotCursor::new(snapshot);
+        let len = cursor.read(8)?.get_u64_le();
+        let announced = cursor.read(len & !HAS_MIRROR)?;
+        let mirror = if len & HAS_MIRROR == 0 {
+            None
+        } else {
+            let len = cursor.read(8)?.get_u64_le();
+            Some(cursor.read(len)?)
+        };
+        self.store.restore(&mut cursor)?;
+        self.mirror.restore(mirror);
+        self.watchers.wake();
+        self.announced.replace(announced)
+    }
+}
+
+impl StateMachine for Machine {
+    fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
+        match command.split_first() {
+            Some((&ANNOUNCEMENT, body)) => {
+                let member = Member::decode(body).map_err(|error| {
+                    FatalError::new(format!("announcement in entry {id}: {error}"))
+                })?;
+                self.announced.insert(member);
+                Ok(Bytes::new())
+            }
+            Some((&TOKEN, body)) => {
+                let applied = self.tokens.apply(id, body, &self.store.auth());
+                applied.map_err(|error| FatalError::new(format!("token in entry {id}: {error}")))
+            }
+            Some((&MIRROR, body)) => {
+                let answer = self.mirror.apply(body, &self.store);
+                self.watchers.wake();
+                Ok(answer)
+            }
+            Some(_) | None => {
+                let mirrored = self.mirror.is_running().then(|| self.store.revision());
+                let answer = self.apply_to_store(id, command)?;
+                if let Some(revision) = mirrored
+                    && (self.store.revision() != revision || has_changed_lease(command, &answer))
+                {
+                    self.mirror.end();
+                }
+                self.watchers.wake();
+                Ok(answer)
+            }
+        }
+    }
+
+    fn is_quick(&self, command: &[u8]) -> bool {
+        match command.first() {
+            Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) | None => false,
+            Some(_) => self.store.is_quick(command),
+        }
+    }
+
+    fn query(&self, query: &[u8]) -> Bytes {
+        self.store.query(query)
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        let announced = self.announced.encode();
+        let mut head = BytesMut::with_capacity(8 + announced.len());
+        let mirror = self.mirror.encode();
+        head.put_u64_le(announced.len() as u64 | if mirror.is_some() { HAS_MIRROR } else { 0 });
+        head.put_slice(&announced);
+        if let Some(mirror) = mirror {
+            head.put_u64_le(mirror.len() as u64);
+            head.put_slice(&mirror);
+        }
+        Ok(Box::new(MachineSnapshot { head: Some(head.freeze()), store: self.store.snapshot()? }))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        self.metrics.snapshot_apply_in_progress.set(1.0);
+        let restored = self.restore_from(snapshot);
+        self.metrics.snapshot_apply_in_progress.set(0.0);
+        restored
+    }
+
+    fn end_batch(&mut self, _: EntryId) -> Result<(), FatalError> {
+        let took = self.clock.end();
+        if let Some(took) = took {
+            self.metrics.backend_commit_seconds.observe_duration(took);
+        }
+        Ok(())
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.store.digest())
+    }
+}
+
+/// The announcements and the state of a mirror, each behind its length, then the store.
+struct MachineSnapshot {
+    head: Option<Bytes>,
+    store: Box<dyn SnapshotSource>,
+}
+
+impl SnapshotSource for MachineSnapshot {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        match self.head.take() {
+            Some(head) => Ok(Some(head)),
+            None => self.store.next_chunk(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv::{Command, PutRequest, RangeRequest};
+
+    use super::*;
+
+    /// Announcements and keys survive a snapshot together, and neither disturbs the other.
+    #[test]
+    fn a_snapshot_carries_keys_and_announcements() {
+        let mut machine = Machine::default();
+        let put = Command::Put(PutRequest { key: b"k", value: b"v", ..PutRequest::default() });
+        let member = Member { id: 7, name: "n7".to_owned(), ..Member::default() };
+        machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+        machine.apply(EntryId::ZERO, &announcement(&member)).unwrap();
+        assert_eq!(machine.store.revision(), 2, "an announcement is no revision");
+
+        let whole: Bytes = machine.snapshot().unwrap().read_all().unwrap().into();
+        // The disk cuts the bytes elsewhere than the state machine did.
+        for len in 1..=whole.len() {
+            let mut other = Machine::default();
+            other.restore(&mut Cut { rest: whole.clone(), len }).unwrap();
+            assert_eq!(other.announced.get(7), Some(member.clone()), "in chunks of {len}");
+            let range = other.store.range(&RangeRequest { key: b"k", ..RangeRequest::default() });
+            assert_eq!(range.unwrap().count, 1, "in chunks of {len}");
+            assert_eq!(other.digest(), machine.digest());
+        }
+    }
+
+    /// A snapshot in chunks of one length.
+    struct Cut {
+        rest: Bytes,
+        len: usize,
+    }
+
+    impl SnapshotSource for Cut {
+        fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+            let len = self.len.min(self.rest.len());
+            Ok((len > 0).then(|| self.rest.split_to(len)))
+        }
+    }
+
+    /// A note is on every member until it is removed, also after a snapshot, and is no member.
+    #[test]
+    fn a_note_lasts_until_it_is_removed() {
+        let mut machine = Machine::default();
+        for (text, valid) in [("alarm", true), ("other", true), ("other", false)] {
+            machine.apply(EntryId::ZERO, &note(text, valid)).unwrap();
+        }
+        assert_eq!(machine.announced.notes(), ["alarm"]);
+        let whole: Bytes = machine.snapshot().unwrap().read_all().unwrap().into();
+        let mut other = Machine::default();
+        other.restore(&mut Cut { len: whole.len(), rest: whole }).unwrap();
+        assert_eq!(other.announced.notes(), ["alarm"]);
+        other.apply(EntryId::ZERO, &note("alarm", false)).unwrap();
+        assert_eq!(other.announced.notes(), [""; 0]);
+    }
+
+    /// A malformed announcement stops the node with an error that names the entry.
+    #[test]
+    fn a_malformed_announcement_halts() {
+        let mut machine = Machine::default();
+        let halt = machine.apply(EntryId::ZERO, &[ANNOUNCEMENT, 0xff]).unwrap_err();
+        assert!(halt.to_string().contains("announcement in entry 0@0"), "{halt}");
+    }
+}

@@ -1,0 +1,48 @@
+//! The transport between the members, as the flags describe it.
+
+use std::collections::BTreeMap;
+
+use raft_runtime::{NodeId, TcpConfig, TcpTransport};
+
+use crate::config::ids::MemberId;
+use crate::config::{Config, Url};
+use crate::member::state_machine::Announced;
+
+/// The transport of a member.
+pub(crate) fn transport(config: &Config, announced: Announced) -> TcpTransport {
+    let mut listen = addresses(&config.listen_peer_urls).into_iter();
+    let first = listen.next().unwrap_or_else(|| "127.0.0.1:2380".to_owned());
+    let transport = TcpTransport::new(TcpConfig {
+        // A member that was down may be contacted first by a leader that joined since (§6).
+        strangers: raft_runtime::UnknownPeerPolicy::Welcome,
+        protection: config.ports.peers.clone(),
+        advertise: config.initial_advertise_peer_urls.first().map(Url::authority),
+        // The largest command must fit into a frame, or nothing behind it is ever replicated.
+        frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
+        ..TcpConfig::listening(first)
+    });
+    // The membership has one address of each member, which other members may not reach.
+    let ids = config.initial_member_ids().into_values().map(MemberId::get);
+    let initial: BTreeMap<u64, Vec<String>> =
+        ids.zip(config.initial_cluster.values().map(|urls| addresses(urls))).collect();
+    transport
+        .with_listen_addresses(listen.collect())
+        .with_fallback_addresses(
+            config.initial_cluster.values().flatten().map(Url::authority).collect(),
+        )
+        .with_node_addresses(move |node| match announced_addresses(&announced, node) {
+            known if known.is_empty() => initial.get(&node.get()).cloned().unwrap_or_default(),
+            known => known,
+        })
+}
+
+/// The addresses of all peer URLs that the cluster has recorded for a member.
+pub(crate) fn announced_addresses(announced: &Announced, node: NodeId) -> Vec<String> {
+    let urls = announced.get(node.get()).unwrap_or_default().peer_urls;
+    urls.iter().filter_map(|url| Some(Url::parse(url).ok()?.authority())).collect()
+}
+
+/// Peer URLs as the transport takes them.
+pub(crate) fn addresses(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(Url::authority).collect()
+}

@@ -1,0 +1,124 @@
+//! The replicated log, as the services of a member use it: in etcd's codes and words.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_api::EtcdError;
+use raft_api::tonic::Status;
+use raft_kv::{Response, decode_answer};
+use raft_runtime::{Consistency, Outcome, Raft, ReadError, WriteError};
+
+use crate::store::protobuf;
+use crate::telemetry::metrics::Metrics;
+
+/// The replicated log, for proposals and linearizable reads. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Log {
+    pub(crate) raft: Raft,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl Log {
+    /// Proposes a command of the store, and returns the store's answer.
+    ///
+    /// # Errors
+    ///
+    /// With etcd's codes and texts; after those for which [`EtcdError::is_ambiguous`] is true, the
+    /// outcome is unknown.
+    pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Response, Status> {
+        let answer = self.raft.try_propose(command).await.map_err(|error| write_refused(&error))?;
+        decode(&answer)
+    }
+
+    /// Waits until the local store may be read linearizably.
+    pub async fn linearizable(&self) -> Result<(), Status> {
+        match self.raft.barrier(Consistency::Linearizable).await {
+            Ok(_) => Ok(()),
+            Err(error) => {
+                let is_late = matches!(error, ReadError::TimedOut { .. });
+                let metrics = &self.metrics;
+                (if is_late { &metrics.slow_read_indexes } else { &metrics.read_indexes_failed })
+                    .inc();
+                Err(read_refused(&error))
+            }
+        }
+    }
+}
+
+/// Reads the answer of the store to a command.
+pub(crate) fn decode(answer: &Bytes) -> Result<Response, Status> {
+    let answer = decode_answer(answer)
+        .map_err(|error| Status::internal(format!("etcdserver: answer: {error}")))?;
+    answer.map_err(|error| protobuf::refused(&error))
+}
+
+/// A write that has no answer, in etcd's words. The outcome decides first, so that no error says
+/// *not applied* without a proof.
+pub(crate) fn write_refused(error: &WriteError) -> Status {
+    let known = match (error.outcome(), error) {
+        (Outcome::NotApplied, WriteError::TooLarge { .. }) => EtcdError::RequestTooLarge,
+        (Outcome::NotApplied, WriteError::Overloaded) => EtcdError::TooManyRequests,
+        (Outcome::NotApplied, WriteError::StorageFull) => EtcdError::NoSpace,
+        (_, WriteError::Stopped { .. }) => EtcdError::Stopped,
+        (Outcome::NotApplied, _) => EtcdError::NoLeader,
+        (_, WriteError::Dropped) => EtcdError::TimeoutDueToLeaderFail,
+        _ => EtcdError::Timeout,
+    };
+    known.into()
+}
+
+/// The error of a call after one of its steps may have been applied. Clients take most errors to
+/// mean that nothing was changed, so these become one of unknown outcome.
+pub(crate) fn partly_applied(status: Status) -> Status {
+    let is_ambiguous = EtcdError::from_status(&status).is_some_and(EtcdError::is_ambiguous);
+    if is_ambiguous { status } else { EtcdError::Timeout.into() }
+}
+
+/// A read that has no answer, in etcd's words.
+pub(crate) fn read_refused(error: &ReadError) -> Status {
+    let known = match error {
+        ReadError::NoLeader | ReadError::NotAdmitted { .. } => EtcdError::NoLeader,
+        ReadError::Overloaded => EtcdError::TooManyRequests,
+        ReadError::Stopped => EtcdError::Stopped,
+        ReadError::TimedOut { .. } | _ => EtcdError::Timeout,
+    };
+    known.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raft_runtime::SessionError;
+
+    use super::*;
+
+    #[test]
+    fn a_write_is_reported_as_not_applied_only_if_it_was_not() {
+        for error in [
+            WriteError::NoLeader,
+            WriteError::NotLeader { leader: None },
+            WriteError::TooLarge { bytes: 2, max: Some(1) },
+            WriteError::Transferring,
+            WriteError::Overloaded,
+            WriteError::StorageFull,
+            WriteError::Dropped,
+            WriteError::TimedOut { after: Duration::ZERO },
+            WriteError::NotAdmitted { reason: String::new() },
+            WriteError::Stopped { accepted: true },
+            WriteError::NoSession,
+            WriteError::Session(SessionError::Expired),
+        ] {
+            let said = EtcdError::from_status(&write_refused(&error)).unwrap();
+            assert_eq!(said.is_ambiguous(), error.outcome() != Outcome::NotApplied, "{error:?}");
+        }
+    }
+
+    #[test]
+    fn no_error_after_the_first_step_says_that_nothing_was_changed() {
+        for error in EtcdError::ALL {
+            let said = EtcdError::from_status(&partly_applied((*error).into()));
+            assert!(said.unwrap().is_ambiguous(), "{error}");
+        }
+    }
+}

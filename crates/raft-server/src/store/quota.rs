@@ -1,0 +1,184 @@
+//! How much the store may hold, and what happens when it does.
+//!
+//! * A write that does not fit into the quota is refused. Deletes are always allowed, and what fits
+//!   is accepted, even if the alarm was not disarmed. The alarm is for clients that list alarms,
+//!   and is cleared a minute after the last refusal.
+//! * Writes are refused before they are proposed, so a refused write was certainly not applied.
+//! * What a compaction made superfluous is freed piece by piece, also while nothing is written.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raft_api::EtcdError;
+use raft_kv::{Command, PutRequest, RequestOp, SharedStore, TxnRequest};
+use raft_runtime::Raft;
+use tokio::time::{Instant, sleep};
+
+use crate::telemetry::metrics::Metrics;
+
+/// The limit of a store.
+#[derive(Debug)]
+pub struct Quota {
+    store: SharedStore,
+    bytes_max: Option<u64>,
+    /// The cost of the writes of this member that are not applied yet.
+    pending: AtomicU64,
+    alarm: Mutex<Alarm>,
+    metrics: Arc<Metrics>,
+}
+
+/// The state of an alarm.
+#[derive(Clone, Copy, Debug, Default)]
+struct Alarm {
+    /// When a write was refused last, and its cost.
+    refused: Option<(Instant, u64)>,
+    /// Whether a client took the alarm from the list.
+    is_disarmed: bool,
+}
+
+impl Alarm {
+    /// The cost of a write that was refused a short time ago.
+    fn recent_cost(self) -> Option<u64> {
+        self.refused.filter(|(at, _)| at.elapsed() < ALARM_TIME).map(|(_, cost)| cost)
+    }
+}
+
+/// The room of a write in the quota, until the store itself counts the write.
+pub(crate) struct Room<'a> {
+    pending: &'a AtomicU64,
+    cost: u64,
+}
+
+impl Drop for Room<'_> {
+    fn drop(&mut self) {
+        self.pending.fetch_sub(self.cost, Ordering::Relaxed);
+    }
+}
+
+/// The bytes by which a command makes the store larger at most, counted as etcd counts them.
+pub(crate) fn cost_of(command: &Command<'_>) -> u64 {
+    match command {
+        Command::Put(put) => cost_of_put(put),
+        Command::Txn(txn) => cost_of_txn(txn),
+        Command::DeleteRange(_) | Command::Compact(_) => 0,
+    }
+}
+
+const fn cost_of_put(put: &PutRequest<'_>) -> u64 {
+    PUT_OVERHEAD_BYTES + (put.key.len() + put.value.len()) as u64
+}
+
+fn cost_of_txn(txn: &TxnRequest<'_>) -> u64 {
+    let cost = |op: &RequestOp<'_>| match op {
+        RequestOp::Put(put) => cost_of_put(put),
+        RequestOp::Txn(txn) => cost_of_txn(txn),
+        RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => 0,
+    };
+    u64::max(txn.success.iter().map(cost).sum(), txn.failure.iter().map(cost).sum())
+}
+
+impl Quota {
+    /// Creates the limit of a store in bytes; `None` for no limit.
+    pub fn new(store: SharedStore, bytes_max: Option<u64>, metrics: Arc<Metrics>) -> Self {
+        Self { store, bytes_max, pending: AtomicU64::new(0), alarm: Mutex::default(), metrics }
+    }
+
+    /// Whether the store has no room for the write that it refused last, or for any write.
+    pub(crate) fn is_full(&self) -> bool {
+        let cost = self.alarm().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES);
+        self.bytes_max.is_some_and(|max| self.store.bytes() + cost > max)
+    }
+
+    /// Reserves room for a write, or refuses it. Writes that arrive together do not count on the
+    /// same room.
+    pub(crate) fn reserve(&self, cost: u64) -> Result<Room<'_>, EtcdError> {
+        let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
+        let room = Room { pending: &self.pending, cost };
+        if cost == 0 || self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max) {
+            return Ok(room);
+        }
+        *self.alarm() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
+        Err(EtcdError::NoSpace)
+    }
+
+    /// Whether the alarm is on the list.
+    pub(crate) fn has_alarm(&self) -> bool {
+        let alarm = *self.alarm();
+        alarm.recent_cost().is_some() || self.is_full() && !alarm.is_disarmed
+    }
+
+    /// Takes the alarm from the list, until a write is refused again.
+    pub(crate) fn disarm(&self) {
+        *self.alarm() = Alarm { refused: None, is_disarmed: true };
+    }
+
+    fn alarm(&self) -> MutexGuard<'_, Alarm> {
+        self.alarm.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Frees compacted revisions, while commands are applied.
+    pub(crate) async fn reclaim(&self) {
+        if self.store.stats().reclaimable_changes == 0 {
+            return;
+        }
+        let began = Instant::now();
+        while self.store.stats().reclaimable_changes > 0 {
+            let paused = Instant::now();
+            self.store.reclaim(RECLAIM_CHANGES);
+            self.metrics.compaction_pause_millis.observe(millis(paused.elapsed()));
+            sleep(RECLAIM_PAUSE).await;
+        }
+        self.metrics.compaction_millis.observe(millis(began.elapsed()));
+    }
+
+    /// Frees memory and disk space in the background, and logs when the quota is reached.
+    pub(crate) async fn watch(&self, raft: &Raft) {
+        let (mut was_full, mut was_compacted) = (false, self.store.compacted_revision());
+        loop {
+            let compacted = self.store.compacted_revision();
+            // The disk holds the compacted history until a smaller snapshot replaces it.
+            if std::mem::replace(&mut was_compacted, compacted) != compacted
+                && !raft.metrics().has_disk_room()
+            {
+                raft.compact_log();
+            }
+            self.reclaim().await;
+            let is_full = self.is_full();
+            if is_full != was_full {
+                let (bytes, quota) = (self.store.bytes(), self.bytes_max);
+                if is_full {
+                    tracing::error!(
+                        bytes,
+                        quota,
+                        "the store has reached its quota and refuses writes; delete keys and \
+                         compact the history, or start the members with a larger \
+                         --quota-backend-bytes"
+                    );
+                } else {
+                    self.alarm().is_disarmed = false;
+                    tracing::info!(bytes, quota, "the store is below its quota again");
+                }
+            }
+            was_full = is_full;
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+}
+
+fn millis(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
+}
+
+/// What a put costs beside its key and value, as in etcd.
+const PUT_OVERHEAD_BYTES: u64 = 256;
+/// What a lease costs, as the store counts it.
+pub(crate) const LEASE_COST_BYTES: u64 = 512;
+/// Changes reclaimed at once: some hundred microseconds.
+const RECLAIM_CHANGES: usize = 1000;
+/// The pause between two such pieces.
+const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
+/// So long the alarm stays on the list after the last refusal, once there is room.
+const ALARM_TIME: Duration = Duration::from_mins(1);
+/// Time between two looks at the store.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,104 @@
+//! Says early when certificates end: in a metric, and in the log.
+//!
+//! The files are read anew each time, as they are replaced while the member runs.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_runtime::Protection;
+
+use crate::clock;
+use crate::config::Ports;
+use crate::telemetry::metrics::Metrics;
+
+/// A file, the common name of a certificate in it, and its end as the time since 1970.
+type End = (PathBuf, String, Duration);
+
+/// Measures every hour when the certificates end that this member shows and trusts, and logs once a
+/// day which of them end within 30 days. Never returns.
+pub async fn watch_certificates(ports: Ports, metrics: Arc<Metrics>) {
+    for hour in (0..24).cycle() {
+        let ports = ports.clone();
+        // An error means that the member stops.
+        let ends = tokio::task::spawn_blocking(move || ends(&ports)).await.unwrap_or_default();
+        metrics.certificate_ends.clear();
+        // Of two certificates with one name, the one that ends first counts.
+        for (file, name, end) in ends.iter().rev() {
+            let series = metrics.certificate_ends.at(&[&file.display().to_string(), name]);
+            series.set_count(end.as_secs());
+        }
+        if hour == 0 {
+            let now = Duration::from_secs(clock::unix_seconds());
+            for warning in ends.iter().filter_map(|end| warning(now, end)) {
+                tracing::warn!("{warning}");
+            }
+        }
+        tokio::time::sleep(Duration::from_hours(1)).await;
+    }
+}
+
+/// A file that cannot be read has its own warning, when it is loaded.
+fn ends(ports: &Ports) -> BTreeSet<End> {
+    let peers = if let Protection::Tls(tls) | Protection::TlsOrPlaintext(tls) = &ports.peers {
+        Some(tls)
+    } else {
+        None
+    };
+    let all = ports.clients.iter().chain(peers);
+    all.flat_map(|tls| tls.certificate_ends().unwrap_or_default()).collect()
+}
+
+fn warning(now: Duration, (file, name, end): &End) -> Option<String> {
+    let what = format!("certificate {name:?} in {}", file.display());
+    let Some(left) = end.checked_sub(now) else {
+        return Some(format!("{what} has expired; replace it, connections with it are refused"));
+    };
+    let days = left.as_secs() / DAY.as_secs();
+    (left < EARLY).then(|| format!("{what} expires in {days} days; replace it before"))
+}
+
+const DAY: Duration = Duration::from_hours(24);
+const EARLY: Duration = Duration::from_hours(30 * 24);
+
+#[cfg(test)]
+mod tests {
+    use raft_runtime::Tls;
+
+    use super::*;
+    use crate::config::self_signed::{AUTHORITY, found, node};
+
+    /// The last 30 days have warnings.
+    #[test]
+    fn the_end_is_announced() {
+        let at = |days| (PathBuf::from("n1.crt"), "n1".to_owned(), DAY * days);
+        assert_eq!(warning(DAY * 100, &at(131)), None);
+        let soon = warning(DAY * 100, &at(107)).unwrap();
+        assert!(soon.starts_with("certificate \"n1\" in n1.crt expires in 7 days"), "{soon}");
+        assert!(warning(DAY * 100, &at(99)).unwrap().contains("has expired"));
+    }
+
+    /// A member shows a certificate and trusts a CA; both are measured once, though clients and
+    /// peers use them.
+    #[tokio::test]
+    async fn shown_and_trusted_certificates_are_measured() {
+        let dir = tempfile::tempdir().unwrap();
+        found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+        let own = node(dir.path());
+        let tls = Tls::mutual(own.certificate, own.key, dir.path().join(AUTHORITY));
+        let ports = Ports {
+            clients: Some(tls.clone()),
+            client_cert_auth: true,
+            peers: Protection::Tls(tls.clone()),
+            others: tls,
+            self_signed: Vec::new(),
+            cipher_suites: Vec::new(),
+        };
+        let now = Duration::from_secs(clock::unix_seconds());
+        let ends = ends(&ports);
+        let names: Vec<_> = ends.iter().map(|(_, name, _)| name.as_str()).collect();
+        assert_eq!(names, ["raftd dev authority", "raftd"]);
+        assert!(ends.iter().all(|(_, _, end)| *end > now + DAY * 364 && *end < now + DAY * 366));
+    }
+}

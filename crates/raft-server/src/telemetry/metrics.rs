@@ -1,0 +1,373 @@
+//! Everything the server measures, under the names that etcd's dashboards and alerts use.
+//!
+//! [`Metrics`] is a struct with one field per family: code that knows a value stores it there with
+//! an atomic operation; `/metrics` renders all of it ([`Metrics::render`]). Every series exists
+//! from the start, at zero, so that a rate over the first event is right.
+//!
+//! * A metric of etcd has etcd's type, labels and meaning, or is left out: a constant zero would
+//!   silence an alert.
+//!
+//! Read next: `metrics/refresh.rs`, what is copied from the node for each scrape;
+//! `metrics/applied.rs`, the store; `metrics/rpc.rs`, the calls; `metrics/series.rs`, counters,
+//! gauges and histograms.
+
+mod applied;
+mod exposition;
+mod instruments;
+mod leaders;
+mod process;
+mod rpc;
+mod versions;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use raft_runtime::{Index, RoundTrips};
+
+use crate::config::{ETCD_VERSION, PRODUCT_VERSION};
+
+pub use self::instruments::{Counter, Family, Gauge, Histogram, Series};
+use self::leaders::SeenLeaders;
+pub(crate) use applied::BatchClock;
+pub use applied::{ApplyTimes, BySuccess};
+pub use exposition::{Exposition, MetricKind};
+pub use rpc::{CallTimer, MethodMetrics, RpcMetrics};
+pub use versions::ClientVersions;
+
+/// The type of the text that [`Metrics::render`] gives.
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Declares the struct, its constructor and its rendering from one table, so that a family cannot
+/// be forgotten in one of the three.
+macro_rules! families {
+    ($($field:ident: $type:ty = $new:expr, $name:literal, $help:literal;)*) => {
+        /// What the server measures; one field per family.
+        #[derive(Debug)]
+        pub struct Metrics {
+            $(#[doc = $help] #[doc = concat!("\n\nShown as `", $name, "`.")] pub $field: $type,)*
+            /// Calls by service and method.
+            pub rpc: RpcMetrics,
+            /// What the node measured when it was last asked, under the names of the library.
+            pub node: Mutex<Vec<raft_runtime::Family>>,
+            pub(crate) leaders: Mutex<SeenLeaders>,
+            /// Commands up to this index were counted before the restart.
+            replay_until: AtomicU64,
+        }
+
+        impl Metrics {
+            /// All families, at zero.
+            pub fn new() -> Self {
+                Self::with_calls(RpcMetrics::new())
+            }
+
+            fn with_calls(rpc: RpcMetrics) -> Self {
+                let (node, leaders) = (Mutex::default(), Mutex::default());
+                let replay_until = AtomicU64::new(u64::MAX);
+                let metrics = Self { $($field: $new,)* rpc, node, leaders, replay_until };
+                metrics.fill_constants();
+                metrics
+            }
+
+            /// Writes everything in the text format of Prometheus.
+            pub fn render(&self) -> String {
+                let mut out = Exposition::default();
+                $(out.family($name, $help, &self.$field);)*
+                self.rpc.render(&mut out);
+                for family in &*self.node.lock().unwrap_or_else(PoisonError::into_inner) {
+                    out.measured(family);
+                }
+                process::render(&mut out);
+                out.into_text()
+            }
+        }
+    };
+}
+
+families! {
+    // The server and its place in the cluster.
+    has_leader: Gauge = Gauge::new(), "etcd_server_has_leader",
+        "Whether or not a leader exists. 1 is existence, 0 is not.";
+    is_leader: Gauge = Gauge::new(), "etcd_server_is_leader",
+        "Whether or not this member is a leader. 1 if is, 0 otherwise.";
+    is_learner: Gauge = Gauge::new(), "etcd_server_is_learner",
+        "Whether or not this member is a learner. 1 if is, 0 otherwise.";
+    leader_changes: Counter = Counter::new(), "etcd_server_leader_changes_seen_total",
+        "The number of leader changes seen.";
+    proposals_committed: Gauge = Gauge::new(), "etcd_server_proposals_committed_total",
+        "The total number of consensus proposals committed.";
+    proposals_applied: Gauge = Gauge::new(), "etcd_server_proposals_applied_total",
+        "The total number of consensus proposals applied.";
+    proposals_pending: Gauge = Gauge::new(), "etcd_server_proposals_pending",
+        "The current number of pending proposals to commit.";
+    proposals_failed: Counter = Counter::new(), "etcd_server_proposals_failed_total",
+        "The total number of failed proposals seen.";
+    heartbeat_send_failures: Counter = Counter::new(),
+        "etcd_server_heartbeat_send_failures_total",
+        "The total number of heartbeats that this leader sent too late.";
+    slow_apply: Counter = Counter::new(), "etcd_server_slow_apply_total",
+        "The total number of commands that took longer than 100 ms to apply.";
+    apply_seconds: ApplyTimes = ApplyTimes::new(), "etcd_server_apply_duration_seconds",
+        "The latency distributions of applying commands to the store.";
+    range_seconds: BySuccess = BySuccess::new(), "etcd_server_range_duration_seconds",
+        "The latency distributions of reading ranges from the store.";
+    slow_read_indexes: Counter = Counter::new(), "etcd_server_slow_read_indexes_total",
+        "The total number of linearizable reads that were not confirmed in time.";
+    read_indexes_failed: Counter = Counter::new(), "etcd_server_read_indexes_failed_total",
+        "The total number of failed read indexes seen.";
+    snapshot_apply_in_progress: Gauge = Gauge::new(),
+        "etcd_server_snapshot_apply_in_progress_total",
+        "1 if the server is applying an incoming snapshot, 0 if none.";
+    quota_bytes: Gauge = Gauge::new(), "etcd_server_quota_backend_bytes",
+        "Quota of the stored data in bytes, -1 if there is none.";
+    alarms: Family<Gauge> = Family::new(&["server_id", "alarm_type"]),
+        "etcd_debugging_server_alarms",
+        "Alarms of this member. 1 if it is raised.";
+    server_id: Family<Gauge> = Family::new(&["server_id"]), "etcd_server_id",
+        "Id of this member in hexadecimal, as a label.";
+    server_version: Family<Gauge> = Family::new(&["server_version"]), "etcd_server_version",
+        "Version of the etcd API, as a label.";
+    product_version: Family<Gauge> = Family::new(&["version"]), "raftd_version",
+        "Version of raftd, as a label.";
+    cluster_version: Family<Gauge> = Family::new(&["cluster_version"]), "etcd_cluster_version",
+        "Version of the cluster, as a label.";
+    client_requests: ClientVersions = ClientVersions::default(),
+        "etcd_server_client_requests_total",
+        "The total number of client requests per client version.";
+
+    alarm_active: Family<Gauge> = Family::new(&["alarm"]), "raftd_alarm_active",
+        "1 while this member lists an alarm of this kind, else 0.";
+
+    // The membership.
+    members: Gauge = Gauge::new(), "raftd_members",
+        "Members of the cluster, voters and learners.";
+    voters: Gauge = Gauge::new(), "raftd_voters",
+        "Voters of the cluster.";
+    learners: Gauge = Gauge::new(), "raftd_learners",
+        "Learners of the cluster.";
+    is_joint: Gauge = Gauge::new(), "raftd_membership_is_joint",
+        "1 during a change of voters, while old and new majority have to agree.";
+    failures_tolerated: Gauge = Gauge::new(), "raftd_failures_tolerated",
+        "Connected voters that may fail before the quorum is lost.";
+    transfers: Counter = Counter::new(), "raftd_leadership_transfers_total",
+        "Leadership transfers requested of this member while it led.";
+
+    // Health checks, as reported to their callers.
+    health_success: Counter = Counter::new(), "etcd_server_health_success",
+        "The total number of successful health checks.";
+    health_failures: Counter = Counter::new(), "etcd_server_health_failures",
+        "The total number of failed health checks.";
+    healthcheck: Family<Gauge> = Family::new(&["type", "name"]), "etcd_server_healthcheck",
+        "The result of each kind of health check. 1 if it passed.";
+    healthchecks: Family<Counter> = Family::new(&["type", "name", "status"]),
+        "etcd_server_healthchecks_total",
+        "The total number of each kind of health check.";
+
+    // The disk.
+    wal_fsync_seconds: Histogram = Histogram::exponential(0.001, 2.0, 14),
+        "etcd_disk_wal_fsync_duration_seconds",
+        "The latency distributions of syncs of the write-ahead log.";
+    wal_write_seconds: Histogram = Histogram::exponential(0.001, 2.0, 14),
+        "etcd_disk_wal_write_duration_seconds",
+        "The latency distributions of writes to the write-ahead log.";
+    wal_write_bytes: Gauge = Gauge::new(), "etcd_disk_wal_write_bytes_total",
+        "Total number of bytes written to the write-ahead log.";
+    backend_commit_seconds: Histogram = Histogram::exponential(0.001, 2.0, 14),
+        "etcd_disk_backend_commit_duration_seconds",
+        "The latency distributions of applying one batch of entries to the store.";
+    snapshot_save_seconds: Histogram = Histogram::exponential(0.01, 2.0, 17),
+        "etcd_disk_backend_snapshot_duration_seconds",
+        "The latency distribution of taking snapshots of the store.";
+    snapshot_receive_seconds: Histogram = Histogram::exponential(0.1, 2.0, 10),
+        "etcd_snap_db_save_total_duration_seconds",
+        "The latency distribution of receiving snapshots from other members.";
+
+    // The network.
+    peer_sent_bytes: Family<Counter> = Family::new(&["To"]),
+        "etcd_network_peer_sent_bytes_total",
+        "The total number of bytes sent to peers.";
+    peer_received_bytes: Family<Counter> = Family::new(&["From"]),
+        "etcd_network_peer_received_bytes_total",
+        "The total number of bytes received from peers.";
+    peer_sent_failures: Family<Counter> = Family::new(&["To"]),
+        "etcd_network_peer_sent_failures_total",
+        "The total number of send failures from peers.";
+    peer_round_trip_seconds: Family<Histogram> =
+        Family::with(&["To"], || {
+            Histogram::with_bounds(RoundTrips::BOUNDS.map(|bound| bound.as_secs_f64()).to_vec())
+        }),
+        "etcd_network_peer_round_trip_time_seconds",
+        "Round-trip-time histogram between peers.";
+    peer_received_failures: Family<Counter> = Family::new(&["From"]),
+        "etcd_network_peer_received_failures_total",
+        "The total number of errors on connections with peers.";
+    active_peers: Family<Gauge> = Family::new(&["Local", "Remote"]),
+        "etcd_network_active_peers",
+        "The current number of active peer connections.";
+    disconnected_peers: Family<Counter> = Family::new(&["Local", "Remote"]),
+        "etcd_network_disconnected_peers_total",
+        "The total number of lost connections to peers.";
+    known_peers: Family<Gauge> = Family::new(&["Local", "Remote"]), "etcd_network_known_peers",
+        "The current number of known peers.";
+    client_sent_bytes: Counter = Counter::new(),
+        "etcd_network_client_grpc_sent_bytes_total",
+        "The total number of bytes sent to grpc clients.";
+    client_received_bytes: Counter = Counter::new(),
+        "etcd_network_client_grpc_received_bytes_total",
+        "The total number of bytes received from grpc clients.";
+
+    client_connections: Gauge = Gauge::new(), "raftd_client_connections",
+        "Open client connections.";
+    client_connections_max: Gauge = Gauge::new(), "raftd_client_connections_max",
+        "Limit of client connections, derived from the limit of open files.";
+    client_request_bytes: Gauge = Gauge::new(), "raftd_client_inflight_bytes",
+        "Bytes held by client requests in progress.";
+    client_request_bytes_max: Gauge = Gauge::new(), "raftd_client_inflight_bytes_max",
+        "Limit of these bytes; further requests are refused.";
+    client_refusals: Family<Counter> = Family::new(&["reason"]), "raftd_client_refusals_total",
+        "Client connections and requests that were refused, by reason.";
+    certificate_ends: Family<Gauge> = Family::new(&["file", "common_name"]),
+        "raftd_certificate_expiration_timestamp_seconds",
+        "When a certificate expires that this member shows or trusts, in seconds since 1970.";
+
+    // The store.
+    put: Counter = Counter::new(), "etcd_mvcc_put_total",
+        "Total number of puts seen by this member.";
+    delete: Counter = Counter::new(), "etcd_mvcc_delete_total",
+        "Total number of deletes seen by this member.";
+    txn: Counter = Counter::new(), "etcd_mvcc_txn_total",
+        "Total number of txns seen by this member.";
+    range: Counter = Counter::new(), "etcd_mvcc_range_total",
+        "Total number of ranges seen by this member.";
+    db_bytes: Gauge = Gauge::new(), "etcd_mvcc_db_total_size_in_bytes",
+        "Total size of the stored data in bytes.";
+    db_in_use_bytes: Gauge = Gauge::new(), "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "Total size of the stored data logically in use in bytes.";
+    hash_seconds: Histogram = Histogram::exponential(0.01, 2.0, 15),
+        "etcd_mvcc_hash_rev_duration_seconds",
+        "The latency distribution of storage hash by revision operation.";
+    keys: Gauge = Gauge::new(), "etcd_debugging_mvcc_keys_total",
+        "Total number of keys.";
+    current_revision: Gauge = Gauge::new(), "etcd_debugging_mvcc_current_revision",
+        "The current revision of store.";
+    compact_revision: Gauge = Gauge::new(), "etcd_debugging_mvcc_compact_revision",
+        "The revision of the last compaction in store.";
+    auth_revision: Gauge = Gauge::new(), "etcd_debugging_auth_revision",
+        "The current revision of auth store.";
+    put_bytes: Gauge = Gauge::new(), "etcd_debugging_mvcc_total_put_size_in_bytes",
+        "The total size of put kv pairs seen by this member.";
+    watch_streams: Gauge = Gauge::new(), "etcd_debugging_mvcc_watch_stream_total",
+        "Total number of watch streams.";
+    watchers: Gauge = Gauge::new(), "etcd_debugging_mvcc_watcher_total",
+        "Total number of watchers.";
+    slow_watchers: Gauge = Gauge::new(), "etcd_debugging_mvcc_slow_watcher_total",
+        "Total number of unsynced slow watchers.";
+    events: Counter = Counter::new(), "etcd_debugging_mvcc_events_total",
+        "Total number of events sent by this member.";
+    pending_events: Gauge = Gauge::new(), "etcd_debugging_mvcc_pending_events_total",
+        "Total number of pending events to be sent.";
+    compacted_keys: Counter = Counter::new(), "etcd_debugging_mvcc_db_compaction_keys_total",
+        "Total number of changes removed from the history by compactions.";
+    compaction_pause_millis: Histogram = Histogram::exponential(1.0, 2.0, 13),
+        "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
+        "Bucketed histogram of the pauses of commands while memory of compacted changes is freed.";
+    compaction_millis: Histogram = Histogram::exponential(100.0, 2.0, 14),
+        "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+        "Bucketed histogram of the time until all memory of a compaction is free.";
+    compacted_at: Gauge = Gauge::new(), "etcd_debugging_mvcc_db_compaction_last",
+        "The unix time of the last compaction. Resets to 0 on start.";
+    leases_granted: Counter = Counter::new(), "etcd_debugging_lease_granted_total",
+        "The total number of granted leases.";
+    leases_revoked: Counter = Counter::new(), "etcd_debugging_lease_revoked_total",
+        "The total number of revoked leases.";
+    leases_renewed: Counter = Counter::new(), "etcd_debugging_lease_renewed_total",
+        "The number of renewed leases seen by the leader.";
+    lease_ttl: Histogram = Histogram::exponential(1.0, 2.0, 24), "etcd_debugging_lease_ttl_total",
+        "Bucketed histogram of lease TTLs.";
+    leases_expired: Counter = Counter::new(), "etcd_debugging_server_lease_expired_total",
+        "The total number of expired leases.";
+}
+
+impl Metrics {
+    /// The same with the time that calls take, which is many series (`--metrics=extensive`).
+    pub fn extensive() -> Self {
+        Self::with_calls(RpcMetrics::timed())
+    }
+
+    /// Counts commands from the one behind `index` on: those up to there are applied again after a
+    /// restart.
+    pub(crate) fn count_after(&self, index: Index) {
+        self.replay_until.store(index.get(), Ordering::Relaxed);
+    }
+
+    /// Whether the command with this index is new.
+    pub(crate) fn is_new(&self, index: Index) -> bool {
+        index.get() > self.replay_until.load(Ordering::Relaxed)
+    }
+
+    /// Stores what does not change while the process runs.
+    fn fill_constants(&self) {
+        self.server_version.at(&[ETCD_VERSION]).set(1.0);
+        self.product_version.at(&[PRODUCT_VERSION]).set(1.0);
+        for (kind, checks) in [
+            ("/livez", &["serializable_read"][..]),
+            ("/readyz", &["data_corruption", "serializable_read", "linearizable_read"]),
+            ("/readyz", &["non_learner"]),
+        ] {
+            for name in checks {
+                self.healthcheck.at(&[kind, name]);
+                self.healthchecks.at(&[kind, name, "success"]);
+                self.healthchecks.at(&[kind, name, "error"]);
+            }
+        }
+    }
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[cfg(test)]
+impl Metrics {
+    /// A series in each family, as on a member with a peer that has answered each kind of request.
+    pub(crate) fn with_all_series() -> Self {
+        use std::time::Duration;
+
+        use raft_kv::{Action, Command, KvStore, Proposal, PutRequest};
+
+        let metrics = Self::extensive();
+        for family in [&metrics.server_id, &metrics.cluster_version] {
+            family.at(&["1"]);
+        }
+        metrics.alarms.at(&["1", "NOSPACE"]);
+        metrics.alarms.at(&["1", "CORRUPT"]);
+        metrics.alarm_active.at(&["NOSPACE"]);
+        metrics.alarm_active.at(&["CORRUPT"]);
+        metrics.active_peers.at(&["1", "2"]);
+        metrics.certificate_ends.at(&["n1.crt", "n1"]);
+        metrics.known_peers.at(&["1", "2"]);
+        metrics.disconnected_peers.at(&["1", "2"]);
+        metrics.peer_round_trip_seconds.at(&["2"]);
+        for family in [
+            &metrics.peer_sent_bytes,
+            &metrics.peer_received_bytes,
+            &metrics.peer_sent_failures,
+            &metrics.peer_received_failures,
+        ] {
+            family.at(&["2"]);
+        }
+        for is_it in [false, true] {
+            metrics.client_requests.count(Some(b"3.5"), is_it);
+            metrics.ranged(is_it, Duration::ZERO);
+        }
+        let put = PutRequest { key: b"k", ..PutRequest::default() };
+        let proposal = Proposal { caller: None, action: Action::Command(Command::Put(put)) };
+        let answer = KvStore::new().apply_proposal(&proposal);
+        metrics.applied(&proposal.action, &answer, Duration::ZERO);
+        metrics
+    }
+}
+
+#[cfg(test)]
+mod tests;

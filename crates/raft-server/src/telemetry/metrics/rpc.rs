@@ -1,0 +1,263 @@
+//! Calls of clients, counted by service, method and code under the names of Go's gRPC middleware.
+//!
+//! The methods come from the protocol's own description, so none can be missing. All series exist
+//! from the start: an alert on the rate of failures sees the first failure. Read next:
+//! `metrics/series.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raft_api::prost::Message;
+use raft_api::tonic::Code;
+use tokio::time::Instant;
+
+use super::exposition::{Exposition, MetricKind};
+use super::instruments::{Counter, Histogram, Series as _};
+
+/// Counters for every method of the API.
+#[derive(Debug)]
+pub struct RpcMetrics {
+    /// By path, such as `/etcdserverpb.KV/Put`.
+    methods: BTreeMap<String, Arc<MethodMetrics>>,
+}
+
+/// Counters of one method.
+#[derive(Debug)]
+pub struct MethodMetrics {
+    service: String,
+    method: String,
+    kind: &'static str,
+    /// Calls that began.
+    pub started: Counter,
+    /// Messages received from clients.
+    pub received: Counter,
+    /// Messages sent to clients.
+    pub sent: Counter,
+    /// Calls that ended, by code.
+    handled: [Counter; CODES.len()],
+    /// How long calls take, if that is measured.
+    seconds: Option<Histogram>,
+}
+
+/// Measures one call, from its creation until it is dropped.
+#[derive(Debug)]
+pub struct CallTimer {
+    method: Arc<MethodMetrics>,
+    began: Instant,
+}
+
+impl Drop for CallTimer {
+    fn drop(&mut self) {
+        let took = self.began.elapsed();
+        self.method.seconds.iter().for_each(|seconds| seconds.observe_duration(took));
+    }
+}
+
+impl MethodMetrics {
+    /// Begins to measure a call, if calls are measured.
+    pub fn timer(self: &Arc<Self>) -> Option<CallTimer> {
+        self.seconds
+            .is_some()
+            .then(|| CallTimer { method: Arc::clone(self), began: Instant::now() })
+    }
+
+    /// The same for a call that ends with its answer. Other calls are measured by their service.
+    pub fn answer_timer(self: &Arc<Self>) -> Option<CallTimer> {
+        if self.is_client_stream() { None } else { self.timer() }
+    }
+
+    /// Whether one side sends more than one message.
+    pub fn is_stream(&self) -> bool {
+        self.kind != UNARY
+    }
+
+    /// Whether the client sends one message after the other.
+    pub fn is_client_stream(&self) -> bool {
+        ["client_stream", "bidi_stream"].contains(&self.kind)
+    }
+
+    /// Counts one call that ended with this code.
+    pub fn handled(&self, code: Code) {
+        let mut counters = CODES.iter().zip(&self.handled);
+        if let Some((_, counter)) = counters.find(|((known, _), _)| *known == code) {
+            counter.inc();
+        }
+    }
+
+    fn labels(&self) -> [(&str, &str); 3] {
+        [("grpc_method", &self.method), ("grpc_service", &self.service), ("grpc_type", self.kind)]
+    }
+}
+
+impl RpcMetrics {
+    /// All methods of the API, at zero.
+    pub(crate) fn new() -> Self {
+        Self::with_times(false)
+    }
+
+    /// The same, and how long calls take.
+    pub(crate) fn timed() -> Self {
+        Self::with_times(true)
+    }
+
+    fn with_times(has_times: bool) -> Self {
+        let files = FileSet::decode(raft_api::FILE_DESCRIPTOR_SET);
+        let files = files.expect("the description of the protocol is made with the crate");
+        let mut methods = BTreeMap::new();
+        for file in files.files {
+            for service in file.services {
+                let name = format!("{}.{}", file.package, service.name);
+                for method in service.methods {
+                    let path = format!("/{name}/{}", method.name);
+                    methods.insert(path, Arc::new(method.metrics(&name, has_times)));
+                }
+            }
+        }
+        Self { methods }
+    }
+
+    /// The counters of a method by its path, such as `/etcdserverpb.KV/Put`; `None` for a path that
+    /// is not a method, which a client may send.
+    pub fn method(&self, path: &str) -> Option<&Arc<MethodMetrics>> {
+        self.methods.get(path)
+    }
+
+    /// The paths of all methods.
+    pub fn paths(&self) -> impl Iterator<Item = &str> {
+        self.methods.keys().map(String::as_str)
+    }
+
+    /// Writes all families.
+    pub(super) fn render(&self, out: &mut Exposition) {
+        let name = "grpc_server_started_total";
+        out.head(name, "Total number of RPCs started on the server.", MetricKind::Counter);
+        for method in self.methods.values() {
+            method.started.write(name, &method.labels(), out);
+        }
+        let name = "grpc_server_msg_received_total";
+        let help = "Total number of RPC stream messages received on the server.";
+        out.head(name, help, MetricKind::Counter);
+        for method in self.methods.values() {
+            method.received.write(name, &method.labels(), out);
+        }
+        let name = "grpc_server_msg_sent_total";
+        let help = "Total number of gRPC stream messages sent by the server.";
+        out.head(name, help, MetricKind::Counter);
+        for method in self.methods.values() {
+            method.sent.write(name, &method.labels(), out);
+        }
+        let name = "grpc_server_handled_total";
+        let help =
+            "Total number of RPCs completed on the server, regardless of success or failure.";
+        out.head(name, help, MetricKind::Counter);
+        for method in self.methods.values() {
+            for ((_, code), counter) in CODES.iter().zip(&method.handled) {
+                let [name_label, service, kind] = method.labels();
+                let labels = [("grpc_code", *code), name_label, service, kind];
+                counter.write(name, &labels, out);
+            }
+        }
+        self.render_times(out);
+    }
+
+    fn render_times(&self, out: &mut Exposition) {
+        if self.methods.values().all(|method| method.seconds.is_none()) {
+            return;
+        }
+        let name = "grpc_server_handling_seconds";
+        let help = "Histogram of response latency (seconds) of gRPC that had been \
+                    application-level handled by the server.";
+        out.head(name, help, MetricKind::Histogram);
+        for method in self.methods.values() {
+            method.seconds.iter().for_each(|times| times.write(name, &method.labels(), out));
+        }
+    }
+}
+
+/// Calls with one message in each direction.
+const UNARY: &str = "unary";
+
+/// Upper bounds for the time of a call, in seconds: the defaults of Prometheus' libraries.
+const CALL_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+/// Codes with the names that Go gives them.
+const CODES: [(Code, &str); 17] = [
+    (Code::Ok, "OK"),
+    (Code::Cancelled, "Canceled"),
+    (Code::Unknown, "Unknown"),
+    (Code::InvalidArgument, "InvalidArgument"),
+    (Code::DeadlineExceeded, "DeadlineExceeded"),
+    (Code::NotFound, "NotFound"),
+    (Code::AlreadyExists, "AlreadyExists"),
+    (Code::PermissionDenied, "PermissionDenied"),
+    (Code::ResourceExhausted, "ResourceExhausted"),
+    (Code::FailedPrecondition, "FailedPrecondition"),
+    (Code::Aborted, "Aborted"),
+    (Code::OutOfRange, "OutOfRange"),
+    (Code::Unimplemented, "Unimplemented"),
+    (Code::Internal, "Internal"),
+    (Code::Unavailable, "Unavailable"),
+    (Code::DataLoss, "DataLoss"),
+    (Code::Unauthenticated, "Unauthenticated"),
+];
+
+// The parts of google/protobuf/descriptor.proto that name services and methods.
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "raft_api::prost")]
+struct FileSet {
+    #[prost(message, repeated, tag = "1")]
+    files: Vec<File>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "raft_api::prost")]
+struct File {
+    #[prost(string, tag = "2")]
+    package: String,
+    #[prost(message, repeated, tag = "6")]
+    services: Vec<Service>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "raft_api::prost")]
+struct Service {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(message, repeated, tag = "2")]
+    methods: Vec<Method>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "raft_api::prost")]
+struct Method {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(bool, tag = "5")]
+    client_streaming: bool,
+    #[prost(bool, tag = "6")]
+    server_streaming: bool,
+}
+
+impl Method {
+    fn metrics(self, service: &str, has_times: bool) -> MethodMetrics {
+        let kind = match (self.client_streaming, self.server_streaming) {
+            (false, false) => UNARY,
+            (true, false) => "client_stream",
+            (false, true) => "server_stream",
+            (true, true) => "bidi_stream",
+        };
+        MethodMetrics {
+            service: service.to_owned(),
+            method: self.name,
+            kind,
+            started: Counter::new(),
+            received: Counter::new(),
+            sent: Counter::new(),
+            handled: std::array::from_fn(|_| Counter::new()),
+            // An answer that streams ends behind the service, where nothing measures it.
+            seconds: (has_times && kind != "server_stream")
+                .then(|| Histogram::with_bounds(CALL_SECONDS.to_vec())),
+        }
+    }
+}

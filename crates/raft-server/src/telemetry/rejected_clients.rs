@@ -1,0 +1,156 @@
+//! Refused clients: counted by reason, and logged at a limited rate.
+//!
+//! Any host can cause refusals, as often as it wants. So each costs a counter, and one line in ten
+//! seconds speaks for all with the same reason and error.
+
+use std::fmt::{self, Display};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::telemetry::metrics::Metrics;
+
+/// Why a connection or a request was turned away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Refusal {
+    /// All places for connections are taken, by clients that made requests.
+    Full,
+    /// Most places are taken by clients at the same address.
+    Address,
+    /// Others needed the place, and this one had not made a request yet.
+    Crowded,
+    /// A connection could not be accepted.
+    Accept,
+    /// It was not protected as its port wants it.
+    Handshake,
+    /// No first bytes arrived in time.
+    Silent,
+    /// It made no request for a long time.
+    Unused,
+    /// Too many bytes of requests are in flight.
+    Busy,
+    /// A request did not arrive in time.
+    Late,
+}
+
+impl Refusal {
+    /// All reasons.
+    pub const ALL: [Self; 9] = [
+        Self::Full,
+        Self::Address,
+        Self::Crowded,
+        Self::Accept,
+        Self::Handshake,
+        Self::Silent,
+        Self::Unused,
+        Self::Busy,
+        Self::Late,
+    ];
+
+    /// Its name in the metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Address => "address",
+            Self::Crowded => "crowded",
+            Self::Accept => "accept",
+            Self::Handshake => "handshake",
+            Self::Silent => "silent",
+            Self::Unused => "unused",
+            Self::Busy => "busy",
+            Self::Late => "late",
+        }
+    }
+
+    /// Whether it is normal operation, which is logged at debug level.
+    const fn is_ordinary(self) -> bool {
+        // Clients connect ahead of time, and balancers look whether a port is open.
+        matches!(self, Self::Silent | Self::Unused)
+    }
+}
+
+impl Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Full => "connection limit reached; raise the limit of open files",
+            Self::Address => "too many connections from this address",
+            Self::Crowded => "closed without a request, to make room for other clients",
+            Self::Accept => "the connection could not be accepted",
+            Self::Handshake => "TLS handshake failed",
+            Self::Silent => "no HTTP request or TLS handshake arrived",
+            Self::Unused => "no request for a long time",
+            Self::Busy => "memory limit for requests in progress reached",
+            Self::Late => "the request did not arrive in time",
+        })
+    }
+}
+
+/// Counts and logs refusals. One for all client ports of a member.
+#[derive(Debug)]
+pub struct Refusals {
+    metrics: Arc<Metrics>,
+    /// What was logged in the last interval, and when.
+    logged: Mutex<Vec<(Refusal, String, Instant)>>,
+}
+
+impl Refusals {
+    /// Counts in these metrics, where each reason begins at zero.
+    pub fn new(metrics: Arc<Metrics>) -> Self {
+        for refusal in Refusal::ALL {
+            metrics.client_refusals.at(&[refusal.name()]);
+        }
+        Self { metrics, logged: Mutex::default() }
+    }
+
+    /// Counts a refusal, and logs it unless the same reason was logged recently.
+    pub fn record(&self, reason: Refusal, from: Option<SocketAddr>, error: &dyn Display) {
+        self.metrics.client_refusals.at(&[reason.name()]).inc();
+        let (from, why) = (from.map(|from| from.to_string()).unwrap_or_default(), reason.name());
+        if reason.is_ordinary() || !self.is_time(reason, error) {
+            tracing::debug!(from, why, %error, "client refused");
+        } else {
+            tracing::warn!(from, why, %error, "client refused");
+        }
+    }
+
+    fn is_time(&self, reason: Refusal, error: &dyn Display) -> bool {
+        let (now, error) = (clock::now(), error.to_string());
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        logged.retain(|(_, _, at)| now - *at < INTERVAL);
+        let same = logged.iter().filter(|(other, _, _)| *other == reason);
+        let is_time =
+            same.clone().count() < ERRORS_MAX && !same.clone().any(|(_, other, _)| *other == error);
+        if is_time {
+            logged.push((reason, error, now));
+        }
+        is_time
+    }
+}
+
+/// The least time between two warnings with the same reason and error.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Errors that are logged for one reason in this time. A client can cause many different ones.
+const ERRORS_MAX: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every refusal is counted; the log has the first of each error, and few of one reason.
+    #[test]
+    fn all_are_counted_and_one_is_logged() {
+        let metrics = Arc::new(Metrics::new());
+        let refusals = Refusals::new(Arc::clone(&metrics));
+        let error = &"too many requests";
+        assert!(refusals.is_time(Refusal::Busy, error) && refusals.is_time(Refusal::Late, error));
+        for _ in 0..3 {
+            refusals.record(Refusal::Busy, None, error);
+            assert!(!refusals.is_time(Refusal::Busy, error));
+        }
+        let logged = (0..100).filter(|number| refusals.is_time(Refusal::Busy, number)).count();
+        assert_eq!(logged, ERRORS_MAX - 1);
+        assert_eq!(metrics.client_refusals.at(&["busy"]).value(), 3);
+    }
+}
