@@ -8,6 +8,7 @@
 
 mod documents;
 mod edges;
+mod folders;
 mod outside;
 mod rules;
 mod source;
@@ -25,6 +26,8 @@ use source::Source;
 pub(crate) enum Rule {
     /// Dependencies between crates equal the table in ARCHITECTURE.md.
     Edges,
+    /// A folder of a crate imports only those above it in ARCHITECTURE.md.
+    Folders,
     /// What a crate may draw in from outside.
     Outside,
     /// The first line of a Rust file says what it is.
@@ -59,6 +62,7 @@ impl Rule {
     fn name(self) -> &'static str {
         match self {
             Self::Edges => "edges",
+            Self::Folders => "folders",
             Self::Outside => "outside",
             Self::FirstLine => "first-line",
             Self::LineWidth => "line-width",
@@ -184,6 +188,7 @@ pub(crate) fn run(root: &Path) -> Result<Report, TidyError> {
     }
     findings.extend(rules::one_maker_of_receipts(&files));
     findings.extend(edges::check(&files, &metadata)?);
+    findings.extend(folders::check(&files));
     findings.extend(outside::check(&metadata)?);
 
     findings.sort();

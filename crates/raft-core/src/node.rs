@@ -6,7 +6,7 @@
 //! * The node never blocks, never reads a clock and never logs. A host logs inputs, outputs and
 //!   notices.
 //!
-//! Read next: `raft-runtime/src/host.rs`, which drives it.
+//! Read next: `raft-runtime/src/driver/group_loop.rs`, which drives it.
 
 mod commands;
 mod receive;

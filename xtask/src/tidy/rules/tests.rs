@@ -122,7 +122,7 @@ fn receipts_have_one_maker() {
     let storage = ("crates/raft-storage/src/storage.rs", WRITE);
     assert_eq!(receipts(&[storage]), []);
     assert_eq!(receipts(&[storage, ("crates/raft-core/tests/paper.rs", WRITE)]), []);
-    let host = "crates/raft-runtime/src/disk.rs";
+    let host = "crates/raft-runtime/src/driver/disk_thread.rs";
     let by_path = "//! A.\nfn f() { map(Persist::into_persisted) }\n";
     assert_eq!(receipts(&[storage, (host, by_path)]), [(host.to_owned(), 2)]);
     let twice = "//! A.\nfn write() {\n    a.into_persisted();\n    b.into_persisted();\n}\n";
