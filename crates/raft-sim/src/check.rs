@@ -10,20 +10,20 @@ use std::sync::Arc;
 
 use raft_core::StateMachine;
 
+use crate::checked_state_machine::{Examination, Invariant};
 use crate::choice::Choices;
 use crate::coverage::Fault;
+use crate::faults::parameters::Fixed;
 use crate::html;
 use crate::journal::Application;
-use crate::machine::{Examination, Invariant};
 use crate::model::Model;
 use crate::oracle::Failure;
 use crate::report::Report;
 use crate::runner::{self, Summary};
-use crate::swarm::Fixed;
+use crate::simulation::regions::NODES;
+use crate::simulation::{Ingredients, Judge, Search, World};
 use crate::trace::{Trace, TraceEvent, What};
 use crate::workload::Workload;
-use crate::world::regions::NODES;
-use crate::world::{Ingredients, Judge, Search, World};
 
 /// Default number of events of a storm.
 pub const EVENTS: u64 = 10_000;

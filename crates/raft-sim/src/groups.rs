@@ -9,8 +9,8 @@ use raft_core::InMemoryStateMachine;
 
 use crate::choice::{Choices, mix};
 use crate::model::MapModel;
+use crate::simulation::World;
 use crate::workload::Registers;
-use crate::world::World;
 use crate::{Plan, runner};
 
 /// What a world with many groups came to.

@@ -129,12 +129,12 @@
 //!   order of a hash map; such seeds are refused.
 //! * While a world runs, a panic on its thread is a finding and is not printed.
 
-mod atlas;
 mod check;
+mod checked_state_machine;
 pub mod choice;
-mod clock;
 pub mod coverage;
 pub mod disk;
+mod faults;
 mod groups;
 pub mod history;
 pub mod html;
@@ -142,35 +142,29 @@ mod journal;
 #[cfg(any(test, feature = "kit"))]
 pub mod kit;
 pub mod linearizability;
-mod machine;
 pub mod model;
 #[doc(hidden)]
 pub mod mutants;
-mod nemesis;
-mod network;
 mod oracle;
-mod queue;
 pub mod report;
 mod runner;
 mod script;
-mod seat;
 pub mod shrink;
-mod swarm;
+mod simulation;
 mod texts;
 pub mod trace;
 mod typed;
 mod workload;
-mod world;
 
-pub use self::atlas::Class;
 pub use self::check::{Config, EVENTS, Plan, check, hunt, play, replay, run};
 pub use self::choice::{Choices, Site};
+pub use self::faults::damage_rules::Class;
+pub use self::faults::parameters::{Fixed, Swarm};
 pub use self::groups::{GroupsRun, run_groups};
-pub use self::network::NetworkProfile;
 pub use self::oracle::Failure;
 pub use self::runner::Summary;
 pub use self::script::{Script, ScriptError};
-pub use self::swarm::{Fixed, Swarm};
+pub use self::simulation::network::NetworkProfile;
 pub use self::typed::{Client, TypedModel, TypedRequest, TypedWorkload};
 pub use self::workload::{LastCommand, Registers, Request, Workload};
 /// The type of commands, queries and answers.

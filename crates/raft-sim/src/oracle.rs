@@ -32,7 +32,7 @@ use self::reads::Asked;
 use self::rounds::Rounds;
 use self::sessions::Sessions;
 use crate::linearizability::LogCommand;
-use crate::network::place;
+use crate::simulation::network::place;
 
 /// What must not happen, happened.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use crate::mutants::{Mutant, REGISTRY};
 use crate::oracle::Failure;
 use crate::report::Report;
 use crate::shrink::{lower, shrink, smaller};
-use crate::world::{Ingredients, Outcome, World};
+use crate::simulation::{Ingredients, Outcome, World};
 
 /// What one run came to.
 #[derive(Clone, Debug)]

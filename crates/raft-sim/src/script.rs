@@ -10,9 +10,9 @@ mod change;
 mod command;
 mod control;
 pub(crate) mod notation;
+mod player;
 mod settings;
-mod stage;
-mod story;
+mod transcript;
 
 use std::fmt;
 use std::fs;
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use self::command::Command;
 pub(crate) use self::command::Lane;
 pub(crate) use self::control::Control;
-use self::stage::Stage;
+use self::player::Stage;
 
 /// A script: comments, commands, and the expected events of each command.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use raft_core::StateMachineCodec;
 
 use crate::check::Plan;
+use crate::checked_state_machine::{Examination, Follower};
 use crate::choice::Choices;
-use crate::machine::{Examination, Follower};
 use crate::texts::Texts;
 use crate::workload::{LastCommand, Request, Workload};
 

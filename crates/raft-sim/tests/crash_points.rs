@@ -11,18 +11,18 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 #![expect(clippy::print_stdout, reason = "the figures are for people")]
 
+#[path = "crash_points/checker.rs"]
+mod checker;
 #[path = "crash_points/enumerate.rs"]
 mod enumerate;
 #[path = "crash_points/faults.rs"]
 mod faults;
-#[path = "crash_points/judge.rs"]
-mod judge;
 #[path = "crash_points/once.rs"]
 mod once;
+#[path = "crash_points/regressions.rs"]
+mod regressions;
 #[path = "crash_points/snapshots.rs"]
 mod snapshots;
-#[path = "crash_points/stories.rs"]
-mod stories;
 #[path = "crash_points/syncs.rs"]
 mod syncs;
 #[path = "crash_points/twice.rs"]

@@ -13,10 +13,10 @@
 //! `raft_storage::disk`, whose documentation they test.
 
 mod files;
+mod fixture;
 mod names;
 mod power;
-mod room;
-mod stage;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use raft_storage::disk::Disk;
 
-use self::stage::Stage;
+use self::fixture::Stage;
 use super::{Lacks, Report, Verdict, laws};
 use crate::choice::Choices;
 use crate::disk::{CallFault, Crash, DiskHandle, DiskProfile, SimDisk};
@@ -114,7 +114,7 @@ const LAWS: &[(&str, Law)] = laws! {
         a_removed_file_is_gone,
         a_lock_is_exclusive_until_it_is_dropped,
         a_lock_tells_who_holds_it;
-    room:
+    space:
         free_bytes_are_plausible,
         free_bytes_shrink_with_the_room,
         a_full_disk_says_so_and_keeps_what_it_has;

@@ -12,10 +12,10 @@
 //! documentation they test.
 
 mod crash;
-mod facts;
 mod fault;
-mod life;
-mod story;
+mod fixture;
+mod scenario;
+mod stored_state;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use raft_storage::Storage;
 use raft_storage::disk::Disk;
 
-use self::life::Stage;
+use self::fixture::Stage;
 use super::{Report, Verdict, laws};
 
 /// How the kit gets the storages it examines.

@@ -5,8 +5,8 @@
 //! large ones; `tests/brute.rs` compares the searches with a checker that tries every order.
 
 mod brute;
+mod cases;
 mod random;
-mod stories;
 
 use bytes::Bytes;
 use raft_core::{EntryId, InMemoryStateMachine, Index, NodeId, StateMachine, Term};

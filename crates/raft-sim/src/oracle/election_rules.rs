@@ -18,7 +18,7 @@ use raft_core::{
 
 use super::members::{is_quorum, recorded};
 use super::{Check, Failure};
-use crate::network::place;
+use crate::simulation::network::place;
 
 /// What a node received and sent in elections.
 #[derive(Clone, Debug, Default)]

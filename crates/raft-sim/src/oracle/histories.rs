@@ -16,7 +16,7 @@ use raft_core::{
 use super::members::Ghost;
 use super::{Check, Committed, Failure, Image, Oracle, WriteFacts, at};
 use crate::choice::mix;
-use crate::network::place;
+use crate::simulation::network::place;
 
 /// What the oracle knows of all logs that were ever written.
 #[derive(Debug, Default)]

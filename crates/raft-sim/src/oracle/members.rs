@@ -13,7 +13,7 @@ use raft_core::{
 };
 
 use super::{Check, Failure, Image, Oracle, WriteFacts, at};
-use crate::network::place;
+use crate::simulation::network::place;
 
 /// What a disk held before it was replaced: what it had promised counts while it is recorded.
 #[derive(Clone, Debug)]

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_core::{Epoch, Incarnation, Message, Persist};
 
 use super::command::{Lane, Link};
-use crate::network::Packet;
-use crate::seat::{DiskJob, SnapshotJob};
-use crate::world::World;
-use crate::world::event::Event;
+use crate::simulation::World;
+use crate::simulation::event::Event;
+use crate::simulation::machine::{DiskJob, SnapshotJob};
+use crate::simulation::network::Packet;
 
 /// What a script holds back, and what happened since its last command.
 #[derive(Debug, Default)]

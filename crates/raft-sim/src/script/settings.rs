@@ -7,8 +7,8 @@ use raft_core::{Founding, Limits, NodeId, SnapshotPolicy};
 use super::notation;
 use crate::choice::Choices;
 use crate::disk::DiskProfile;
-use crate::network::NetworkProfile;
-use crate::swarm::{Drawn, Fixed, Swarm};
+use crate::faults::parameters::{Drawn, Fixed, Swarm};
+use crate::simulation::network::NetworkProfile;
 
 const MILLIS: u64 = 1_000_000;
 

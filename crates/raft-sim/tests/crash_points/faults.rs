@@ -6,8 +6,8 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
 use raft_storage::{FileStorage, Storage, StorageError};
 
+use super::checker::{Allowed, Judge, kill, open, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::judge::{Allowed, Judge, kill, open, profile};
 use super::workload::{Step, all, identity};
 
 /// Runs the workload up to the first error. What the disk may hold then; `None` if there was none.

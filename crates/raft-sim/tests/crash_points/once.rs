@@ -6,8 +6,8 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
 use raft_storage::Storage as _;
 
+use super::checker::{Judge, each_step, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::judge::{Judge, each_step, profile};
 use super::workload::{all, recycling};
 
 /// The process is killed or the power fails between any two calls of any workload; the rest is

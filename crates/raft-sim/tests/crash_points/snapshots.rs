@@ -12,8 +12,8 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
 use raft_storage::{SnapshotManager, Storage as _, bootstrap};
 
+use super::checker::{kill, lose_all_pending, moments, open, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::judge::{kill, lose_all_pending, moments, open, profile};
 use super::workload::{identity, membership, named};
 
 const GROUP: GroupId = GroupId::ZERO;

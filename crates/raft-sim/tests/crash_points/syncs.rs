@@ -12,8 +12,8 @@ use raft_sim::disk::{CallFault, Crash, SimDisk};
 use raft_storage::disk::Environment;
 use raft_storage::{Alignment, FileOptions, FileStorage, Storage, StorageError, SyncMode};
 
+use super::checker::{Judge, each_step, kill, lose_all_pending, open_in, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::judge::{Judge, each_step, kill, lose_all_pending, open_in, profile};
 use super::workload::{
     GROUPS, Workload, all, append, compact, id, identity, look, membership, named, small,
 };

@@ -11,8 +11,8 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
 use raft_storage::Storage;
 
+use super::checker::{Allowed, Judge, each_step, moments, profile};
 use super::enumerate::{Effort, each_outcome, is_all};
-use super::judge::{Allowed, Judge, each_step, moments, profile};
 use super::workload::{Step, identity, named};
 
 /// A process dies or the power fails at any call; the power fails again at any call of the next

@@ -7,7 +7,7 @@ use std::io;
 use raft_storage::disk::OpenMode;
 
 use super::super::{Verdict, broken, ensure};
-use super::stage::{Stage, pattern, same};
+use super::fixture::{Stage, pattern, same};
 
 /// Whatever is written, wherever, over whatever: it is what is read, and nothing else changed.
 pub(super) fn what_was_written_is_read_at_any_offset(stage: &mut Stage<'_>) -> Verdict {

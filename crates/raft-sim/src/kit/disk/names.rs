@@ -7,7 +7,7 @@ use std::io;
 use raft_storage::disk::{DiskLock, OpenMode};
 
 use super::super::{Finding, Verdict, broken, ensure};
-use super::stage::{Stage, pattern, same};
+use super::fixture::{Stage, pattern, same};
 
 /// A directory is created with its parents; an existing one is unchanged.
 pub(super) fn directories_are_made_with_their_parents(stage: &mut Stage<'_>) -> Verdict {

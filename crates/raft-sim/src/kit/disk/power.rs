@@ -5,8 +5,8 @@
 
 use super::super::{Finding, Verdict, ensure};
 use super::ROUNDS;
+use super::fixture::{Stage, pattern, same};
 use super::names::lock;
-use super::stage::{Stage, pattern, same};
 
 /// Runs a story on as many empty disks as there are rounds.
 fn often(stage: &mut Stage<'_>, mut story: impl FnMut(&mut Stage<'_>, u64) -> Verdict) -> Verdict {

@@ -4,9 +4,9 @@
 //! many ways. Read next: `fault.rs`.
 
 use super::super::{Finding, Verdict, broken};
-use super::facts::Facts;
-use super::life::{Life, Stage, TICK, live, writes_in};
-use super::story::Story;
+use super::fixture::{Life, Stage, TICK, live, writes_in};
+use super::scenario::Story;
+use super::stored_state::Facts;
 use crate::choice::Choices;
 use crate::disk::{Crash, SimDisk};
 

@@ -8,9 +8,9 @@ use raft_core::Index;
 use raft_storage::{Storage, contract};
 
 use super::super::{Finding, Verdict, broken, ensure, panicked};
-use super::facts::{Facts, GROUPS};
-use super::life::{Life, Stage, TICK, identity, live, writes_in};
-use super::story::{Story, Write};
+use super::fixture::{Life, Stage, TICK, identity, live, writes_in};
+use super::scenario::{Story, Write};
+use super::stored_state::{Facts, GROUPS};
 use crate::choice::Choices;
 use crate::disk::{CallFault, Crash, DamageKind, SimDisk};
 

@@ -16,7 +16,7 @@ use raft_storage::{
     Alignment, MemoryStorage, SnapshotManager, Storage, StorageError, StorageStats,
 };
 
-use super::super::life::identity;
+use super::super::fixture::identity;
 use super::super::{LAWS, StorageSubject, check, judge_by};
 use super::Files;
 

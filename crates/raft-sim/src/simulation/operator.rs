@@ -16,9 +16,9 @@ use raft_storage::Answer;
 
 use super::World;
 use super::event::{Event, Exchange, Step};
+use super::network::place;
 use crate::choice::Site;
 use crate::coverage::Fault;
-use crate::network::place;
 use crate::oracle::{Check, Failure};
 use crate::trace::What;
 
@@ -307,7 +307,7 @@ impl World {
         let members: Vec<NodeId> = present.members().keys().copied().collect();
         let voters: Vec<NodeId> = present.voters().iter().copied().collect();
         let learners: Vec<NodeId> = present.learners().collect();
-        let fits = |seat: &&crate::seat::Seat| {
+        let fits = |seat: &&crate::simulation::machine::Seat| {
             let is_free = !present.members().contains_key(&seat.id) && !seat.is_out;
             is_free && !self.atlas.is_damaged(seat.id)
         };

@@ -18,11 +18,11 @@ use raft_storage::{
 use super::World;
 use super::event::Event;
 use super::group::group_id;
+use super::machine::{Host, Leading, Process, Recovering, Stage};
 use crate::choice::Site;
 use crate::coverage::{Fault, Phase, Phases};
 use crate::disk::Crash;
 use crate::oracle::{Check, Failure};
-use crate::seat::{Host, Leading, Process, Recovering, Stage};
 use crate::trace::{ProcessState, What};
 
 /// The cluster of every world.

@@ -5,7 +5,7 @@
 use std::io;
 
 use super::super::{Finding, Verdict, broken, ensure};
-use super::stage::{Stage, pattern, same};
+use super::fixture::{Stage, pattern, same};
 
 /// A writable disk reports free space.
 pub(super) fn free_bytes_are_plausible(stage: &mut Stage<'_>) -> Verdict {

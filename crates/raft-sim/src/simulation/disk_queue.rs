@@ -10,9 +10,9 @@ use raft_storage::{Storage, Written, write};
 use super::World;
 use super::event::Event;
 use super::group::group_id;
+use super::machine::{DiskJob, DiskWork, Seat};
 use crate::coverage::{Phase, Phases};
 use crate::oracle::{Check, Failure, WriteFacts};
-use crate::seat::{DiskJob, DiskWork, Seat};
 use crate::trace::What;
 
 impl World {

@@ -4,8 +4,8 @@
 
 use raft_core::{Chunk, NodeId, SnapshotId, Ticket};
 
+use super::network::{Packet, place};
 use crate::disk::Crash;
-use crate::network::{Packet, place};
 
 /// What can happen next.
 #[derive(Clone, Debug)]

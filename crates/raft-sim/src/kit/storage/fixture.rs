@@ -9,8 +9,8 @@ use raft_storage::{Storage, StorageError};
 
 use super::super::{Finding, broken};
 use super::StorageSubject;
-use super::facts::Facts;
-use super::story::{Story, Write};
+use super::scenario::{Story, Write};
+use super::stored_state::Facts;
 use crate::choice::Choices;
 use crate::disk::{Crash, DiskProfile, SimDisk};
 

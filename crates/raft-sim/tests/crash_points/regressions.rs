@@ -8,8 +8,8 @@ use raft_sim::disk::{CallFault, Crash, DamageKind, DiskProfile, SimDisk};
 use raft_storage::Storage;
 use raft_storage::disk::{Disk as _, OpenMode};
 
+use super::checker::{Allowed, Judge, kill, lose_all_pending, moments, open, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::judge::{Allowed, Judge, kill, lose_all_pending, moments, open, profile};
 use super::workload::{GROUPS, Workload, identity, look, named};
 
 /// A blank disk.

@@ -15,16 +15,16 @@ use raft_core::{
 use super::change::Asked;
 use super::command::{Command, Lane, Link, Order, Which};
 use super::settings::Settings;
-use super::{Control, notation, story};
+use super::{Control, notation, transcript};
+use crate::checked_state_machine::Examination;
 use crate::choice::Choices;
 use crate::disk::Crash;
-use crate::machine::Examination;
-use crate::network::{self, Packet};
+use crate::faults::parameters::Fixed;
 use crate::oracle::{Check, Failure, WriteFacts};
-use crate::seat::{DiskJob, SnapshotJob, SnapshotWork};
-use crate::swarm::Fixed;
+use crate::simulation::machine::{DiskJob, SnapshotJob, SnapshotWork};
+use crate::simulation::network::{self, Packet};
+use crate::simulation::{Ingredients, World};
 use crate::workload::Registers;
-use crate::world::{Ingredients, World};
 
 /// What a script plays on. Empty until `cluster`.
 #[derive(Default)]
@@ -198,7 +198,7 @@ impl World {
         self.script().names[seat].clear();
         self.start(seat, self.seats[seat].life)?;
         self.go_on()?;
-        let name = story::name(self.running(node)?);
+        let name = transcript::name(self.running(node)?);
         self.script().names[seat] = name;
         Ok(())
     }

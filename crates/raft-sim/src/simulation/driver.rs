@@ -13,11 +13,11 @@ use raft_storage::Query;
 
 use super::World;
 use super::event::Event;
+use super::machine::{ApplicationJob, Leading};
 use crate::choice::Site;
 use crate::oracle::members::recorded;
 use crate::oracle::{Check, Failure};
 use crate::script::Lane;
-use crate::seat::{ApplicationJob, Leading};
 use crate::trace::What;
 
 /// A node that still has output after so many pulls has no end of it.

@@ -11,10 +11,10 @@
 use raft_core::{Founding, NodeId, Role};
 
 use super::World;
+use super::network::NetworkProfile;
 use crate::choice::Site;
-use crate::network::NetworkProfile;
+use crate::faults::parameters::Drawn;
 use crate::oracle::{Check, Failure};
-use crate::swarm::Drawn;
 
 /// Nodes of these worlds.
 pub(crate) const NODES: u64 = 5;

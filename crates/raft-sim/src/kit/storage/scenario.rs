@@ -8,8 +8,8 @@ use raft_core::{
 };
 use raft_storage::{MemoryStorage, Storage};
 
-use super::facts::{Facts, GROUPS};
-use super::life::identity;
+use super::fixture::identity;
+use super::stored_state::{Facts, GROUPS};
 use crate::choice::{Choices, Site};
 
 /// Calls of `persist`, one after the other.

@@ -10,7 +10,7 @@ use raft_core::{Apply, Message, Notice, Persist, RaftNode};
 use super::command::Lane;
 use super::notation;
 use crate::oracle::WriteFacts;
-use crate::world::World;
+use crate::simulation::World;
 
 /// `n1@4`.
 fn short(raft: &RaftNode) -> String {

@@ -9,45 +9,49 @@
 //! Read next: `world/lanes.rs`, the pump; `world/process.rs`, how processes begin and end;
 //! `world/clients.rs`; `nemesis.rs`; `world/liveness.rs`, how a run ends.
 
+mod client_checks;
 mod clients;
-mod disk_lane;
+pub(crate) mod clock;
+mod disk_queue;
+mod driver;
 pub(crate) mod event;
 pub(crate) mod group;
 pub(crate) mod habits;
-mod lanes;
 mod liveness;
+pub(crate) mod machine;
+pub(crate) mod network;
 mod operator;
 mod process;
+mod queue;
 pub(crate) mod regions;
 mod sessions;
 mod snapshots;
-mod verdict;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::{Body, Member, Membership, Message, NodeId, RaftNode, Role, RoleName};
 
-use crate::atlas::{Atlas, Disk};
 use crate::choice::{Choices, Site, mix};
 use crate::coverage::{Coverage, Fault, Phase, Phases};
 use crate::disk::SimDisk;
+use crate::faults::damage_rules::{Atlas, Disk};
 
-use crate::machine::Machines;
-use crate::nemesis::Nemesis;
-use crate::network::{self, Network, Packet, place};
+use crate::checked_state_machine::Machines;
+use crate::faults::nemesis::Nemesis;
+use crate::faults::parameters::{Drawn, Fixed};
 use crate::oracle::members::recorded;
 use crate::oracle::{Check, ElectionRules, Failure, Oracle};
-use crate::queue::Queue;
 use crate::script::{Control, notation};
-use crate::seat::{DiskWork, Seat, Stage};
-use crate::swarm::{Drawn, Fixed};
 use crate::trace::{ProcessState, Trace, TraceEvent, What};
 use crate::workload::Workload;
 
+pub(crate) use self::client_checks::{Judge, Search};
 use self::event::Event;
 use self::group::Group;
-pub(crate) use self::verdict::{Judge, Search};
+use self::machine::{DiskWork, Seat, Stage};
+use self::network::{Network, Packet, place};
+use self::queue::Queue;
 
 /// The parts of a world, without its choices.
 #[derive(Clone)]

@@ -18,9 +18,9 @@ use raft_storage::Answer;
 
 use super::World;
 use super::event::Event;
+use super::network::place;
 use crate::choice::Site;
 use crate::history::{End, Kind};
-use crate::network::place;
 use crate::oracle::{Check, Failure};
 use crate::trace::What;
 use crate::workload::{LastCommand, Request};

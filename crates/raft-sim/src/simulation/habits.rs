@@ -14,11 +14,11 @@ use raft_storage::{Storage as _, bootstrap_group};
 
 use super::World;
 use super::event::{Event, Remedy};
+use super::network::{Burst, place};
 use super::process::CLUSTER;
 use crate::choice::Site;
 use crate::coverage::Habit;
 use crate::disk::{Crash, SimDisk};
-use crate::network::{Burst, place};
 use crate::oracle::{Check, Failure, Image, WriteFacts};
 use crate::trace::What;
 

@@ -13,10 +13,10 @@ use raft_core::{
 
 use super::World;
 use super::event::{Ask, Event};
-use crate::network::place;
+use super::machine::{DiskJob, DiskWork, Fetching, SnapshotJob, SnapshotWork};
+use super::network::place;
 use crate::oracle::{Check, Failure};
 use crate::script::Lane;
-use crate::seat::{DiskJob, DiskWork, Fetching, SnapshotJob, SnapshotWork};
 
 impl World {
     /// A snapshot that was offered is to be fetched.

@@ -14,8 +14,8 @@ use super::World;
 use super::clients::{Client, OldRead, Probe};
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
+use crate::checked_state_machine::Examiner;
 use crate::history::History;
-use crate::machine::Examiner;
 use crate::oracle::{Check, ElectionRules, Oracle};
 use crate::trace::Trace;
 

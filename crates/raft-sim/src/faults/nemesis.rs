@@ -8,18 +8,18 @@
 
 use raft_core::{NodeId, Role};
 
-use crate::atlas::Class;
+use super::damage_rules::Class;
 use crate::choice::Site;
-use crate::clock::TRUE_RATE;
 use crate::coverage::{Fault, Habit, Phase, Phases};
 use crate::disk::{CallFault, Crash, DamageKind, SimDisk};
-use crate::network::{Burst, place};
 use crate::oracle::{Check, Failure};
-use crate::seat::Leading;
+use crate::simulation::World;
+use crate::simulation::clock::TRUE_RATE;
+use crate::simulation::event::{Event, Remedy};
+use crate::simulation::group::Group;
+use crate::simulation::machine::Leading;
+use crate::simulation::network::{Burst, place};
 use crate::trace::What;
-use crate::world::World;
-use crate::world::event::{Event, Remedy};
-use crate::world::group::Group;
 
 const MILLIS: u64 = 1_000_000;
 const SECONDS: u64 = 1_000_000_000;

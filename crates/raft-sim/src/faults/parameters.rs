@@ -10,11 +10,11 @@ use std::time::Duration;
 use raft_core::{ClockBound, Founding, Limits, RaftConfig, SessionLimits, SnapshotPolicy};
 use raft_storage::{Alignment, FileOptions, SnapshotCompression};
 
-use crate::atlas::Class;
+use super::damage_rules::Class;
 use crate::choice::{Choices, Site};
 use crate::coverage::{Fault, Habit};
 use crate::disk::DiskProfile;
-use crate::network::NetworkProfile;
+use crate::simulation::network::NetworkProfile;
 
 /// The properties of a simulated cluster, chosen by its seed.
 #[derive(Clone, Debug)]

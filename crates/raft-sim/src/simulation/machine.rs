@@ -15,11 +15,11 @@ use raft_core::{
 };
 use raft_storage::{Applier, FileStorage, Receiver, SnapshotManager, StorageError, Written};
 
-use crate::clock::NodeClock;
+use super::clock::NodeClock;
+use super::event::{Ask, Event};
+use super::habits::DiskCopy;
 use crate::disk::{Crash, SimDisk};
 use crate::oracle::WriteFacts;
-use crate::world::event::{Ask, Event};
-use crate::world::habits::DiskCopy;
 
 /// A machine.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]

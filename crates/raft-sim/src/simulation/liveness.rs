@@ -13,11 +13,11 @@ use raft_core::{
 use super::World;
 use super::clients::{Client, Probe};
 use super::event::Event;
-use crate::atlas::{Atlas, Disk};
+use super::network::place;
 use crate::choice::Site;
 use crate::disk::Crash;
+use crate::faults::damage_rules::{Atlas, Disk};
 use crate::history::Kind;
-use crate::network::place;
 use crate::oracle::members::{is_quorum, recorded};
 use crate::oracle::{Check, Failure};
 use crate::trace::What;
@@ -237,7 +237,7 @@ impl World {
             self.seats[seat].disk.heal();
             self.each_group(|world| world.avoid_leading(seat, false));
             self.seats[seat].effects_left = None;
-            self.seats[seat].clock.set_rate(self.now, crate::clock::TRUE_RATE);
+            self.seats[seat].clock.set_rate(self.now, crate::simulation::clock::TRUE_RATE);
         }
         self.unswap();
     }
