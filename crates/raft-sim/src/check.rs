@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use raft_core::StateMachine;
 
-use crate::checked_state_machine::{Examination, Invariant};
+use crate::checked_state_machine::{Invariant, StateMachineChecks};
 use crate::choice::Choices;
 use crate::coverage::Fault;
 use crate::faults::parameters::Fixed;
@@ -21,7 +21,7 @@ use crate::oracle::Failure;
 use crate::report::Report;
 use crate::runner::{self, Summary};
 use crate::simulation::regions::NODES;
-use crate::simulation::{Ingredients, Judge, Search, World};
+use crate::simulation::{HistoryChecker, Search, Setup, Simulation};
 use crate::trace::{Trace, TraceEvent, What};
 use crate::workload::Workload;
 
@@ -87,9 +87,9 @@ impl Config {
 
 /// What is simulated: a state machine, the requests of its clients, and additional checks.
 pub struct Plan<M> {
-    pub(crate) examination: Examination<M>,
+    pub(crate) checks: StateMachineChecks<M>,
     workload: Arc<dyn Workload>,
-    judge: Option<Arc<dyn Judge>>,
+    history_checker: Option<Arc<dyn HistoryChecker>>,
     fixed: Fixed,
     events: u64,
     groups: Option<usize>,
@@ -118,17 +118,17 @@ impl<M: StateMachine> Plan<M> {
         make: impl Fn() -> M + Send + Sync + 'static,
         workload: impl Workload + 'static,
     ) -> Self {
-        Self::examining(Examination::new(make), workload)
+        Self::with_checks(StateMachineChecks::new(make), workload)
     }
 
-    pub(crate) fn examining(
-        examination: Examination<M>,
+    pub(crate) fn with_checks(
+        checks: StateMachineChecks<M>,
         workload: impl Workload + 'static,
     ) -> Self {
         Self {
-            examination,
+            checks,
             workload: Arc::new(workload),
-            judge: None,
+            history_checker: None,
             fixed: Fixed::default(),
             events: EVENTS,
             groups: None,
@@ -143,7 +143,7 @@ impl<M: StateMachine> Plan<M> {
         holds: impl Fn(&M) -> bool + Send + Sync + 'static,
     ) -> Self {
         let invariant = Invariant { name: name.to_owned(), holds: Arc::new(holds) };
-        self.examination.invariants.push(invariant);
+        self.checks.invariants.push(invariant);
         self
     }
 
@@ -151,7 +151,7 @@ impl<M: StateMachine> Plan<M> {
     /// does not use the log.
     #[must_use]
     pub fn model(mut self, model: impl Model + 'static) -> Self {
-        self.judge = Some(Arc::new(Search(model)));
+        self.history_checker = Some(Arc::new(Search(model)));
         self
     }
 
@@ -210,11 +210,11 @@ impl<M: StateMachine> Plan<M> {
         self
     }
 
-    pub(crate) fn ingredients(&self) -> Ingredients {
-        Ingredients {
-            machines: Arc::new(Arc::new(self.examination.clone())),
+    pub(crate) fn setup(&self) -> Setup {
+        Setup {
+            state_machines: Arc::new(Arc::new(self.checks.clone())),
             workload: Arc::clone(&self.workload),
-            judge: self.judge.clone(),
+            history_checker: self.history_checker.clone(),
             fixed: self.fixed.clone(),
             events: self.events,
             groups: self.groups,
@@ -229,7 +229,7 @@ pub fn run<M: StateMachine>(
     plan: &Plan<M>,
     progress: &(dyn Fn(&Summary) + Sync),
 ) -> Summary {
-    runner::run_many(&plan.ingredients(), config, progress)
+    runner::run_many(&plan.setup(), config, progress)
 }
 
 /// Runs seeds one after the other, each once, until one fails or `goes_on` returns `false`. The
@@ -237,21 +237,21 @@ pub fn run<M: StateMachine>(
 pub fn hunt<M: StateMachine>(
     config: &Config,
     plan: &Plan<M>,
-    goes_on: &(dyn Fn(&Summary) -> bool + Sync),
+    should_continue: &(dyn Fn(&Summary) -> bool + Sync),
 ) -> Summary {
-    runner::hunt(&plan.ingredients(), config, goes_on)
+    runner::find_failure(&plan.setup(), config, should_continue)
 }
 
 /// Runs one world by whatever choices: a recording, the bytes of a fuzzer, a sequence of an
 /// enumeration. `None` if all oracles are content.
 pub fn play<M: StateMachine>(plan: &Plan<M>, choices: &Choices) -> Option<Failure> {
-    runner::play(&plan.ingredients(), choices).failure
+    runner::play(&plan.setup(), choices).failure
 }
 
 /// Runs a seed again and reports its events: for a failing one after its choices were shrunk, for
 /// any other as it is.
 pub fn replay<M: StateMachine>(plan: &Plan<M>, seed: u64, command: &str) -> Report {
-    runner::report(&plan.ingredients(), seed, &Choices::random(seed), command).0
+    runner::report(&plan.setup(), seed, &Choices::random(seed), command).0
 }
 
 /// Runs seeds, each twice, and panics with a report of the first that fails. Returns the summary of
@@ -274,7 +274,7 @@ pub fn replay<M: StateMachine>(plan: &Plan<M>, seed: u64, command: &str) -> Repo
 #[track_caller]
 pub fn check<M: StateMachine>(config: &Config, plan: &Plan<M>) -> Summary {
     let summary = run(config, plan, &|_| {});
-    if let Some(text) = complain(config, plan, &summary) {
+    if let Some(text) = describe_failure(config, plan, &summary) {
         panic!("{text}");
     }
     summary
@@ -301,12 +301,16 @@ impl fmt::Display for Summary {
 }
 
 /// What is wrong, if anything is.
-fn complain<M: StateMachine>(config: &Config, plan: &Plan<M>, summary: &Summary) -> Option<String> {
+fn describe_failure<M: StateMachine>(
+    config: &Config,
+    plan: &Plan<M>,
+    summary: &Summary,
+) -> Option<String> {
     let (mut report, application) = if let Some(seed) = summary.nondeterministic.first() {
-        two_ways(plan, *seed, summary)
+        report_nondeterminism(plan, *seed, summary)
     } else {
         let (seed, _) = summary.failures.first()?;
-        runner::report(&plan.ingredients(), *seed, &Choices::random(*seed), &command(*seed))
+        runner::report(&plan.setup(), *seed, &Choices::random(*seed), &command(*seed))
     };
     // These are mistakes of this library, and what is tested here is a state machine.
     report.known_bugs.clear();
@@ -327,18 +331,22 @@ fn command(seed: u64) -> String {
 }
 
 /// Reports a seed whose two runs differ, up to the first difference.
-fn two_ways<M: StateMachine>(
+fn report_nondeterminism<M: StateMachine>(
     plan: &Plan<M>,
     seed: u64,
     summary: &Summary,
 ) -> (Report, Application) {
     let run = || {
-        let mut world = World::new(Choices::random(seed), plan.ingredients()).traced();
-        runner::run(&mut world);
-        let journal = world.group.examiner.journal().unwrap_or_default();
-        (world.group.trace.take().unwrap_or_default(), world.swarm.describe(), journal)
+        let mut simulation = Simulation::new(Choices::random(seed), plan.setup()).traced();
+        runner::run(&mut simulation);
+        let journal = simulation.group.state_machine_checker.journal().unwrap_or_default();
+        (
+            simulation.group.trace.take().unwrap_or_default(),
+            simulation.parameters.describe(),
+            journal,
+        )
     };
-    let ((first, world, journal), (mut second, _, other)) = (run(), run());
+    let ((first, parameters, journal), (mut second, _, other)) = (run(), run());
     let application = journal.compared(&other);
     let (events, others) = (&first.events, &mut second.events);
     let same = events.iter().zip(others.iter()).take_while(|(one, other)| one == other).count();
@@ -349,19 +357,19 @@ fn two_ways<M: StateMachine>(
          on the order of a hash map, or on something outside of the state machine{}",
         end.unwrap_or_default()
     );
-    let mut told = others.split_off(others.len().min(same));
-    told.truncate(DIFFERENT_TOLD);
-    let here = told.first().or_else(|| events.get(same)).or_else(|| events.last());
+    let mut differing = others.split_off(others.len().min(same));
+    differing.truncate(DIFFERENT_SHOWN);
+    let here = differing.first().or_else(|| events.get(same)).or_else(|| events.last());
     let (at, step) = here.map_or((0, 0), |event| (event.at, event.step));
     let part = |text: &str| TraceEvent { at, step, what: What::Part { text: text.to_owned() } };
     let mut trace = Trace { nodes: first.nodes, events: events[..same].to_vec() };
-    if events.len() == same && told.is_empty() {
+    if events.len() == same && differing.is_empty() {
         trace.events.push(part("no event differs, only states do"));
     } else {
         trace.events.push(part("the first time"));
-        trace.events.extend(events[same..].iter().take(DIFFERENT_TOLD).cloned());
+        trace.events.extend(events[same..].iter().take(DIFFERENT_SHOWN).cloned());
         trace.events.push(part("the second time"));
-        trace.events.extend(told);
+        trace.events.extend(differing);
     }
     let report = Report {
         seed,
@@ -371,7 +379,7 @@ fn two_ways<M: StateMachine>(
         statement,
         at,
         step,
-        world,
+        world: parameters,
         choices: Vec::new(),
         choices_before: 0,
         trace,
@@ -383,4 +391,4 @@ fn two_ways<M: StateMachine>(
 }
 
 /// Events reported of each of two runs from their first difference on.
-const DIFFERENT_TOLD: usize = 5;
+const DIFFERENT_SHOWN: usize = 5;

@@ -27,36 +27,36 @@ pub(crate) struct Invariant<M> {
 }
 
 /// A model that applies the committed commands of one world in their order.
-pub(crate) trait Follower<M>: Send {
+pub(crate) trait ModelRunner<M>: Send {
     /// Applies a command that `machine` has just applied.
     ///
     /// # Errors
     ///
     /// What the model expected instead of the answer or the state.
-    fn follow(&mut self, command: &[u8], answer: &[u8], machine: &M) -> Result<(), String>;
+    fn follow(&mut self, command: &[u8], answer: &[u8], state_machine: &M) -> Result<(), String>;
 }
 
 /// Begins to follow a world.
-pub(crate) type Follow<M> = Arc<dyn Fn() -> Box<dyn Follower<M>> + Send + Sync>;
+pub(crate) type NewModelRunner<M> = Arc<dyn Fn() -> Box<dyn ModelRunner<M>> + Send + Sync>;
 
 /// How machines of one kind are made and examined.
-pub(crate) struct Examination<M> {
+pub(crate) struct StateMachineChecks<M> {
     pub(crate) make: Arc<dyn Fn() -> M + Send + Sync>,
     pub(crate) invariants: Vec<Invariant<M>>,
     pub(crate) texts: Texts,
     /// The present state as text, if there is one.
     pub(crate) state_text: fn(&M) -> Option<String>,
-    pub(crate) follow: Option<Follow<M>>,
+    pub(crate) follow: Option<NewModelRunner<M>>,
 }
 
-impl<M: StateMachine> Examination<M> {
+impl<M: StateMachine> StateMachineChecks<M> {
     /// Machines of bytes.
     pub(crate) fn new(make: impl Fn() -> M + Send + Sync + 'static) -> Self {
         Self {
             make: Arc::new(make),
             invariants: Vec::new(),
             texts: Texts::BYTES,
-            state_text: |machine: &M| Some(format!("digest {:x}", machine.digest()?)),
+            state_text: |state_machine: &M| Some(format!("digest {:x}", state_machine.digest()?)),
             follow: None,
         }
     }
@@ -68,7 +68,7 @@ impl<M> Clone for Invariant<M> {
     }
 }
 
-impl<M> Clone for Examination<M> {
+impl<M> Clone for StateMachineChecks<M> {
     fn clone(&self) -> Self {
         Self {
             make: Arc::clone(&self.make),
@@ -79,15 +79,17 @@ impl<M> Clone for Examination<M> {
     }
 }
 
-impl<M> fmt::Debug for Examination<M> {
+impl<M> fmt::Debug for StateMachineChecks<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let invariants = self.invariants.len();
-        f.debug_struct("Examination").field("invariants", &invariants).finish_non_exhaustive()
+        f.debug_struct("StateMachineChecks")
+            .field("invariants", &invariants)
+            .finish_non_exhaustive()
     }
 }
 
 /// Makes machines for worlds that do not know their type.
-pub(crate) trait Machines: Send + Sync {
+pub(crate) trait StateMachines: Send + Sync {
     /// A machine as users make it.
     fn plain(&self) -> Box<dyn StateMachine>;
 
@@ -95,14 +97,14 @@ pub(crate) trait Machines: Send + Sync {
     fn texts(&self) -> &Texts;
 
     /// Examines the machines of one world.
-    fn examiner(&self) -> Box<dyn Examiner>;
+    fn state_machine_checker(&self) -> Box<dyn StateMachineChecker>;
 }
 
 /// Examines the machines of one world.
-pub(crate) trait Examiner {
+pub(crate) trait StateMachineChecker {
     /// A machine that is examined, and is what a snapshot holds if there is one. Every `period`
     /// commands on average it is replaced by its own snapshot.
-    fn machine(
+    fn new_applier(
         &self,
         node: NodeId,
         period: u64,
@@ -110,16 +112,16 @@ pub(crate) trait Examiner {
     ) -> Result<Applier, FatalError>;
 
     /// The first complaint since the last call, if there is one: the oracle and its sentence.
-    fn complaint(&self) -> Option<(&'static str, String)>;
+    fn take_violation(&self) -> Option<(&'static str, String)>;
 
     /// Keeps a journal from now on.
-    fn record(&self);
+    fn keep_journal(&self);
 
     /// The journal, if one was kept.
     fn journal(&self) -> Option<Journal>;
 }
 
-impl<M: StateMachine> Machines for Arc<Examination<M>> {
+impl<M: StateMachine> StateMachines for Arc<StateMachineChecks<M>> {
     fn plain(&self) -> Box<dyn StateMachine> {
         Box::new((self.make)())
     }
@@ -128,29 +130,32 @@ impl<M: StateMachine> Machines for Arc<Examination<M>> {
         &self.texts
     }
 
-    fn examiner(&self) -> Box<dyn Examiner> {
+    fn state_machine_checker(&self) -> Box<dyn StateMachineChecker> {
         let findings = Findings {
-            complaints: Vec::new(),
+            violations: Vec::new(),
             journal: None,
-            follower: self.follow.as_ref().map(|follow| follow()),
+            model_runner: self.follow.as_ref().map(|follow| follow()),
             followed: Index::ZERO,
         };
-        Box::new(Group { examination: Self::clone(self), findings: Arc::new(Mutex::new(findings)) })
+        Box::new(GroupChecker {
+            checks: Self::clone(self),
+            findings: Arc::new(Mutex::new(findings)),
+        })
     }
 }
 
 /// What the machines of a world share.
 struct Findings<M> {
-    complaints: Vec<(&'static str, String)>,
+    violations: Vec<(&'static str, String)>,
     journal: Option<Journal>,
-    follower: Option<Box<dyn Follower<M>>>,
+    model_runner: Option<Box<dyn ModelRunner<M>>>,
     /// The last entry that the follower has seen.
     followed: Index,
 }
 
 /// The machines of a world.
-struct Group<M> {
-    examination: Arc<Examination<M>>,
+struct GroupChecker<M> {
+    checks: Arc<StateMachineChecks<M>>,
     findings: Arc<Mutex<Findings<M>>>,
 }
 
@@ -159,30 +164,30 @@ fn lock<M>(findings: &Mutex<Findings<M>>) -> MutexGuard<'_, Findings<M>> {
     findings.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<M: StateMachine> Examiner for Group<M> {
-    fn machine(
+impl<M: StateMachine> StateMachineChecker for GroupChecker<M> {
+    fn new_applier(
         &self,
         node: NodeId,
         period: u64,
         snapshot: Option<(&SnapshotMeta, &mut dyn SnapshotSource)>,
     ) -> Result<Applier, FatalError> {
-        let machine = Examined {
-            machine: (self.examination.make)(),
-            examination: Arc::clone(&self.examination),
+        let state_machine = CheckedStateMachine {
+            state_machine: (self.checks.make)(),
+            checks: Arc::clone(&self.checks),
             findings: Arc::clone(&self.findings),
             node,
             period,
             restored: None,
             is_from_disk: false,
         };
-        Applier::recovered(machine, snapshot)
+        Applier::recovered(state_machine, snapshot)
     }
 
-    fn complaint(&self) -> Option<(&'static str, String)> {
-        lock(&self.findings).complaints.drain(..).next()
+    fn take_violation(&self) -> Option<(&'static str, String)> {
+        lock(&self.findings).violations.drain(..).next()
     }
 
-    fn record(&self) {
+    fn keep_journal(&self) {
         lock(&self.findings).journal = Some(Journal::default());
     }
 
@@ -191,9 +196,9 @@ impl<M: StateMachine> Examiner for Group<M> {
     }
 }
 
-struct Examined<M> {
-    machine: M,
-    examination: Arc<Examination<M>>,
+struct CheckedStateMachine<M> {
+    state_machine: M,
+    checks: Arc<StateMachineChecks<M>>,
     findings: Arc<Mutex<Findings<M>>>,
     node: NodeId,
     period: u64,
@@ -203,23 +208,23 @@ struct Examined<M> {
     is_from_disk: bool,
 }
 
-impl<M: StateMachine> Examined<M> {
-    fn complain(&self, oracle: &'static str, text: String) {
-        lock(&self.findings).complaints.push((oracle, text));
+impl<M: StateMachine> CheckedStateMachine<M> {
+    fn report_violation(&self, oracle: &'static str, text: String) {
+        lock(&self.findings).violations.push((oracle, text));
     }
 
     /// Writes into the journal, if there is one. What follows a complaint is left out.
     fn note(&self, write: impl FnOnce(&mut Journal)) {
         let findings = &mut *lock(&self.findings);
-        if let Some(journal) = findings.journal.as_mut().filter(|_| findings.complaints.is_empty())
+        if let Some(journal) = findings.journal.as_mut().filter(|_| findings.violations.is_empty())
         {
             write(journal);
         }
     }
 
-    fn note_state(&self, id: EntryId, machine: &M, origin: &str) {
+    fn note_state(&self, id: EntryId, state_machine: &M, origin: &str) {
         self.note(|journal| {
-            if let Some(text) = (self.examination.state_text)(machine) {
+            if let Some(text) = (self.checks.state_text)(state_machine) {
                 journal.state(id, format!("{}{origin}", self.node), text);
             }
         });
@@ -227,60 +232,61 @@ impl<M: StateMachine> Examined<M> {
 
     /// Goes on as a machine that was restored from this one's snapshot, over other content.
     fn round_trip(&mut self, id: EntryId, command: &[u8]) -> Result<(), FatalError> {
-        let mut other = (self.examination.make)();
+        let mut other = (self.checks.make)();
         // Not blank: a restore replaces everything, whatever was there.
         let _ = other.apply(id, command);
-        let mut snapshot = self.machine.snapshot()?;
+        let mut snapshot = self.state_machine.snapshot()?;
         if let Err(error) = other.restore(&mut *snapshot) {
             let text =
                 format!("after entry {id} a snapshot was taken that cannot be restored: {error}");
-            self.complain("snapshots", text);
+            self.report_violation("snapshots", text);
             return Ok(());
         }
         self.note_state(id, &other, " from its snapshot");
-        if self.machine.digest() != other.digest() {
+        if self.state_machine.digest() != other.digest() {
             let text = format!(
                 "after entry {id} the state is not that of a machine restored from its snapshot"
             );
-            self.complain("snapshots", text);
+            self.report_violation("snapshots", text);
         }
-        (self.machine, self.restored) = (other, Some(id));
+        (self.state_machine, self.restored) = (other, Some(id));
         Ok(())
     }
 
     /// Checks the invariants, and the model if no node has applied this command before.
-    fn examine(&self, id: EntryId, command: &[u8], answer: &[u8]) {
+    fn check_command(&self, id: EntryId, command: &[u8], answer: &[u8]) {
         let restored = || {
             self.restored.map_or_else(String::new, |entry| {
                 format!("; it continues from its own snapshot since entry {entry}")
             })
         };
-        for invariant in &self.examination.invariants {
-            if !(invariant.holds)(&self.machine) {
+        for invariant in &self.checks.invariants {
+            if !(invariant.holds)(&self.state_machine) {
                 let name = &invariant.name;
                 let text = format!("\"{name}\" does not hold after entry {id}{}", restored());
-                self.complain("invariant", text);
+                self.report_violation("invariant", text);
             }
         }
         let findings = &mut *lock(&self.findings);
-        if let Some(follower) = findings.follower.as_mut().filter(|_| id.index > findings.followed)
+        if let Some(model_runner) =
+            findings.model_runner.as_mut().filter(|_| id.index > findings.followed)
         {
             findings.followed = id.index;
-            if let Err(text) = follower.follow(command, answer, &self.machine) {
-                findings.complaints.push(("model", format!("entry {id}: {text}{}", restored())));
+            if let Err(text) = model_runner.follow(command, answer, &self.state_machine) {
+                findings.violations.push(("model", format!("entry {id}: {text}{}", restored())));
             }
         }
     }
 }
 
-impl<M: StateMachine> StateMachine for Examined<M> {
+impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
-        let texts = &self.examination.texts;
+        let texts = &self.checks.texts;
         self.note(|journal| journal.begin(id, (texts.command)(command)));
-        let answer = self.machine.apply(id, command)?;
+        let answer = self.state_machine.apply(id, command)?;
         self.note(|journal| journal.answer(id, self.node, (texts.answer)(&answer)));
-        self.note_state(id, &self.machine, "");
-        self.examine(id, command, &answer);
+        self.note_state(id, &self.state_machine, "");
+        self.check_command(id, command, &answer);
         // Nodes differ in when this happens.
         let draw = mix((self.node.get() << 32 | 0x51) ^ id.index.get());
         if self.period > 0 && draw.is_multiple_of(self.period) {
@@ -291,29 +297,29 @@ impl<M: StateMachine> StateMachine for Examined<M> {
 
     fn end_batch(&mut self, last: EntryId) -> Result<(), FatalError> {
         if std::mem::take(&mut self.is_from_disk) {
-            self.note_state(last, &self.machine, " from a snapshot");
+            self.note_state(last, &self.state_machine, " from a snapshot");
         }
-        self.machine.end_batch(last)
+        self.state_machine.end_batch(last)
     }
 
     fn query(&self, query: &[u8]) -> Bytes {
-        self.machine.query(query)
+        self.state_machine.query(query)
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        self.machine.snapshot()
+        self.state_machine.snapshot()
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         self.is_from_disk = true;
-        self.machine.restore(snapshot)
+        self.state_machine.restore(snapshot)
     }
 
     fn applied(&self) -> EntryId {
-        self.machine.applied()
+        self.state_machine.applied()
     }
 
     fn digest(&self) -> Option<u64> {
-        self.machine.digest()
+        self.state_machine.digest()
     }
 }

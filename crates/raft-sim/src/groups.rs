@@ -9,7 +9,7 @@ use raft_core::InMemoryStateMachine;
 
 use crate::choice::{Choices, mix};
 use crate::model::MapModel;
-use crate::simulation::World;
+use crate::simulation::Simulation;
 use crate::workload::Registers;
 use crate::{Plan, runner};
 
@@ -60,8 +60,8 @@ pub fn run_groups(seed: u64) -> Result<GroupsRun, String> {
     let groups = 2 + mix(seed) % 3;
     let plan = Plan::new(InMemoryStateMachine::new, Registers::default());
     let plan = plan.model(MapModel).groups(groups).events(EVENTS);
-    let mut world = World::new(Choices::random(seed), plan.ingredients());
-    let run = runner::run(&mut world);
+    let mut simulation = Simulation::new(Choices::random(seed), plan.setup());
+    let run = runner::run(&mut simulation);
     if let Some(failure) = run.failure {
         return Err(failure.to_string());
     }
@@ -70,8 +70,8 @@ pub fn run_groups(seed: u64) -> Result<GroupsRun, String> {
         groups,
         events,
         committed,
-        crashes: world.crashes,
-        departures: world.departures,
+        crashes: simulation.crashes,
+        departures: simulation.departures,
     })
 }
 

@@ -38,10 +38,10 @@ pub fn page(report: &Report) -> String {
 
 /// The same with what state machines did.
 pub(crate) fn page_with(report: &Report, application: &Application) -> String {
-    page_of(report, application, ROWS)
+    page_with_rows(report, application, ROWS)
 }
 
-fn page_of(report: &Report, application: &Application, rows_max: usize) -> String {
+fn page_with_rows(report: &Report, application: &Application, rows_max: usize) -> String {
     let mut out = String::new();
     write_page(&mut out, report, application, rows_max).expect("writing into a string cannot fail");
     out
@@ -62,12 +62,12 @@ fn write_page(
     let is_folded = is_crowded && !idle.is_empty();
 
     write_head(out, report, is_folded)?;
-    write_verdict(out, report)?;
+    write_result(out, report)?;
     write_folds(out, report, application)?;
     writeln!(out, "</header>")?;
     write_controls(out, idle.len(), is_folded)?;
     write_legend(out)?;
-    let framed = frame.of(&all, rows_max);
+    let framed = frame.showing(&all, rows_max);
     writeln!(out, r#"<main><div class="sticky">"#)?;
     draw::names(out, frame, &nodes)?;
     writeln!(out, "</div>")?;
@@ -78,7 +78,7 @@ fn write_page(
     } else {
         write_picture(out, "all", framed, &all)?;
         let folded = lay(&idle);
-        write_picture(out, "folded", frame.of(&folded, rows_max), &folded)?;
+        write_picture(out, "folded", frame.showing(&folded, rows_max), &folded)?;
     }
     writeln!(out, "</main>\n<p id=\"say\"></p>")?;
     writeln!(out, "<script>\n{}</script>\n</body>\n</html>", include_str!("html/page.js"))
@@ -92,7 +92,7 @@ fn write_head(out: &mut String, report: &Report, is_folded: bool) -> fmt::Result
     writeln!(out, "<style>\n{}</style>\n</head>\n<body>", include_str!("html/page.css"))
 }
 
-fn write_verdict(out: &mut String, report: &Report) -> fmt::Result {
+fn write_result(out: &mut String, report: &Report) -> fmt::Result {
     let Report { seed, oracle, statement, command, step, .. } = report;
     let (oracle, statement, command) = (Escaped(oracle), Escaped(statement), Escaped(command));
     let mark = report.mark();

@@ -31,7 +31,7 @@ pub(crate) struct Journal {
 }
 
 /// Commands in a report.
-const COMMANDS_TOLD: usize = 40;
+const COMMANDS_SHOWN: usize = 40;
 
 /// Size of all states that a journal keeps; the oldest go first.
 const STATE_BYTES_MAX: usize = 64 << 20;
@@ -111,7 +111,7 @@ impl Journal {
 
 /// The last of these lines, as many as a report has.
 fn last_of(mut lines: Vec<String>) -> Vec<String> {
-    if let Some(more @ 1..) = lines.len().checked_sub(COMMANDS_TOLD) {
+    if let Some(more @ 1..) = lines.len().checked_sub(COMMANDS_SHOWN) {
         lines.splice(..more, [format!("… {more} earlier ones")]);
     }
     lines

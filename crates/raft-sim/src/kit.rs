@@ -38,7 +38,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The result of a test suite for storages or disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[must_use = "a law that was not run is not a law that is kept"]
+#[must_use = "a rule that was not run is not a rule that is kept"]
 pub struct Report {
     /// The rules that hold.
     pub kept: Vec<&'static str>,
@@ -55,22 +55,22 @@ pub struct Lacks(pub &'static str);
 
 impl Report {
     /// Whether this rule is violated.
-    pub fn breaks(&self, law: &str) -> bool {
-        self.broken.iter().any(|(name, _)| *name == law)
+    pub fn breaks(&self, rule: &str) -> bool {
+        self.broken.iter().any(|(name, _)| *name == rule)
     }
 
     /// Asks a law.
-    fn ask(&mut self, law: &'static str, run: impl FnOnce() -> Verdict) {
-        let verdict = catch_unwind(AssertUnwindSafe(run));
-        match verdict.unwrap_or_else(|panic| Err(broken(panicked(&*panic)))) {
-            Ok(()) => self.kept.push(law),
-            Err(Finding::NotRun(reason)) => self.not_run.push((law, reason)),
-            Err(Finding::Broken(how)) => self.broken.push((law, how)),
+    fn run(&mut self, rule: &'static str, run: impl FnOnce() -> RuleResult) {
+        let result = catch_unwind(AssertUnwindSafe(run));
+        match result.unwrap_or_else(|panic| Err(broken(panicked(&*panic)))) {
+            Ok(()) => self.kept.push(rule),
+            Err(Finding::NotRun(reason)) => self.not_run.push((rule, reason)),
+            Err(Finding::Broken(how)) => self.broken.push((rule, how)),
         }
     }
 
     /// Panics unless no law is broken.
-    fn insist(self) -> Self {
+    fn assert_none_broken(self) -> Self {
         assert!(self.broken.is_empty(), "{self}");
         self
     }
@@ -84,11 +84,11 @@ impl fmt::Display for Report {
             "{} laws are kept, {} were not run, {} are broken",
             counts.0, counts.1, counts.2
         )?;
-        for (law, reason) in &self.not_run {
-            write!(f, "\n  `{law}` was not run: {reason}")?;
+        for (rule, reason) in &self.not_run {
+            write!(f, "\n  `{rule}` was not run: {reason}")?;
         }
-        for (law, how) in &self.broken {
-            write!(f, "\n  `{law}`: {how}")?;
+        for (rule, how) in &self.broken {
+            write!(f, "\n  `{rule}`: {how}")?;
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ enum Finding {
     NotRun(&'static str),
 }
 
-type Verdict = Result<(), Finding>;
+type RuleResult = Result<(), Finding>;
 
 impl From<Lacks> for Finding {
     fn from(Lacks(reason): Lacks) -> Self {
@@ -112,7 +112,7 @@ impl From<Lacks> for Finding {
 }
 
 /// Finds a law broken unless this is so.
-fn ensure(is_so: bool, how: impl FnOnce() -> String) -> Verdict {
+fn ensure(is_so: bool, how: impl FnOnce() -> String) -> RuleResult {
     if is_so { Ok(()) } else { Err(Finding::Broken(how())) }
 }
 
@@ -129,9 +129,9 @@ fn panicked(panic: &(dyn Any + Send)) -> String {
 }
 
 /// The laws of these files, by name.
-macro_rules! laws {
+macro_rules! rules {
     ($($file:ident: $($name:ident),+;)+) => {
         &[$($((stringify!($name), $file::$name)),+),+]
     };
 }
-use laws;
+use rules;

@@ -54,7 +54,7 @@ enum Command {
 
 /// Settings of worlds.
 #[derive(Clone, Debug, Args)]
-struct Worlds {
+struct PlanArgs {
     /// Number of nodes; drawn by the seed if omitted.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: Option<u64>,
@@ -71,7 +71,7 @@ struct Worlds {
     events: u64,
 }
 
-impl Worlds {
+impl PlanArgs {
     /// Registers that clients write and read, checked for linearizability by both checkers.
     fn plan(&self) -> Plan<InMemoryStateMachine> {
         let plan = Plan::new(InMemoryStateMachine::new, Registers::default())
@@ -89,7 +89,7 @@ impl Worlds {
     }
 
     /// The same as command-line arguments.
-    fn words(&self) -> String {
+    fn to_flags(&self) -> String {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}"));
         let events = (self.events != EVENTS).then(|| format!(" --events {}", self.events));
         let regions = self.regions.then(|| " --regions".to_owned());
@@ -124,10 +124,10 @@ impl Seeds {
 
 fn main() -> ExitCode {
     match Cli::parse().command {
-        Command::Run(run) => run.carry_out(),
-        Command::Replay(replay) => replay.carry_out(),
-        Command::Groups(groups) => groups.carry_out(),
-        Command::Mutants(mutants) => mutants.carry_out(),
-        Command::Coverage(coverage) => coverage.carry_out(),
+        Command::Run(run) => run.execute(),
+        Command::Replay(replay) => replay.execute(),
+        Command::Groups(groups) => groups.execute(),
+        Command::Mutants(mutants) => mutants.execute(),
+        Command::Coverage(coverage) => coverage.execute(),
     }
 }

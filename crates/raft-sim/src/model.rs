@@ -88,12 +88,12 @@ mod tests {
     fn the_model_answers_like_the_state_machine() {
         let commands: [&[u8]; 9] =
             [b"a\0one", b"a\0two", b"a\0", b"a", b"a\0x\0y", b"", b"\0empty", b"a\0z", b"b\0a"];
-        let (mut state, mut machine) = (MapModel.initial(), InMemoryStateMachine::new());
+        let (mut state, mut state_machine) = (MapModel.initial(), InMemoryStateMachine::new());
         for command in commands {
-            let answer = machine.apply(EntryId::ZERO, command).unwrap();
+            let answer = state_machine.apply(EntryId::ZERO, command).unwrap();
             assert_eq!(MapModel.write(&mut state, command), answer);
             for query in [&b"a"[..], b"", b"b", b"a\0z"] {
-                assert_eq!(MapModel.read(&state, query), machine.query(query));
+                assert_eq!(MapModel.read(&state, query), state_machine.query(query));
             }
         }
     }

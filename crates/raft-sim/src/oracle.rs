@@ -26,13 +26,13 @@ use raft_core::{
 
 pub(crate) use self::election_rules::ElectionRules;
 use self::histories::Histories;
-pub(crate) use self::image::{Image, WriteFacts};
-use self::members::{Added, Ghost, is_majority, is_quorum};
-use self::reads::Asked;
+pub(crate) use self::image::{Image, WriteSummary};
+use self::members::{Added, LostDisk, is_majority, is_quorum};
+use self::reads::ReadStart;
 use self::rounds::Rounds;
 use self::sessions::Sessions;
 use crate::linearizability::LogCommand;
-use crate::simulation::network::place;
+use crate::simulation::network::machine_of;
 
 /// What must not happen, happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,11 @@ impl Failure {
         Self { oracle, node: None, statement: statement.into() }
     }
 
-    pub(crate) fn of(oracle: &'static str, node: NodeId, statement: impl Into<String>) -> Self {
+    pub(crate) fn on_node(
+        oracle: &'static str,
+        node: NodeId,
+        statement: impl Into<String>,
+    ) -> Self {
         Self { oracle, node: Some(node), statement: statement.into() }
     }
 }
@@ -66,7 +70,7 @@ pub(crate) type Check = Result<(), Failure>;
 
 /// An entry as it was created: the entry before it, and its content.
 #[derive(Clone, Debug)]
-struct Born {
+struct WrittenEntry {
     term: Term,
     prev: EntryId,
     payload: Payload,
@@ -93,14 +97,14 @@ pub(crate) struct Oracle {
     leaders: BTreeMap<Term, NodeId>,
     /// By node, term and disk.
     votes: BTreeMap<(NodeId, Term, Option<Incarnation>), NodeId>,
-    born: Vec<Vec<Born>>,
+    written: Vec<Vec<WrittenEntry>>,
     canonical: Vec<Committed>,
     /// The terms of what is committed.
     terms: Vec<Term>,
     /// The memberships that are committed, the first that of the bootstrap.
     memberships: Vec<Membership>,
     /// Disks that were replaced.
-    ghosts: Vec<Ghost>,
+    lost_disks: Vec<LostDisk>,
     /// Nodes that were added, and the disks that they had lost before.
     added: Vec<Added>,
     /// The membership of each node that was compared last, and how many its disk held.
@@ -117,7 +121,7 @@ pub(crate) struct Oracle {
     denied: BTreeSet<Ticket>,
     /// What a leader knew to be committed when it was elected, by node.
     inherited: Vec<Index>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, ReadStart>,
     rounds: Rounds,
     now: u64,
     /// How much was committed, by moments of the world.
@@ -125,7 +129,7 @@ pub(crate) struct Oracle {
 }
 
 fn at(index: Index) -> usize {
-    usize::try_from(index.get()).expect("the log of a world fits into memory")
+    usize::try_from(index.get()).expect("a simulated log fits into memory")
 }
 
 impl Oracle {
@@ -137,11 +141,11 @@ impl Oracle {
             histories: Histories::default(),
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
-            born: Vec::new(),
+            written: Vec::new(),
             canonical: Vec::new(),
             terms: Vec::new(),
             memberships: vec![first],
-            ghosts: Vec::new(),
+            lost_disks: Vec::new(),
             added: Vec::new(),
             members_seen: vec![(EntryId::new(Term::ZERO, Index::new(u64::MAX)), 0); nodes],
             commit_seen: vec![Index::ZERO; nodes],
@@ -192,31 +196,31 @@ impl Oracle {
 
     /// A process ended: it begins anew with what its disk holds.
     pub(crate) fn ended(&mut self, node: NodeId) {
-        self.commit_seen[place(node)] = Index::ZERO;
-        self.applied[place(node)] = Index::ZERO;
+        self.commit_seen[machine_of(node)] = Index::ZERO;
+        self.applied[machine_of(node)] = Index::ZERO;
     }
 
     /// Whether the disk of a node holds its present term and vote.
     pub(crate) fn knows_hard_state(&self, node: NodeId, state: &RaftState) -> bool {
-        let hard = self.images[place(node)].hard;
+        let hard = self.images[machine_of(node)].hard;
         (hard.term, hard.voted_for) == (state.current_term(), state.voted_for())
     }
 
     // Entries and disks.
 
     /// Log Matching, by induction: an id names one payload and one entry before it.
-    pub(crate) fn entry(&mut self, node: NodeId, prev: EntryId, entry: &Entry) -> Check {
+    pub(crate) fn check_entry(&mut self, node: NodeId, prev: EntryId, entry: &Entry) -> Check {
         if self.is_forked {
             return Ok(());
         }
         let index = at(entry.id.index);
-        if self.born.len() <= index {
-            self.born.resize(index + 1, Vec::new());
+        if self.written.len() <= index {
+            self.written.resize(index + 1, Vec::new());
         }
-        let known = self.born[index].iter().find(|born| born.term == entry.id.term);
+        let known = self.written[index].iter().find(|written| written.term == entry.id.term);
         let Some(known) = known else {
             let (term, payload) = (entry.id.term, entry.payload.clone());
-            self.born[index].push(Born { term, prev, payload });
+            self.written[index].push(WrittenEntry { term, prev, payload });
             return Ok(());
         };
         if known.prev == prev && known.payload.checksum() == entry.payload.checksum() {
@@ -226,121 +230,121 @@ impl Oracle {
             "{} names one entry, yet {node} has {:?} after {prev}, and another node {:?} after {}",
             entry.id, entry.payload, known.payload, known.prev
         );
-        Err(Failure::of("log matching", node, text))
+        Err(Failure::on_node("log matching", node, text))
     }
 
     /// Entries read back from a disk are the ones that were written.
-    pub(crate) fn loaded(&self, node: NodeId, entries: &[Entry]) -> Check {
+    pub(crate) fn check_loaded(&self, node: NodeId, entries: &[Entry]) -> Check {
         if self.is_forked {
             return Ok(());
         }
         for entry in entries {
-            let born = self.born.get(at(entry.id.index)).into_iter().flatten();
-            let known = born.into_iter().find(|born| born.term == entry.id.term);
+            let written = self.written.get(at(entry.id.index)).into_iter().flatten();
+            let known = written.into_iter().find(|written| written.term == entry.id.term);
             let same = known.is_some_and(|known| known.payload == entry.payload);
             if !same || !entry.payload.verify() {
                 let text = format!("the disk of {node} gave {entry:?}, which was never written");
-                return Err(Failure::of("disk", node, text));
+                return Err(Failure::on_node("disk", node, text));
             }
         }
         Ok(())
     }
 
     /// A write is durable: one vote a term, for ever, and terms that only grow.
-    pub(crate) fn wrote(&mut self, node: NodeId, facts: &WriteFacts) -> Check {
-        if let Some(snapshot) = facts.snapshot() {
-            self.is_sound(node, snapshot)?;
+    pub(crate) fn check_write(&mut self, node: NodeId, summary: &WriteSummary) -> Check {
+        if let Some(snapshot) = summary.snapshot() {
+            self.check_snapshot(node, snapshot)?;
         }
-        let image = &mut self.images[place(node)];
+        let image = &mut self.images[machine_of(node)];
         let (before, kept, was_empty) = (
             image.hard,
             image.kept(),
             image.last() == EntryId::ZERO && image.floor == EntryId::ZERO,
         );
-        image.write(facts, &self.terms, &self.histories);
+        image.write(summary, &self.terms, &self.histories);
         if was_empty {
             image.born_at = image.floor.index.min(Index::new(self.terms.len() as u64));
         }
         let hard = image.hard;
         if self.histories.is_needed {
-            self.keeps_its_history(node, &kept, facts)?;
+            self.check_history_is_kept(node, &kept, summary)?;
         }
         if hard.term < before.term {
             let text =
                 format!("the term of {node} goes back from {} to {}", before.term, hard.term);
-            return Err(Failure::of("promises", node, text));
+            return Err(Failure::on_node("promises", node, text));
         }
-        self.votes(node, hard)
+        self.check_vote(node, hard)
     }
 
     /// One vote a term, for ever.
-    fn votes(&mut self, node: NodeId, hard: HardState) -> Check {
+    fn check_vote(&mut self, node: NodeId, hard: HardState) -> Check {
         if self.is_forked {
             return Ok(());
         }
         let Some(vote) = hard.voted_for else { return Ok(()) };
-        let disk = self.images[place(node)].incarnation;
+        let disk = self.images[machine_of(node)].incarnation;
         let known = *self.votes.entry((node, hard.term, disk)).or_insert(vote);
         if known == vote {
             return Ok(());
         }
         let text = format!("{node} voted for {known} and for {vote} in term {}", hard.term);
-        Err(Failure::of("election safety", node, text))
+        Err(Failure::on_node("election safety", node, text))
     }
 
     /// A disk was read after a start. What it gives is what was acknowledged, with any number of
     /// the writes that were under way when the process ended, each whole, in their order.
-    pub(crate) fn recovered(
+    pub(crate) fn check_recovered(
         &mut self,
         node: NodeId,
         restored: &Restored,
-        under_way: &[WriteFacts],
+        under_way: &[WriteSummary],
     ) -> Check {
-        let mut expected = self.images[place(node)].clone();
+        let mut expected = self.images[machine_of(node)].clone();
         let acknowledged = expected.clone();
         let mut next = under_way.iter();
         // What left the log is not on the disk any more, and is taken from what is expected.
         let found_beside = |expected: &Image| Image::restored(restored, &expected.log);
         while expected != found_beside(&expected) {
             let found = found_beside(&expected);
-            let Some(facts) = next.next() else {
+            let Some(summary) = next.next() else {
                 let text = format!(
                     "{node} had acknowledged {acknowledged} and had {} writes under way; after a \
                      restart its disk gives {found}",
                     under_way.len()
                 );
-                return Err(Failure::of("durability", node, text));
+                return Err(Failure::on_node("durability", node, text));
             };
-            expected.write(facts, &self.terms, &self.histories);
+            expected.write(summary, &self.terms, &self.histories);
         }
         let hard = restored.hard_state;
-        self.images[place(node)] = Image { hard, ..expected };
-        self.votes(node, hard)
+        self.images[machine_of(node)] = Image { hard, ..expected };
+        self.check_vote(node, hard)
     }
 
     // Nodes.
 
     /// A node after an event.
-    pub(crate) fn look(&mut self, node: NodeId, state: &RaftState) -> Check {
+    pub(crate) fn check_node(&mut self, node: NodeId, state: &RaftState) -> Check {
         if self.is_forked {
             return Ok(());
         }
         let (commit, log) = (state.commit_index(), state.log());
         if matches!(state.role(), Role::Leader(_)) {
-            self.leads(node, state)?;
-            let counted = commit > self.inherited[place(node)];
+            self.check_leader(node, state)?;
+            let counted = commit > self.inherited[machine_of(node)];
             if counted && log.term_at(commit) != Some(state.current_term()) {
                 let text = format!(
                     "{node} leads term {} and commits up to {commit}, an entry of another term",
                     state.current_term()
                 );
-                return Err(Failure::of("commit rule (§5.4.2)", node, text));
+                return Err(Failure::on_node("commit rule (§5.4.2)", node, text));
             }
         }
-        let seen = self.commit_seen[place(node)];
+        let seen = self.commit_seen[machine_of(node)];
         if commit < seen {
             let text = format!("the commit index of {node} goes back from {seen} to {commit}");
-            return Err(Failure::of("commit index", node, text));
+            return Err(Failure::on_node("commit index", node, text));
         }
         let applied = state.last_applied();
         if applied > commit || commit > log.last().index || log.durable() > log.last().index {
@@ -349,33 +353,33 @@ impl Oracle {
                 "on {node} applied is {applied}, commit {commit}, durable {}, last {last}",
                 log.durable()
             );
-            return Err(Failure::of("order of marks", node, text));
+            return Err(Failure::on_node("order of marks", node, text));
         }
-        self.commit_seen[place(node)] = commit;
+        self.commit_seen[machine_of(node)] = commit;
         // A snapshot represents what it covers: it is checked as a whole.
         if let Some(snapshot) = log.snapshot().filter(|_| log.base().index > seen) {
-            self.is_sound(node, snapshot)?;
+            self.check_snapshot(node, snapshot)?;
         }
         let mut index = seen.max(log.base().index).next();
         while index <= commit {
             let term = log.term_at(index);
             let term = term.ok_or_else(|| {
-                Failure::of("leader completeness", node, format!("{node} lost entry {index}"))
+                Failure::on_node("leader completeness", node, format!("{node} lost entry {index}"))
             })?;
-            self.commits(node, state, EntryId::new(term, index))?;
+            self.check_commit(node, state, EntryId::new(term, index))?;
             index = index.next();
         }
-        self.is_in_force(node, state)
+        self.check_membership(node, state)
     }
 
     /// Election Safety and Leader Completeness.
-    fn leads(&mut self, node: NodeId, state: &RaftState) -> Check {
+    fn check_leader(&mut self, node: NodeId, state: &RaftState) -> Check {
         let term = state.current_term();
         match self.leaders.get(&term) {
             Some(leader) if *leader == node => return Ok(()),
             Some(leader) => {
                 let text = format!("{leader} and {node} lead term {term}");
-                return Err(Failure::of("election safety", node, text));
+                return Err(Failure::on_node("election safety", node, text));
             }
             None => self.leaders.insert(term, node),
         };
@@ -388,44 +392,49 @@ impl Oracle {
                 "{node} leads term {term}, and no quorum of the recorded disks of {membership} \
                  holds a vote for it"
             );
-            return Err(Failure::of("election safety", node, text));
+            return Err(Failure::on_node("election safety", node, text));
         }
-        self.inherited[place(node)] = state.commit_index().max(self.commit_seen[place(node)]);
+        self.inherited[machine_of(node)] =
+            state.commit_index().max(self.commit_seen[machine_of(node)]);
         // The last is enough: by Log Matching a log that holds it holds all before it.
         let earlier = self.canonical.iter().rev().find(|entry| entry.known_in < term);
         match earlier.map(|entry| entry.id) {
             Some(id) if id.index > state.log().base().index && !state.log().holds(id) => {
                 let text = format!("{node} leads term {term} without the committed entry {id}");
-                Err(Failure::of("leader completeness", node, text))
+                Err(Failure::on_node("leader completeness", node, text))
             }
             Some(_) | None => Ok(()),
         }
     }
 
     /// Committed prefixes agree, and are durable on a quorum.
-    fn commits(&mut self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
+    fn check_commit(&mut self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
         if let Some(known) = self.canonical.get(at(id.index) - 1) {
             if known.id == id {
                 return Ok(());
             }
             let text = format!("{node} commits {id}, but {} is committed", known.id);
-            return Err(Failure::of("state machine safety", node, text));
+            return Err(Failure::on_node("state machine safety", node, text));
         }
-        let born = self.born.get(at(id.index)).into_iter().flatten();
-        let payload = born.into_iter().find(|born| born.term == id.term);
+        let written = self.written.get(at(id.index)).into_iter().flatten();
+        let payload = written.into_iter().find(|written| written.term == id.term);
         let payload = payload.ok_or_else(|| {
-            Failure::of("state machine safety", node, format!("{node} commits {id}, never written"))
+            Failure::on_node(
+                "state machine safety",
+                node,
+                format!("{node} commits {id}, never written"),
+            )
         })?;
         let payload = payload.payload.clone();
         self.memberships.extend(image::membership(&Entry { id, payload: payload.clone() }));
-        self.records_no_lost_disk(node)?;
-        self.is_durable(node, state, id)?;
+        self.check_no_lost_disk_is_recorded(node)?;
+        self.check_durable_quorum(node, state, id)?;
         let origin = payload.origin().map(|origin| origin.ticket);
         let ticket = origin.or_else(|| self.local.get(&id).copied());
         let known_in = state.current_term();
         self.canonical.push(Committed { id, known_in, payload, ticket });
         self.terms.push(id.term);
-        ticket.map_or(Ok(()), |ticket| self.executes(node, ticket, id))
+        ticket.map_or(Ok(()), |ticket| self.check_executed(node, ticket, id))
     }
 
     /// What is committed is durable on a majority of the voters of its own membership; and, where a
@@ -433,7 +442,7 @@ impl Oracle {
     ///
     /// The outgoing half of a joint membership that was left already is not counted: an entry above
     /// it may be committed by the incoming one alone.
-    fn is_durable(&self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
+    fn check_durable_quorum(&self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
         let own = self.membership();
         let held = |by| self.is_held(own, by, (id.index, id.term));
         let present = state.membership();
@@ -446,16 +455,16 @@ impl Oracle {
         let holders: Vec<NodeId> =
             present.members().keys().copied().filter(|by| counted(*by)).collect();
         let text = format!("{node} commits {id} in {present}; it is durable on {holders:?}");
-        Err(Failure::of("durable quorum", node, text))
+        Err(Failure::on_node("durable quorum", node, text))
     }
 
     /// A proposal takes effect: once, and only if no node reported that it never will.
-    fn executes(&mut self, node: NodeId, ticket: Ticket, id: EntryId) -> Check {
+    fn check_executed(&mut self, node: NodeId, ticket: Ticket, id: EntryId) -> Check {
         if let Some(index) = self.executed.insert(ticket, id.index) {
             let text = format!("proposal t{ticket} takes effect at {index} and at {id}");
-            return Err(Failure::of("exactly once", node, text));
+            return Err(Failure::on_node("exactly once", node, text));
         }
-        self.is_denied(ticket)
+        self.check_not_both(ticket)
     }
 
     /// A leader appended the proposal of one of its own callers.
@@ -466,19 +475,19 @@ impl Oracle {
 
     /// A node reports that a proposal was not and will never be applied. That is impossible for an
     /// entry of a log: another node may hold it.
-    pub(crate) fn denied(&mut self, node: NodeId, ticket: Ticket) -> Check {
+    pub(crate) fn check_denied(&mut self, node: NodeId, ticket: Ticket) -> Check {
         if self.is_forked {
             return Ok(());
         }
         if let Some((id, _)) = self.local.iter().find(|(_, local)| **local == ticket) {
             let text = format!("{node} calls t{ticket} not applied, which it had appended as {id}");
-            return Err(Failure::of("outcomes", node, text));
+            return Err(Failure::on_node("outcomes", node, text));
         }
         self.denied.insert(ticket);
-        self.is_denied(ticket)
+        self.check_not_both(ticket)
     }
 
-    fn is_denied(&self, ticket: Ticket) -> Check {
+    fn check_not_both(&self, ticket: Ticket) -> Check {
         match self.executed.get(&ticket) {
             Some(index) if self.denied.contains(&ticket) => {
                 let text = format!("t{ticket} was called not applied, and is committed at {index}");
@@ -489,14 +498,14 @@ impl Oracle {
     }
 
     /// A message leaves a node: what it promises is durable, and only leaders append.
-    pub(crate) fn leaves(&mut self, message: &Message, leader: Option<&RaftState>) -> Check {
+    pub(crate) fn check_sent(&mut self, message: &Message, leader: Option<&RaftState>) -> Check {
         if self.is_forked {
             return Ok(());
         }
-        self.rounds(message)?;
+        self.track_rounds(message)?;
         let (node, term) = (message.from.node, message.term);
-        let image = &self.images[place(node)];
-        let fault = |text: String| Err(Failure::of("promises", node, text));
+        let image = &self.images[machine_of(node)];
+        let fault = |text: String| Err(Failure::on_node("promises", node, text));
         if term > image.hard.term {
             return fault(format!(
                 "{node} sends {} in term {term}, its disk holds term {}",
@@ -515,16 +524,16 @@ impl Oracle {
             }
             Body::AppendEntries(_) if self.leaders.get(&term) != Some(&node) => {
                 let text = format!("{node} appends in term {term}, which it does not lead");
-                Err(Failure::of("election safety", node, text))
+                Err(Failure::on_node("election safety", node, text))
             }
             Body::AppendEntriesResponse(answer) => match answer.result {
                 AppendResult::Matched { match_index, .. } => {
-                    self.acknowledges(message, match_index, leader)
+                    self.check_acknowledgement(message, match_index, leader)
                 }
                 AppendResult::Conflict { .. } => Ok(()),
             },
             Body::InstallSnapshotResponse(answer) => {
-                self.acknowledges(message, answer.match_index, leader)
+                self.check_acknowledgement(message, answer.match_index, leader)
             }
             Body::PreVote(_)
             | Body::PreVoteResponse(_)
@@ -543,13 +552,13 @@ impl Oracle {
     }
 
     /// An acknowledgement: the disk holds the entry, and it is the leader's.
-    fn acknowledges(
+    fn check_acknowledgement(
         &self,
         message: &Message,
         match_index: Index,
         leader: Option<&RaftState>,
     ) -> Check {
-        let (node, image) = (message.from.node, &self.images[place(message.from.node)]);
+        let (node, image) = (message.from.node, &self.images[machine_of(message.from.node)]);
         // An older promise may leave with a later write: a delayed promise is a delayed packet.
         if match_index == Index::ZERO || image.hard.term > message.term {
             return Ok(());
@@ -559,7 +568,7 @@ impl Oracle {
                 "{node} acknowledges {match_index}, its disk holds {} entries",
                 image.log.len()
             );
-            return Err(Failure::of("promises", node, text));
+            return Err(Failure::on_node("promises", node, text));
         };
         let led = leader.filter(|state| state.current_term() == message.term);
         match led.and_then(|state| state.log().term_at(match_index)) {
@@ -569,7 +578,7 @@ impl Oracle {
                      own is of term {held}",
                     message.to
                 );
-                Err(Failure::of("promises", node, text))
+                Err(Failure::on_node("promises", node, text))
             }
             Some(_) | None => Ok(()),
         }
@@ -578,12 +587,12 @@ impl Oracle {
     // State machines.
 
     /// State Machine Safety: committed entries, in order, and none that this disk may lose.
-    pub(crate) fn applies(&mut self, node: NodeId, entry: &Entry) -> Check {
+    pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry) -> Check {
         if self.is_forked {
             return Ok(());
         }
-        let (id, last) = (entry.id, &mut self.applied[place(node)]);
-        let fault = |text: String| Err(Failure::of("state machine safety", node, text));
+        let (id, last) = (entry.id, &mut self.applied[machine_of(node)]);
+        let fault = |text: String| Err(Failure::on_node("state machine safety", node, text));
         if id.index != last.next() {
             return fault(format!("{node} applies {id} after {last}"));
         }
@@ -595,7 +604,7 @@ impl Oracle {
             }
             None => return fault(format!("{node} applies {id}, which is not committed")),
         }
-        if self.images[place(node)].log.get(at(id.index) - 1) == Some(&id.term) {
+        if self.images[machine_of(node)].log.get(at(id.index) - 1) == Some(&id.term) {
             return Ok(());
         }
         fault(format!("{node} applies {id}, which its disk may lose"))
@@ -603,20 +612,25 @@ impl Oracle {
 
     /// A state machine is what a snapshot up to here held.
     pub(crate) fn restores(&mut self, node: NodeId, covered: Index) {
-        let applied = &mut self.applied[place(node)];
+        let applied = &mut self.applied[machine_of(node)];
         *applied = covered.max(*applied);
     }
 
     /// What was restored is what others have at this index.
-    pub(crate) fn restored_state(&mut self, node: NodeId, index: Index, digest: u64) -> Check {
-        self.digest(node, index, digest).map_err(|failure| {
+    pub(crate) fn check_restored_state(
+        &mut self,
+        node: NodeId,
+        index: Index,
+        digest: u64,
+    ) -> Check {
+        self.check_digest(node, index, digest).map_err(|failure| {
             let text = format!("restored from a snapshot, {}", failure.statement);
-            Failure::of("snapshots", node, text)
+            Failure::on_node("snapshots", node, text)
         })
     }
 
     /// Equal index, equal state.
-    pub(crate) fn digest(&mut self, node: NodeId, index: Index, digest: u64) -> Check {
+    pub(crate) fn check_digest(&mut self, node: NodeId, index: Index, digest: u64) -> Check {
         if self.is_forked {
             return Ok(());
         }
@@ -628,7 +642,7 @@ impl Oracle {
             return Ok(());
         }
         let text = format!("after entry {index} {node} has another state than {first} had");
-        Err(Failure::of("equal states", node, text))
+        Err(Failure::on_node("equal states", node, text))
     }
 }
 

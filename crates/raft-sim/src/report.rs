@@ -51,7 +51,7 @@ pub struct Report {
 }
 
 /// Choices printed on a terminal.
-const CHOICES_TOLD: usize = 60;
+const CHOICES_SHOWN: usize = 60;
 
 impl Report {
     /// The name in place of an oracle if none failed.
@@ -72,16 +72,16 @@ impl Report {
     /// [`Display`](fmt::Display) prints 40. Heartbeats that changed nothing are counted and left
     /// out.
     pub fn story(&self, events_max: usize) -> String {
-        Told { report: self, application: &Application::default(), events_max }.to_string()
+        ReportText { report: self, application: &Application::default(), events_max }.to_string()
     }
 
     /// The report with what state machines did.
     pub(crate) fn with<'a>(&'a self, application: &'a Application) -> impl fmt::Display + 'a {
-        Told { report: self, application, events_max: EVENTS }
+        ReportText { report: self, application, events_max: EVENTS }
     }
 
     /// The application comes first: most readers know nothing else.
-    fn tell(
+    fn write_text(
         &self,
         out: &mut fmt::Formatter<'_>,
         application: &Application,
@@ -99,11 +99,11 @@ impl Report {
         writeln!(out, "\nreplay\n  {}", self.command)?;
         pairs(out, "\nworld", &self.world)?;
         let title = format!("\nchoices, {} of {}", self.choices.len(), self.choices_before);
-        list(out, &title, &self.choices[..self.choices.len().min(CHOICES_TOLD)])?;
-        if let Some(more) = self.choices.len().checked_sub(CHOICES_TOLD).filter(|more| *more > 0) {
+        list(out, &title, &self.choices[..self.choices.len().min(CHOICES_SHOWN)])?;
+        if let Some(more) = self.choices.len().checked_sub(CHOICES_SHOWN).filter(|more| *more > 0) {
             writeln!(out, "  … and {more} more")?;
         }
-        self.tell_events(out, events_max)?;
+        self.write_events(out, events_max)?;
         if !self.disks.is_empty() {
             writeln!(out, "\ndisks")?;
         }
@@ -114,24 +114,24 @@ impl Report {
         list(out, "\nknown bugs with this signature", &self.known_bugs)
     }
 
-    fn tell_events(&self, out: &mut fmt::Formatter<'_>, events_max: usize) -> fmt::Result {
+    fn write_events(&self, out: &mut fmt::Formatter<'_>, events_max: usize) -> fmt::Result {
         let idle = idle_heartbeats(&self.trace);
-        let mut story = Story::default();
+        let mut formatter = EventFormatter::default();
         let mut lines = Vec::new();
         for event in &self.trace.events {
-            let line = story.line(&event.what);
+            let line = formatter.line(&event.what);
             if !packet(&event.what).is_some_and(|packet| idle.contains(&packet)) {
                 lines.push((event, line));
             }
         }
-        let (told, all) = (lines.len().min(events_max), lines.len());
+        let (shown, all) = (lines.len().min(events_max), lines.len());
         let folded = match idle.len() {
             0 => String::new(),
             count => format!(", without {count} heartbeats that changed nothing"),
         };
-        writeln!(out, "\nlast {told} of {all} events{folded}")?;
+        writeln!(out, "\nlast {shown} of {all} events{folded}")?;
         let mut before: Option<&TraceEvent> = None;
-        for (event, line) in lines.iter().skip(all - told) {
+        for (event, line) in lines.iter().skip(all - shown) {
             let is_new =
                 before.is_none_or(|before| (before.at, before.step) != (event.at, event.step));
             let (clock, step) = if is_new {
@@ -154,15 +154,15 @@ impl fmt::Display for Report {
 }
 
 /// A report as text with so many events.
-struct Told<'a> {
+struct ReportText<'a> {
     report: &'a Report,
     application: &'a Application,
     events_max: usize,
 }
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for ReportText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.report.tell(f, self.application, self.events_max)
+        self.report.write_text(f, self.application, self.events_max)
     }
 }
 
@@ -201,7 +201,7 @@ impl fmt::Display for Clock {
 
 /// What a reader of a trace knows about a node so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct NodeState {
     /// Its term, as last reported.
     pub(crate) term: Term,
     /// Its role.
@@ -212,7 +212,7 @@ pub(crate) struct Seen {
     pub(crate) process: ProcessState,
 }
 
-impl Seen {
+impl NodeState {
     /// A node without earlier events: it begins as a follower (§5.2).
     const NEW: Self = Self {
         term: Term::ZERO,
@@ -234,26 +234,26 @@ impl Seen {
 
 /// What a reader of a trace knows about all nodes so far.
 #[derive(Default)]
-pub(crate) struct Cast(BTreeMap<NodeId, Seen>);
+pub(crate) struct NodeStates(BTreeMap<NodeId, NodeState>);
 
-impl Cast {
+impl NodeStates {
     /// What is known about a node.
-    pub(crate) fn of(&self, node: NodeId) -> Seen {
-        self.0.get(&node).copied().unwrap_or(Seen::NEW)
+    pub(crate) fn get(&self, node: NodeId) -> NodeState {
+        self.0.get(&node).copied().unwrap_or(NodeState::NEW)
     }
 
     /// Reads on.
-    pub(crate) fn see(&mut self, what: &What) {
+    pub(crate) fn update(&mut self, what: &What) {
         match *what {
             What::Role { node, term, role, leader } => {
-                let seen = Seen { term, role, leader, ..self.of(node) };
+                let seen = NodeState { term, role, leader, ..self.get(node) };
                 self.0.insert(node, seen);
             }
             What::Process { node, state, .. } => {
-                let mut seen = Seen { process: state, ..self.of(node) };
+                let mut seen = NodeState { process: state, ..self.get(node) };
                 // Role and leader are not on the disk: they end with the process.
                 if state == ProcessState::Down {
-                    seen = Seen { role: RoleName::Follower, leader: None, ..seen };
+                    seen = NodeState { role: RoleName::Follower, leader: None, ..seen };
                 }
                 self.0.insert(node, seen);
             }
@@ -273,14 +273,14 @@ impl Cast {
 
 /// Turns events into lines of a golden script, one by one.
 #[derive(Default)]
-struct Story<'a> {
-    cast: Cast,
+struct EventFormatter<'a> {
+    node_states: NodeStates,
     packets: BTreeMap<u64, &'a str>,
 }
 
-impl<'a> Story<'a> {
+impl<'a> EventFormatter<'a> {
     fn line(&mut self, what: &'a What) -> String {
-        let me = |node: &NodeId| format!("{node}@{}", self.cast.of(*node).term);
+        let me = |node: &NodeId| format!("{node}@{}", self.node_states.get(*node).term);
         let line = match what {
             What::Sent { packet, text, .. } => {
                 self.packets.insert(*packet, text);
@@ -289,9 +289,9 @@ impl<'a> Story<'a> {
             What::Arrived { packet, .. } => format!("· {} arrives", self.message(*packet)),
             What::Vanished { packet, why } => format!("✗ {}: {why}", self.message(*packet)),
             What::Role { node, .. } => {
-                let before = self.cast.of(*node).full(*node);
-                self.cast.see(what);
-                format!("{before} ⇨ {}", self.cast.of(*node).full(*node))
+                let before = self.node_states.get(*node).full(*node);
+                self.node_states.update(what);
+                format!("{before} ⇨ {}", self.node_states.get(*node).full(*node))
             }
             What::Committed { node, upto } => format!("{} commits {upto}", me(node)),
             What::Applied { node, upto } => format!("{} applies {upto}", me(node)),
@@ -306,7 +306,7 @@ impl<'a> Story<'a> {
             What::Failure { node: Some(node), text } => format!("✗✗ {}: {text}", me(node)),
             What::Failure { node: None, text } => format!("✗✗ {text}"),
         };
-        self.cast.see(what);
+        self.node_states.update(what);
         line
     }
 

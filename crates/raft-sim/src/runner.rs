@@ -15,7 +15,7 @@ use crate::mutants::{Mutant, REGISTRY};
 use crate::oracle::Failure;
 use crate::report::Report;
 use crate::shrink::{lower, shrink, smaller};
-use crate::simulation::{Ingredients, Outcome, World};
+use crate::simulation::{Outcome, Setup, Simulation};
 
 /// What one run came to.
 #[derive(Clone, Debug)]
@@ -61,32 +61,35 @@ fn listen_to_panics() {
 }
 
 /// Runs a world to its end. A panic of the guest ends it too.
-pub(crate) fn run(world: &mut World) -> Run {
+pub(crate) fn run(simulation: &mut Simulation) -> Run {
     listen_to_panics();
     IS_SIMULATING.with_borrow_mut(|is| *is = true);
-    let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let outcome = catch_unwind(AssertUnwindSafe(|| simulation.run()));
     IS_SIMULATING.with_borrow_mut(|is| *is = false);
     let outcome = outcome.unwrap_or_else(|_| {
         let text = PANIC.with_borrow_mut(Option::take).unwrap_or_default();
-        Outcome { failure: Some(Failure::new("panic", text)), hash: [world.step, world.now] }
+        Outcome {
+            failure: Some(Failure::new("panic", text)),
+            hash: [simulation.step, simulation.now],
+        }
     });
     let Outcome { failure, hash } = outcome;
-    let coverage = world.coverage.clone();
-    let committed = world.groups().map(|group| group.oracle.committed()).sum();
-    let operations = world.groups().map(|group| group.history.operations().len()).sum();
-    let (events, simulated_ns) = (world.step, world.now);
-    let is_cut_short = world.is_over;
+    let coverage = simulation.coverage.clone();
+    let committed = simulation.groups().map(|group| group.oracle.committed()).sum();
+    let operations = simulation.groups().map(|group| group.history.operations().len()).sum();
+    let (events, simulated_ns) = (simulation.step, simulation.now);
+    let is_cut_short = simulation.is_over;
     Run { failure, events, is_cut_short, simulated_ns, hash, coverage, committed, operations }
 }
 
 /// Runs a world by these choices.
-pub(crate) fn play(ingredients: &Ingredients, choices: &Choices) -> Run {
-    run(&mut World::new(choices.clone(), ingredients.clone()))
+pub(crate) fn play(setup: &Setup, choices: &Choices) -> Run {
+    run(&mut Simulation::new(choices.clone(), setup.clone()))
 }
 
 /// Runs a seed.
-pub(crate) fn run_seed(ingredients: &Ingredients, seed: u64) -> Run {
-    play(ingredients, &Choices::random(seed))
+pub(crate) fn run_seed(setup: &Setup, seed: u64) -> Run {
+    play(setup, &Choices::random(seed))
 }
 
 /// The summary of many runs. Events and time count each seed once.
@@ -132,15 +135,15 @@ impl Summary {
 
 /// Runs seeds on several threads, each seed twice. `progress` receives the number of finished ones.
 pub(crate) fn run_many(
-    ingredients: &Ingredients,
+    setup: &Setup,
     config: &Config,
     progress: &(dyn Fn(&Summary) + Sync),
 ) -> Summary {
     each_seed(
         config,
         |seed| {
-            let first = run_seed(ingredients, seed);
-            (first, Some(run_seed(ingredients, seed)))
+            let first = run_seed(setup, seed);
+            (first, Some(run_seed(setup, seed)))
         },
         &|summary| {
             progress(summary);
@@ -150,13 +153,13 @@ pub(crate) fn run_many(
 }
 
 /// Runs seeds once, until one fails or `goes_on` returns `false`.
-pub(crate) fn hunt(
-    ingredients: &Ingredients,
+pub(crate) fn find_failure(
+    setup: &Setup,
     config: &Config,
-    goes_on: &(dyn Fn(&Summary) -> bool + Sync),
+    should_continue: &(dyn Fn(&Summary) -> bool + Sync),
 ) -> Summary {
-    let mut summary = each_seed(config, |seed| (run_seed(ingredients, seed), None), &|summary| {
-        summary.failures.is_empty() && goes_on(summary)
+    let mut summary = each_seed(config, |seed| (run_seed(setup, seed), None), &|summary| {
+        summary.failures.is_empty() && should_continue(summary)
     });
     summary.failures.truncate(1);
     summary
@@ -167,7 +170,7 @@ pub(crate) fn hunt(
 fn each_seed(
     config: &Config,
     run: impl Fn(u64) -> (Run, Option<Run>) + Sync,
-    goes_on: &(dyn Fn(&Summary) -> bool + Sync),
+    should_continue: &(dyn Fn(&Summary) -> bool + Sync),
 ) -> Summary {
     let (next, stopped) = (AtomicU64::new(0), AtomicBool::new(false));
     let summary = Mutex::new(Summary::default());
@@ -183,7 +186,7 @@ fn each_seed(
                     let (first, second) = run(seed);
                     let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
                     summary.add(seed, first, second.as_ref());
-                    if !goes_on(&summary) {
+                    if !should_continue(&summary) {
                         stopped.store(true, Ordering::Release);
                     }
                 }
@@ -208,49 +211,50 @@ const SHRINK_EVENTS: u64 = if cfg!(debug_assertions) { 100_000 } else { 10_000_0
 
 /// Reports a run. The choices of a failing one are shrunk first.
 pub(crate) fn report(
-    ingredients: &Ingredients,
+    setup: &Setup,
     seed: u64,
     choices: &Choices,
     command: &str,
 ) -> (Report, Application) {
-    let mut world = World::new(choices.clone().recording(), ingredients.clone());
-    let first = run(&mut world);
+    let mut simulation = Simulation::new(choices.clone().recording(), setup.clone());
+    let first = run(&mut simulation);
     let recorded = choices.recorded();
     let before = recorded.len();
     let shrunk = match &first.failure {
-        Some(failure) => shrink_run(ingredients, recorded, failure, first.events),
+        Some(failure) => shrink_run(setup, recorded, failure, first.events),
         None => recorded,
     };
-    let mut world = World::new(Choices::replay(&shrunk), ingredients.clone()).traced();
-    let last = run(&mut world);
+    let mut simulation = Simulation::new(Choices::replay(&shrunk), setup.clone()).traced();
+    let last = run(&mut simulation);
     let failed = first.failure.is_some();
     let (oracle, statement) = match last.failure.or(first.failure) {
         Some(failure) => (failure.oracle.to_owned(), failure.statement),
         None => (Report::PASSED.to_owned(), "every oracle is content".to_owned()),
     };
-    let application = world.group.examiner.journal().unwrap_or_default().application();
+    let application =
+        simulation.group.state_machine_checker.journal().unwrap_or_default().application();
     let report = Report {
         seed,
         command: command.to_owned(),
         mutant: None,
-        known_bugs: relatives(&oracle),
+        known_bugs: related_bugs(&oracle),
         oracle,
         statement,
         at: last.simulated_ns,
         step: last.events,
-        world: world.swarm.describe(),
+        world: simulation.parameters.describe(),
         // The thousands of choices of a passing run are not reported.
         choices: shrunk.iter().filter(|_| failed).map(ToString::to_string).collect(),
         choices_before: before,
-        trace: world.group.trace.take().unwrap_or_default(),
-        disks: world.disks(),
-        history: world.last_operations(),
+        trace: simulation.group.trace.take().unwrap_or_default(),
+        disks: simulation.disks(),
+        history: simulation.last_operations(),
     };
     (report, application)
 }
 
 /// Known bugs that break the same property.
-fn relatives(oracle: &str) -> Vec<String> {
+fn related_bugs(oracle: &str) -> Vec<String> {
     let property = match oracle {
         "election safety" => "ES",
         "log matching" => "LM",
@@ -278,16 +282,17 @@ fn relatives(oracle: &str) -> Vec<String> {
         _ => return Vec::new(),
     };
     let breaks = |mutant: &&Mutant| mutant.property.split(' ').any(|code| code == property);
-    let relatives = REGISTRY.iter().filter(breaks);
-    relatives.map(|mutant| format!("{}: {}", mutant.id, mutant.bug)).collect()
+    let related_bugs = REGISTRY.iter().filter(breaks);
+    related_bugs.map(|mutant| format!("{}: {}", mutant.id, mutant.bug)).collect()
 }
 
 /// The first words of what a group lacked to come to rest. Shrinking keeps them, because it would
 /// otherwise drift to any world that is stuck.
-fn lack(failure: &Failure) -> Option<Vec<&str>> {
-    let (_, lack) = failure.statement.split_once("were not enough: ")?;
+fn unmet_condition(failure: &Failure) -> Option<Vec<&str>> {
+    let (_, unmet_condition) = failure.statement.split_once("were not enough: ")?;
     Some(
-        lack.split([' ', ';'])
+        unmet_condition
+            .split([' ', ';'])
             .filter(|word| word.chars().all(char::is_alphabetic))
             .take(2)
             .collect(),
@@ -296,23 +301,18 @@ fn lack(failure: &Failure) -> Option<Vec<&str>> {
 
 /// The smallest list of choices found that fails in the same way, and not much later than after
 /// `events`: most candidates do not fail, and to see that in whole runs takes minutes.
-fn shrink_run(
-    ingredients: &Ingredients,
-    recorded: Vec<Choice>,
-    failure: &Failure,
-    events: u64,
-) -> Vec<Choice> {
+fn shrink_run(setup: &Setup, recorded: Vec<Choice>, failure: &Failure, events: u64) -> Vec<Choice> {
     let left = Cell::new(SHRINK_EVENTS);
     let fails = |choices: &[Choice]| {
         if left.get() == 0 {
             return false;
         }
-        let world = World::new(Choices::replay(choices), ingredients.clone());
-        let again = run(&mut world.up_to(events.saturating_mul(2)));
+        let simulation = Simulation::new(Choices::replay(choices), setup.clone());
+        let again = run(&mut simulation.up_to(events.saturating_mul(2)));
         left.set(left.get().saturating_sub(again.events));
-        again
-            .failure
-            .is_some_and(|again| again.oracle == failure.oracle && lack(&again) == lack(failure))
+        again.failure.is_some_and(|again| {
+            again.oracle == failure.oracle && unmet_condition(&again) == unmet_condition(failure)
+        })
     };
     if !fails(&recorded) {
         return recorded;

@@ -19,9 +19,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use self::command::Command;
-pub(crate) use self::command::Lane;
+pub(crate) use self::command::JobKind;
 pub(crate) use self::control::Control;
-use self::player::Stage;
+use self::player::Player;
 
 /// A script: comments, commands, and the expected events of each command.
 #[derive(Clone, Debug)]
@@ -114,18 +114,18 @@ impl Script {
     ///
     /// [`ScriptError`] if a command is unknown, cannot be carried out, or breaks a safety property.
     pub fn play(&self) -> Result<Self, ScriptError> {
-        let mut stage = Stage::default();
-        let mut played = self.clone();
-        for line in &mut played.lines {
+        let mut player = Player::default();
+        let mut script = self.clone();
+        for line in &mut script.lines {
             let Line::Command { number, text, recorded } = line else { continue };
-            let outcome = Command::parse(text).and_then(|command| stage.carry_out(&command));
+            let outcome = Command::parse(text).and_then(|command| player.carry_out(&command));
             *recorded = outcome.map_err(|what| ScriptError {
                 path: self.path.clone(),
                 line: *number,
                 what: format!("> {text}: {what}"),
             })?;
         }
-        Ok(played)
+        Ok(script)
     }
 
     /// Plays the script and compares what happens with what it recorded.

@@ -32,33 +32,32 @@ use std::time::Duration;
 
 use raft_core::{Body, Member, Membership, Message, NodeId, RaftNode, Role, RoleName};
 
+use crate::checked_state_machine::StateMachines;
 use crate::choice::{Choices, Site, mix};
 use crate::coverage::{Coverage, Fault, Phase, Phases};
 use crate::disk::SimDisk;
-use crate::faults::damage_rules::{Atlas, Disk};
-
-use crate::checked_state_machine::Machines;
+use crate::faults::damage_rules::{DamageRules, Disk};
 use crate::faults::nemesis::Nemesis;
-use crate::faults::parameters::{Drawn, Fixed};
+use crate::faults::parameters::{Fixed, Parameters};
 use crate::oracle::members::recorded;
 use crate::oracle::{Check, ElectionRules, Failure, Oracle};
 use crate::script::{Control, notation};
 use crate::trace::{ProcessState, Trace, TraceEvent, What};
 use crate::workload::Workload;
 
-pub(crate) use self::client_checks::{Judge, Search};
+pub(crate) use self::client_checks::{HistoryChecker, Search};
 use self::event::Event;
 use self::group::Group;
-use self::machine::{DiskWork, Seat, Stage};
-use self::network::{Network, Packet, place};
+use self::machine::{DiskWork, Machine, Stage};
+use self::network::{Network, Packet, machine_of};
 use self::queue::Queue;
 
 /// The parts of a world, without its choices.
 #[derive(Clone)]
-pub(crate) struct Ingredients {
-    pub(crate) machines: Arc<dyn Machines>,
+pub(crate) struct Setup {
+    pub(crate) state_machines: Arc<dyn StateMachines>,
     pub(crate) workload: Arc<dyn Workload>,
-    pub(crate) judge: Option<Arc<dyn Judge>>,
+    pub(crate) history_checker: Option<Arc<dyn HistoryChecker>>,
     pub(crate) fixed: Fixed,
     /// Events of the storm, before everything is healed.
     pub(crate) events: u64,
@@ -67,20 +66,20 @@ pub(crate) struct Ingredients {
 }
 
 /// A run.
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) choices: Choices,
-    pub(crate) swarm: Drawn,
-    pub(crate) ingredients: Ingredients,
+    pub(crate) parameters: Parameters,
+    pub(crate) setup: Setup,
     pub(crate) now: u64,
     pub(crate) step: u64,
     /// The events to come, each with the position of its group.
     pub(crate) queue: Queue<(usize, Event)>,
-    pub(crate) seats: Vec<Seat>,
+    pub(crate) machines: Vec<Machine>,
     pub(crate) network: Network,
     /// The group in focus.
     pub(crate) group: Group,
     other_groups: Vec<Group>,
-    pub(crate) atlas: Atlas,
+    pub(crate) damage_rules: DamageRules,
     pub(crate) nemesis: Nemesis,
     /// How long election timeouts may become where they adapt to the network, in nanoseconds.
     pub(crate) adaptive_ns: Option<u64>,
@@ -110,10 +109,10 @@ pub(crate) struct Outcome {
 const QUEUE_MAX: usize = 200_000;
 
 /// Why a packet vanishes whose connection a leader refuses.
-const NOT_LET_IN: &str = "not let in";
+const NOT_ADMITTED: &str = "not let in";
 
 /// Operations of clients in a report.
-const OPERATIONS_TOLD: usize = 40;
+const OPERATIONS_SHOWN: usize = 40;
 
 /// Also a short storm is followed by a liveness part of this size.
 const LENGTH_MIN: u64 = 10_000;
@@ -121,73 +120,78 @@ const LENGTH_MIN: u64 = 10_000;
 /// A run that is not over after so many times the events of its storm never will be.
 const LENGTH_MAX: u64 = 60;
 
-impl World {
-    pub(crate) fn new(choices: Choices, ingredients: Ingredients) -> Self {
-        let mut swarm = Drawn::draw(&choices, &ingredients.fixed);
-        swarm.groups = ingredients.groups.unwrap_or(swarm.groups);
-        let swarm = if ingredients.fixed.is_regional { swarm.calmed() } else { swarm };
-        let nodes = usize::try_from(swarm.machines).expect("a world has few nodes");
-        let adapts = choices.chance(Site::Members, 250_000) && !ingredients.fixed.is_regional;
-        let adaptive_ns = adapts.then(|| 2 * swarm.election_max_ns());
-        let mut world = Self::still(choices, ingredients, swarm, adaptive_ns);
-        for seat in 0..nodes {
+impl Simulation {
+    pub(crate) fn new(choices: Choices, setup: Setup) -> Self {
+        let mut parameters = Parameters::draw(&choices, &setup.fixed);
+        parameters.groups = setup.groups.unwrap_or(parameters.groups);
+        let parameters =
+            if setup.fixed.is_regional { parameters.without_disturbance() } else { parameters };
+        let nodes = usize::try_from(parameters.machines).expect("a simulation has few nodes");
+        let adapts = choices.chance(Site::Members, 250_000) && !setup.fixed.is_regional;
+        let adaptive_ns = adapts.then(|| 2 * parameters.election_max_ns());
+        let mut simulation = Self::powered_off(choices, setup, parameters, adaptive_ns);
+        for machine in 0..nodes {
             // Some are late, so that their first start meets faults, too.
-            let is_late = world.choices.chance(Site::Nemesis, 300_000);
-            let at = if is_late { world.some_time(world.swarm.fault_ns) } else { 0 };
+            let is_late = simulation.choices.chance(Site::Nemesis, 300_000);
+            let at =
+                if is_late { simulation.random_time(simulation.parameters.fault_ns) } else { 0 };
             // The others wait for their operator.
-            if !world.seats[seat].joins {
-                world.push(at, Event::Start { seat, life: 0 });
+            if !simulation.machines[machine].joins {
+                simulation.push(at, Event::Start { machine, life: 0 });
             }
         }
-        world.draw_regions();
-        world.each_group(Self::open_operator);
-        world.each_group(Self::open_clients);
-        world.arm_damage();
-        world.open_habits();
-        if !world.swarm.faults.is_empty() {
-            let at = world.some_time(world.swarm.fault_ns);
-            world.push(at, Event::Strike);
+        simulation.draw_regions();
+        simulation.each_group(Self::start_operator);
+        simulation.each_group(Self::start_clients);
+        simulation.arm_damage();
+        simulation.schedule_habit();
+        if !simulation.parameters.faults.is_empty() {
+            let at = simulation.random_time(simulation.parameters.fault_ns);
+            simulation.push(at, Event::DrawFault);
         }
-        world
+        simulation
     }
 
     /// Machines that are switched off, in a world without automatic events.
-    pub(crate) fn still(
+    pub(crate) fn powered_off(
         choices: Choices,
-        ingredients: Ingredients,
-        swarm: Drawn,
+        setup: Setup,
+        parameters: Parameters,
         adaptive_ns: Option<u64>,
     ) -> Self {
-        let nodes = usize::try_from(swarm.machines).expect("a world has few nodes");
-        let idle_ns = swarm.idle_heartbeat_ns().unwrap_or_default();
-        let latest_ns = adaptive_ns.unwrap_or_else(|| swarm.election_max_ns()) + 2 * idle_ns;
-        let seats = (1..=swarm.machines).filter_map(NodeId::new).map(|id| {
-            let disk = SimDisk::new(swarm.disk, choices.clone());
-            Seat::new(id, disk, swarm.groups, id.get() > swarm.nodes)
+        let nodes = usize::try_from(parameters.machines).expect("a simulation has few nodes");
+        let idle_ns = parameters.idle_heartbeat_ns().unwrap_or_default();
+        let latest_ns = adaptive_ns.unwrap_or_else(|| parameters.election_max_ns()) + 2 * idle_ns;
+        let machines = (1..=parameters.machines).filter_map(NodeId::new).map(|id| {
+            let disk = SimDisk::new(parameters.disk, choices.clone());
+            Machine::new(id, disk, parameters.groups, id.get() > parameters.nodes)
         });
-        let first = (1..=swarm.nodes).filter_map(NodeId::new).map(|id| (id, Member::default()));
+        let first =
+            (1..=parameters.nodes).filter_map(NodeId::new).map(|id| (id, Member::default()));
         let first = Membership::bootstrap(first.collect());
-        let group = |place| {
+        let group = |position| {
             let mut oracle = Oracle::new(nodes, first.clone());
-            if let Some(drift) = swarm.lease_drift_ppm {
-                oracle.has_leases(swarm.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift));
+            if let Some(drift) = parameters.lease_drift_ppm {
+                oracle.has_leases(
+                    parameters.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift),
+                );
             }
-            if swarm.checks_from_the_start() {
+            if parameters.checks_from_the_start() {
                 oracle.expects_forks();
             }
-            let timeouts = [swarm.election_ns, latest_ns].map(Duration::from_nanos);
-            let rules = ElectionRules::new(nodes, timeouts, swarm.pre_vote);
-            Group::new(place, oracle, rules, ingredients.machines.examiner())
+            let timeouts = [parameters.election_ns, latest_ns].map(Duration::from_nanos);
+            let rules = ElectionRules::new(nodes, timeouts, parameters.pre_vote);
+            Group::new(position, oracle, rules, setup.state_machines.state_machine_checker())
         };
         Self {
             now: 0,
             step: 0,
             queue: Queue::new(),
-            seats: seats.collect(),
-            network: Network::new(nodes, swarm.network),
+            machines: machines.collect(),
+            network: Network::new(nodes, parameters.network),
             group: group(0),
-            other_groups: (1..swarm.groups).map(group).collect(),
-            atlas: Atlas::new(swarm.class),
+            other_groups: (1..parameters.groups).map(group).collect(),
+            damage_rules: DamageRules::new(parameters.class),
             nemesis: Nemesis::default(),
             adaptive_ns,
             coverage: Coverage::default(),
@@ -199,17 +203,17 @@ impl World {
             is_over: false,
             step_max: u64::MAX,
             choices,
-            swarm,
-            ingredients,
+            parameters,
+            setup,
         }
     }
 
     /// Keeps everything that happens.
     pub(crate) fn traced(mut self) -> Self {
-        self.each_group(|world| {
-            let nodes = world.seats.iter().map(|seat| seat.id).collect();
-            world.group.trace = Some(Trace { nodes, events: Vec::new() });
-            world.group.examiner.record();
+        self.each_group(|simulation| {
+            let nodes = simulation.machines.iter().map(|machine| machine.id).collect();
+            simulation.group.trace = Some(Trace { nodes, events: Vec::new() });
+            simulation.group.state_machine_checker.keep_journal();
         });
         self
     }
@@ -226,15 +230,16 @@ impl World {
         while failure.is_none() && !self.is_finished() && self.step < self.step_max {
             failure = self.next().err().filter(|_| !self.is_over);
         }
-        failure = failure.or_else(|| self.try_each_group(|world| world.judge_clients()).err());
+        failure =
+            failure.or_else(|| self.try_each_group(|simulation| simulation.check_clients()).err());
         if let Some(failure) = &mut failure {
             if self.group_count() > 1 {
                 failure.statement = format!("in group {}, {}", self.group.id(), failure.statement);
             }
             let (node, text) = (failure.node, failure.to_string());
-            self.tell(|| What::Failure { node, text });
+            self.record(|| What::Failure { node, text });
         }
-        self.feed(self.group.oracle.committed() as u64);
+        self.add_to_hash(self.group.oracle.committed() as u64);
         Outcome { failure, hash: self.hash }
     }
 
@@ -244,7 +249,7 @@ impl World {
 
     /// The events of the storm. Many groups get more, but not in proportion: a run stays short.
     fn storm_events(&self) -> u64 {
-        self.ingredients.events.saturating_mul(self.group_count() as u64 + 1) / 2
+        self.setup.events.saturating_mul(self.group_count() as u64 + 1) / 2
     }
 
     /// The next event.
@@ -265,49 +270,49 @@ impl World {
             let text = format!("{} events to come after {}", self.queue.len(), self.step);
             return Err(Failure::new("progress", text));
         }
-        self.group.oracle.passes(self.now);
-        self.feed(self.now);
+        self.group.oracle.set_time(self.now);
+        self.add_to_hash(self.now);
         if self.group.liveness.is_none() && self.step >= self.storm_events() {
-            if self.ingredients.fixed.is_regional {
+            if self.setup.fixed.is_regional {
                 self.end_regions()?;
             } else {
                 self.begin_liveness();
             }
         }
-        self.happens(event)
+        self.dispatch(event)
     }
 
-    pub(crate) fn happens(&mut self, event: Event) -> Check {
-        if let Some(seat) = event.seat()
-            && let Some(backlog) = &mut self.seats[seat].backlog
+    pub(crate) fn dispatch(&mut self, event: Event) -> Check {
+        if let Some(machine) = event.machine()
+            && let Some(backlog) = &mut self.machines[machine].backlog
         {
-            backlog.push((self.group.place, event));
+            backlog.push((self.group.position, event));
             return Ok(());
         }
         match event {
             Event::Arrive(packet) => self.arrive(&packet),
-            Event::Timer { seat, life, at } => self.timer(seat, life, at),
-            Event::Pump { seat, life } => self.pump_later(seat, life),
-            Event::DiskDone { seat, life } => self.disk_done(seat, life),
-            Event::Applied { seat, life } => self.application_done(seat, life),
-            Event::Ready { seat, life } => self.ready(seat, life),
-            Event::Stopped { seat, life } => {
-                self.stopped(seat, life);
+            Event::Timer { machine, life, at } => self.timer(machine, life, at),
+            Event::Drive { machine, life } => self.on_drive(machine, life),
+            Event::DiskDone { machine, life } => self.disk_done(machine, life),
+            Event::Applied { machine, life } => self.application_done(machine, life),
+            Event::Ready { machine, life } => self.ready(machine, life),
+            Event::Stopped { machine, life } => {
+                self.stopped(machine, life);
                 Ok(())
             }
-            Event::Start { seat, life } => self.start(seat, life),
-            Event::Resume { seat } => {
-                self.resume(seat);
+            Event::Start { machine, life } => self.start(machine, life),
+            Event::Resume { machine } => {
+                self.resume(machine);
                 Ok(())
             }
-            Event::Unreachable { seat, life, peer } => {
-                self.try_each_group(|world| world.unreachable(seat, life, peer))
+            Event::Unreachable { machine, life, peer } => {
+                self.try_each_group(|simulation| simulation.unreachable(machine, life, peer))
             }
             Event::Client { client, at } => {
-                self.client(client, at);
+                self.on_client_due(client, at);
                 Ok(())
             }
-            Event::Ask { client, ticket, seat } => self.ask(client, ticket, seat),
+            Event::Request { client, ticket, machine } => self.on_request(client, ticket, machine),
             Event::GiveUp { client, operation } => {
                 self.give_up(client, operation);
                 Ok(())
@@ -315,52 +320,52 @@ impl World {
             Event::SendKept { to } => {
                 if let Some((at, packet)) = self.network.send_kept(self.now, to, &self.choices) {
                     self.focus(packet.group);
-                    self.announce(&packet);
+                    self.record_resent(&packet);
                     self.push(at, Event::Arrive(packet));
                 }
                 Ok(())
             }
-            Event::ChunkAsked(ask) => {
-                self.chunk_asked(ask);
+            Event::ChunkRequested(request) => {
+                self.on_chunk_request(request);
                 Ok(())
             }
-            Event::ChunkHere { ask, chunk } => self.chunk_here(&ask, chunk),
-            Event::ChunkLate { seat, life, fetch, asked } => {
-                self.chunk_late(seat, life, fetch, asked)
+            Event::ChunkReceived { request, chunk } => self.on_chunk(&request, chunk),
+            Event::ChunkTimeout { machine, life, fetch, asked } => {
+                self.on_chunk_timeout(machine, life, fetch, asked)
             }
-            Event::Strike => self.strike(),
+            Event::DrawFault => self.draw_fault(),
             Event::Habit => self.act_carelessly(),
             Event::Operate => self.operate(),
-            Event::Exchange(exchange) => self.go_on_exchanging(exchange),
-            Event::Mend(remedy) => {
-                self.mend(remedy);
+            Event::Exchange(exchange) => self.continue_exchange(exchange),
+            Event::Repair(repair) => {
+                self.repair(repair);
                 Ok(())
             }
-            Event::Checkup => self.checkup(),
+            Event::CheckLiveness => self.check_liveness(),
         }
     }
 
     pub(crate) fn push(&mut self, at: u64, event: Event) {
         let Some(event) = self.hold_back(event) else { return };
-        let tie = if self.swarm.permutes { self.choices.choose(Site::Tie, 4) } else { 0 };
-        self.queue.push(at, tie, (self.group.place, event));
+        let tie = if self.parameters.permutes { self.choices.choose(Site::Tie, 4) } else { 0 };
+        self.queue.push(at, tie, (self.group.position, event));
     }
 
     /// A moment about so far away: at least a quarter of that, and less than twice.
-    pub(crate) fn some_time(&self, mean: u64) -> u64 {
+    pub(crate) fn random_time(&self, mean: u64) -> u64 {
         self.now + self.choices.between(Site::Nemesis, mean / 4, 2 * mean)
     }
 
     // Telling.
 
     /// Two numbers that depend on everything that happened, in order.
-    pub(crate) const fn feed(&mut self, word: u64) {
+    pub(crate) const fn add_to_hash(&mut self, word: u64) {
         self.hash[0] = mix(self.hash[0] ^ word);
         self.hash[1] = self.hash[1].rotate_left(23).wrapping_mul(0x9fb2_1c65_1e98_df25) ^ word;
     }
 
     /// Records an event, if the trace is kept. All groups see what happens to a machine.
-    pub(crate) fn tell(&mut self, what: impl FnOnce() -> What) {
+    pub(crate) fn record(&mut self, what: impl FnOnce() -> What) {
         let Some(trace) = &mut self.group.trace else { return };
         let event = TraceEvent { step: self.step, at: self.now, what: what() };
         if matches!(event.what, What::Process { .. } | What::Fault { .. }) {
@@ -370,28 +375,29 @@ impl World {
         trace.events.push(event);
     }
 
-    pub(crate) fn tell_process(&mut self, seat: usize, state: ProcessState, text: &str) {
-        let node = self.seats[seat].id;
-        self.feed(0x70 ^ state as u64);
-        self.tell(|| What::Process { node, state, text: text.to_owned() });
+    pub(crate) fn record_process(&mut self, machine: usize, state: ProcessState, text: &str) {
+        let node = self.machines[machine].id;
+        self.add_to_hash(0x70 ^ state as u64);
+        self.record(|| What::Process { node, state, text: text.to_owned() });
     }
 
     // Messages.
 
     /// Sends the messages of a node, after the oracle checked them. `false` if its power failed in
     /// the meantime.
-    pub(crate) fn send(&mut self, seat: usize, messages: Vec<Message>) -> Result<bool, Failure> {
+    pub(crate) fn send(&mut self, machine: usize, messages: Vec<Message>) -> Result<bool, Failure> {
         for message in messages {
             if matches!(message.body, Body::TimeoutNow) {
-                self.checks_timeout_now(seat, &message)?;
+                self.check_timeout_now(machine, &message)?;
             }
-            let leader = self.seats[place(message.to)].process().map(|other| other.raft.state());
-            self.group.oracle.leaves(&message, leader)?;
+            let leader =
+                self.machines[machine_of(message.to)].process().map(|other| other.raft.state());
+            self.group.oracle.check_sent(&message, leader)?;
             if !self.group.oracle.is_forked {
-                self.group.election_rules.leaves(&message)?;
+                self.group.election_rules.check_sent(&message)?;
             }
-            self.post(seat, &message);
-            if self.effect(seat) {
+            self.post(machine, &message);
+            if self.count_effect(machine) {
                 return Ok(false);
             }
         }
@@ -400,23 +406,23 @@ impl World {
 
     /// A node sends `TimeoutNow` to another one: on request, or in haste because its disk is
     /// stalled or its process stops.
-    fn checks_timeout_now(&mut self, seat: usize, message: &Message) -> Check {
-        let machine = &mut self.seats[seat];
-        let leader = machine.process().map(|process| process.raft.state());
+    fn check_timeout_now(&mut self, machine: usize, message: &Message) -> Check {
+        let target = &mut self.machines[machine];
+        let leader = target.process().map(|process| process.raft.state());
         let leader = leader.filter(|state| matches!(state.role(), Role::Leader(_)));
-        leader.map_or(Ok(()), |state| self.group.oracle.checks_successor(message, state))?;
-        machine.is_transferring = true;
+        leader.map_or(Ok(()), |state| self.group.oracle.check_successor(message, state))?;
+        target.is_transferring = true;
         Ok(())
     }
 
-    fn post(&mut self, seat: usize, message: &Message) {
+    fn post(&mut self, machine: usize, message: &Message) {
         let (from, to) = (message.from.node, message.to);
         if message.body.is_bulk() && !self.network.has_room(from, to) {
-            return self.unsent(seat, message);
+            return self.unsent(machine, message);
         }
-        let posted = self.network.send(self.now, self.group.place, message, &self.choices);
+        let posted = self.network.send(self.now, self.group.position, message, &self.choices);
         self.narrate_message(message, posted.vanished.is_some());
-        let phases = self.phases(place(from)).and(self.phases(place(to)));
+        let phases = self.phases(machine_of(from)).and(self.phases(machine_of(to)));
         for (fault, met) in [
             (Fault::Loss, posted.vanished == Some("lost")),
             (Fault::Double, posted.arrivals.len() > 1),
@@ -428,35 +434,36 @@ impl World {
             }
         }
         if self.group.trace.is_some() {
-            self.tell_sent(message, &posted);
+            self.record_sent(message, &posted);
         }
         for (at, packet) in posted.arrivals {
-            self.feed(u64::from(raft_core::Checksum::of(&packet.frame).get()));
+            self.add_to_hash(u64::from(raft_core::Checksum::of(&packet.frame).get()));
             self.push(at, Event::Arrive(packet));
         }
     }
 
     fn message_text(&self, message: &Message) -> String {
-        notation::message_with(self.ingredients.machines.texts(), message)
+        notation::message_with(self.setup.state_machines.texts(), message)
     }
 
-    fn tell_sent(&mut self, message: &Message, sent: &network::Sent) {
+    fn record_sent(&mut self, message: &Message, sent: &network::Sent) {
         let (from, to, text) = (message.from.node, message.to, self.message_text(message));
         let is_heartbeat = network::is_heartbeat(message);
         if let Some(why) = sent.vanished {
             let (packet, text) = (sent.number, text.clone());
-            self.tell(|| What::Sent { packet, from, to, text, is_heartbeat });
-            self.tell(|| What::Vanished { packet, why });
+            self.record(|| What::Sent { packet, from, to, text, is_heartbeat });
+            self.record(|| What::Vanished { packet, why });
         }
         for (_, packet) in &sent.arrivals {
             let (text, packet) = (text.clone(), packet.number);
-            self.tell(|| What::Sent { packet, from, to, text, is_heartbeat });
+            self.record(|| What::Sent { packet, from, to, text, is_heartbeat });
         }
     }
 
     /// A message of long ago is sent again.
-    fn announce(&mut self, packet: &Packet) {
-        let phases = self.phases(place(packet.to)).and(self.phases(place(packet.from.node)));
+    fn record_resent(&mut self, packet: &Packet) {
+        let phases =
+            self.phases(machine_of(packet.to)).and(self.phases(machine_of(packet.from.node)));
         self.coverage.hit(Fault::Late, phases);
         if self.group.trace.is_none() {
             return;
@@ -465,38 +472,39 @@ impl World {
         let Some(message) = network::open(packet) else { return };
         let text = format!("{} (again)", self.message_text(&message));
         let is_heartbeat = network::is_heartbeat(&message);
-        self.tell(|| What::Sent { packet: number, from, to, text, is_heartbeat });
+        self.record(|| What::Sent { packet: number, from, to, text, is_heartbeat });
     }
 
     fn arrive(&mut self, packet: &Packet) -> Check {
-        let (seat, number) = (place(packet.to), packet.number);
+        let (machine, number) = (machine_of(packet.to), packet.number);
         let passed = self.network.arrived(packet);
         let message = network::open(packet);
-        let why = match (&message, passed, self.seats[seat].process()) {
+        let why = match (&message, passed, self.machines[machine].process()) {
             (_, false, _) => Some("cut"),
             (None, ..) => Some("corrupted"),
             (_, _, None) => Some("no process"),
-            (_, _, Some(process)) if !process.raft.admits(packet.from) => Some(NOT_LET_IN),
+            (_, _, Some(process)) if !process.raft.admits(packet.from) => Some(NOT_ADMITTED),
             (Some(_), true, Some(_)) => None,
         };
         if let Some(why) = why {
-            self.tell(|| What::Vanished { packet: number, why });
-            let sender = &mut self.seats[place(packet.from.node)];
-            let is_told = why == NOT_LET_IN && sender.incarnation == Some(packet.from.incarnation);
-            if let Some(process) = sender.process_mut().filter(|_| is_told) {
+            self.record(|| What::Vanished { packet: number, why });
+            let sender = &mut self.machines[machine_of(packet.from.node)];
+            let is_notified =
+                why == NOT_ADMITTED && sender.incarnation == Some(packet.from.incarnation);
+            if let Some(process) = sender.process_mut().filter(|_| is_notified) {
                 process.raft.handle_refused(packet.to);
             }
             return Ok(());
         }
         let to = packet.to;
-        self.tell(|| What::Arrived { packet: number, to });
-        self.deliver(seat, &message.expect("it was opened above"))
+        self.record(|| What::Arrived { packet: number, to });
+        self.deliver(machine, &message.expect("it was opened above"))
     }
 
-    pub(crate) fn deliver(&mut self, seat: usize, message: &Message) -> Check {
-        let now = self.seats[seat].clock.at(self.now);
-        let unheard = self.unheard(seat);
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+    pub(crate) fn deliver(&mut self, machine: usize, message: &Message) -> Check {
+        let now = self.machines[machine].clock.at(self.now);
+        let unheard = self.unheard(machine);
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let raft = &mut process.raft;
         let node = message.to;
         let before = self.group.election_rules.before(node, raft.state(), now);
@@ -506,7 +514,7 @@ impl World {
         raft.handle_message(now, message.clone());
         if raft.counters().dropped.contains_key("malformed membership") && self.script.is_none() {
             let text = format!("{node} calls the entries of {} malformed", message.from.node);
-            return Err(Failure::of("violation", node, text));
+            return Err(Failure::on_node("violation", node, text));
         }
         let is_report =
             matches!(&message.body, Body::FetchEntryResponse(it) if it.id.index.get() == 0);
@@ -515,74 +523,82 @@ impl World {
         let is_durable = self.group.oracle.knows_hard_state(node, raft.state());
         let recorded = recorded(raft.state().membership(), message.from.node);
         let is_other = recorded.is_some_and(|recorded| recorded != message.from.incarnation);
-        let is_word = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
+        let is_from_leader =
+            matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
         // A request of another disk may be refused, and needs no answer.
-        if is_heard && (!is_other || is_word) {
-            self.group.election_rules.after(message, before, (raft.state(), is_durable), now)?;
+        if is_heard && (!is_other || is_from_leader) {
+            self.group.election_rules.check_received(
+                message,
+                before,
+                (raft.state(), is_durable),
+                now,
+            )?;
         } else if matches!(message.body, Body::RequestVote(_)) {
-            self.group.election_rules.waits(node, now);
+            self.group.election_rules.restart_timeout(node, now);
         }
         if !self.group.oracle.is_forked {
-            self.group.election_rules.is_due(node, before, raft, now)?;
+            self.group.election_rules.check_deadline(node, before, raft, now)?;
         }
-        self.narrate_unheard(seat, message, &unheard);
-        self.notices_going_back(seat, message)?;
-        let life = self.seats[seat].life;
-        self.touched(seat)?;
-        if self.swarm.pump_ns == 0 && self.seats[seat].life == life && !self.group.oracle.is_forked
+        self.narrate_unheard(machine, message, &unheard);
+        self.check_set_back_is_noticed(machine, message)?;
+        let life = self.machines[machine].life;
+        self.touched(machine)?;
+        if self.parameters.pump_ns == 0
+            && self.machines[machine].life == life
+            && !self.group.oracle.is_forked
         {
-            self.group.election_rules.has_answered(node)?;
+            self.group.election_rules.check_answered(node)?;
         }
         Ok(())
     }
 
     /// The disks of all machines, for the atlas.
     pub(crate) fn disks_of<'a>(&self, group: &'a Group) -> Vec<Disk<'a>> {
-        let disk = |seat: &Seat| {
-            let image = &group.oracle.images[place(seat.id)];
-            Disk { node: seat.id, incarnation: image.incarnation, log: &image.log }
+        let disk = |machine: &Machine| {
+            let image = &group.oracle.images[machine_of(machine.id)];
+            Disk { node: machine.id, incarnation: image.incarnation, log: &image.log }
         };
-        self.seats.iter().map(disk).collect()
+        self.machines.iter().map(disk).collect()
     }
 
     // For people.
 
     /// What each disk certainly holds, and why its node halted, if it did.
     pub(crate) fn disks(&self) -> Vec<(NodeId, String)> {
-        let describe = |seat: &Seat| {
-            let mut parts = vec![self.group.oracle.images[place(seat.id)].to_string()];
-            parts.extend(seat.halted.as_ref().map(|halted| format!("halted: {halted}")));
-            parts.extend(self.atlas.is_damaged(seat.id).then(|| "damaged".to_owned()));
-            (seat.id, parts.join("; "))
+        let describe = |machine: &Machine| {
+            let mut parts = vec![self.group.oracle.images[machine_of(machine.id)].to_string()];
+            parts.extend(machine.halted.as_ref().map(|halted| format!("halted: {halted}")));
+            parts.extend(self.damage_rules.is_damaged(machine.id).then(|| "damaged".to_owned()));
+            (machine.id, parts.join("; "))
         };
-        self.seats.iter().map(describe).collect()
+        self.machines.iter().map(describe).collect()
     }
 
     /// The last operations of clients.
     pub(crate) fn last_operations(&self) -> Vec<String> {
         let operations = self.group.history.operations();
-        let from = operations.len().saturating_sub(OPERATIONS_TOLD);
+        let from = operations.len().saturating_sub(OPERATIONS_SHOWN);
         let numbered = operations.iter().enumerate().skip(from);
-        let texts = self.ingredients.machines.texts();
+        let texts = self.setup.state_machines.texts();
         numbered.map(|(number, operation)| format!("#{number} {}", operation.text(texts))).collect()
     }
 
     // Phases.
 
     /// What a machine is doing.
-    pub(crate) fn phases(&self, seat: usize) -> Phases {
-        let seat = &self.seats[seat];
+    pub(crate) fn phases(&self, machine: usize) -> Phases {
+        let target = &self.machines[machine];
         let none = Phases::default();
-        let process = match &seat.stage {
+        let process = match &target.stage {
             Stage::Down => return none,
             Stage::Recovering(_) => return none.with(Phase::Recovery),
             Stage::Stopping => return none.with(Phase::Stopping),
-            Stage::Up(_) => seat.process(),
+            Stage::Up(_) => target.process(),
         };
         let Some(process) = process else { return none };
         let state = process.raft.state();
         let commit = state.commit_index();
-        let role = match (state.role(), seat.role) {
+        let role = match (state.role(), target.role) {
             (Role::Leader(_), _) if state.log().term_at(commit) == Some(state.current_term()) => {
                 Phase::Leader
             }
@@ -591,13 +607,14 @@ impl World {
             (Role::Candidate(_), _) => Phase::Candidate,
             (Role::Follower(_), _) => Phase::Follower,
         };
-        let led = seat.led_until.is_some_and(|until| self.now <= until + self.swarm.heartbeat_ns)
-            && !matches!(state.role(), Role::Leader(_));
-        let len = self.group.oracle.images[place(seat.id)].log.len();
-        let truncates = seat.being_written().iter().any(|facts| facts.truncates(len));
-        let work = seat.host().and_then(|host| host.disk_work.as_ref());
+        let led =
+            target.led_until.is_some_and(|until| self.now <= until + self.parameters.heartbeat_ns)
+                && !matches!(state.role(), Role::Leader(_));
+        let len = self.group.oracle.images[machine_of(target.id)].log.len();
+        let truncates = target.being_written().iter().any(|summary| summary.truncates(len));
+        let work = target.host().and_then(|host| host.disk_work.as_ref());
         let begins = matches!(work, Some((_, DiskWork::Wrote { begins: true, .. })));
-        let is_transferring = seat.is_transferring && matches!(state.role(), Role::Leader(_));
+        let is_transferring = target.is_transferring && matches!(state.role(), Role::Leader(_));
         none.with(role)
             .with_if(state.membership().is_joint(), Phase::Joint)
             .with_if(is_transferring, Phase::Transferring)

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raft_core::StateMachineCodec;
 
 use crate::check::Plan;
-use crate::checked_state_machine::{Examination, Follower};
+use crate::checked_state_machine::{ModelRunner, StateMachineChecks};
 use crate::choice::Choices;
 use crate::texts::Texts;
 use crate::workload::{LastCommand, Request, Workload};
@@ -83,12 +83,14 @@ where
         make: impl Fn() -> M + Send + Sync + 'static,
         workload: impl TypedWorkload<M> + 'static,
     ) -> Self {
-        let examination = Examination {
+        let checks = StateMachineChecks {
             texts: Texts::typed::<M>(),
-            state_text: |machine: &M| machine.look_at_state(|state| Some(format!("{state:?}"))),
-            ..Examination::new(make)
+            state_text: |state_machine: &M| {
+                state_machine.look_at_state(|state| Some(format!("{state:?}")))
+            },
+            ..StateMachineChecks::new(make)
         };
-        Self::examining(examination, Encoded { workload, machine: PhantomData::<fn() -> M> })
+        Self::with_checks(checks, Encoded { workload, state_machine: PhantomData::<fn() -> M> })
     }
 
     /// Adds a model in types. Every committed command is applied to it, too, and has to be answered
@@ -99,8 +101,8 @@ where
         M::Answer: PartialEq,
     {
         let model = Arc::new(model);
-        self.examination.follow = Some(Arc::new(move || {
-            Box::new(Following { state: model.initial(), model: Arc::clone(&model) })
+        self.checks.follow = Some(Arc::new(move || {
+            Box::new(TypedModelRunner { state: model.initial(), model: Arc::clone(&model) })
         }));
         self
     }
@@ -109,7 +111,7 @@ where
 /// A typed workload as one of bytes.
 struct Encoded<W, M> {
     workload: W,
-    machine: PhantomData<fn() -> M>,
+    state_machine: PhantomData<fn() -> M>,
 }
 
 impl<W: TypedWorkload<M>, M: StateMachineCodec> Workload for Encoded<W, M> {
@@ -137,17 +139,17 @@ impl<W: TypedWorkload<M>, M: StateMachineCodec> Workload for Encoded<W, M> {
 }
 
 /// A model that follows the log of one world.
-struct Following<T, S> {
+struct TypedModelRunner<T, S> {
     model: Arc<T>,
     state: S,
 }
 
-impl<M, T> Follower<M> for Following<T, T::Model>
+impl<M, T> ModelRunner<M> for TypedModelRunner<T, T::Model>
 where
     M: StateMachineCodec<Command: Debug, Answer: Debug + PartialEq, State: Debug>,
     T: TypedModel<M>,
 {
-    fn follow(&mut self, command: &[u8], answer: &[u8], machine: &M) -> Result<(), String> {
+    fn follow(&mut self, command: &[u8], answer: &[u8], state_machine: &M) -> Result<(), String> {
         let answered = (Texts::typed::<M>().answer)(answer);
         let command = M::decode_command(command)
             .ok_or_else(|| format!("a command was applied that cannot be decoded: {command:?}"))?;
@@ -157,10 +159,10 @@ where
                 "{command:?} was answered {answered}, the model answers {expected:?}"
             ));
         }
-        if machine.look_at_state(|state| self.model.allows(&self.state, state)) {
+        if state_machine.look_at_state(|state| self.model.allows(&self.state, state)) {
             return Ok(());
         }
-        let state = machine.look_at_state(|state| format!("{state:?}"));
+        let state = state_machine.look_at_state(|state| format!("{state:?}"));
         let model = &self.state;
         Err(format!("after {command:?} the state is {state}, which the model {model:?} forbids"))
     }

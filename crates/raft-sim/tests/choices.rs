@@ -36,7 +36,7 @@ fn a_recording_is_the_same_run() {
 
 /// Whatever bytes a fuzzer draws, the worlds they make keep every property.
 #[test]
-fn bytes_of_a_fuzzer_make_worlds() {
+fn bytes_of_a_fuzzer_make_runs() {
     let mut state = 7_u64;
     for len in [0, 40, 400, 4_000, 40_000] {
         let bytes: Vec<u8> = (0..len)
@@ -47,13 +47,13 @@ fn bytes_of_a_fuzzer_make_worlds() {
             .collect();
         let choices = Choices::bytes(bytes);
         assert_eq!(play(&plan(1_000), &choices), None, "{len} bytes");
-        assert!(choices.count() > 1_000, "the world asked for choices");
+        assert!(choices.count() > 1_000, "the run asked for choices");
     }
 }
 
 /// A hunt ends at the first failure or when it is told to.
 #[test]
-fn a_hunt_stops_when_told() {
+fn the_search_for_a_failure_stops_on_request() {
     let config = Config { seeds: u64::MAX, threads: 1, ..Config::default() };
     let summary = hunt(&config, &plan(500), &|summary| summary.seeds < 4);
     assert_eq!((summary.seeds, summary.failures.len()), (4, 0));

@@ -17,9 +17,9 @@ enum Flaw {
     /// It does not.
     None,
     /// It keeps a number from outside: how many commands this process has applied so far.
-    KeepsTheWorld,
+    KeepsOutsideState,
     /// It answers such a number, and keeps none.
-    AnswersTheWorld,
+    AnswersOutsideState,
     /// Its snapshot forgets how many commands there were.
     SnapshotForgets,
     /// The same, and it has no digest that would show it.
@@ -73,13 +73,13 @@ impl StateMachine for List {
         self.count += 1;
         let mut kept = command.to_vec();
         match self.flaw {
-            Flaw::KeepsTheWorld => kept.extend_from_slice(&outside.to_le_bytes()),
+            Flaw::KeepsOutsideState => kept.extend_from_slice(&outside.to_le_bytes()),
             Flaw::ReadsCount | Flaw::RestoresCount => {
                 kept.extend_from_slice(&self.calls.load(Ordering::Relaxed).to_le_bytes());
             }
             Flaw::Panics => assert!(self.count < 30, "thirty commands are too many"),
             Flaw::Halts if self.count == 30 => return Err(FatalError::new("thirty are too many")),
-            Flaw::AnswersTheWorld => return Ok(Bytes::copy_from_slice(&outside.to_le_bytes())),
+            Flaw::AnswersOutsideState => return Ok(Bytes::copy_from_slice(&outside.to_le_bytes())),
             Flaw::None
             | Flaw::SnapshotForgets
             | Flaw::SnapshotForgetsUnseen
@@ -165,25 +165,25 @@ fn plan(flaw: Flaw) -> Plan<List> {
 
 /// The same with a model, where nothing goes wrong: a write with an unknown outcome makes the
 /// search try every place for it.
-fn judged(flaw: Flaw) -> Plan<List> {
+fn plan_with_model(flaw: Flaw) -> Plan<List> {
     plan(flaw).model(Specification).faults(&[]).clients(2)
 }
 
 /// What a user is told of a list with this flaw.
-fn told(flaw: Flaw) -> String {
-    told_of(&plan(flaw))
+fn report(flaw: Flaw) -> String {
+    report_of(&plan(flaw))
 }
 
-fn told_of(plan: &Plan<List>) -> String {
+fn report_of(plan: &Plan<List>) -> String {
     let config = Config { seeds: 20, ..Config::default() };
-    let story = panic::catch_unwind(panic::AssertUnwindSafe(|| check(&config, plan)));
-    let story = story.expect_err("a flaw is found within twenty seeds");
-    *story.downcast::<String>().expect("a story is a text")
+    let text = panic::catch_unwind(panic::AssertUnwindSafe(|| check(&config, plan)));
+    let text = text.expect_err("a flaw is found within twenty seeds");
+    *text.downcast::<String>().expect("a report is a text")
 }
 
 /// The text says all of these.
 #[track_caller]
-fn says(text: &str, words: &[&str]) {
+fn assert_contains(text: &str, words: &[&str]) {
     for words in words {
         assert!(text.contains(words), "it does not say {words:?}:\n{text}");
     }
@@ -194,15 +194,15 @@ fn says(text: &str, words: &[&str]) {
 fn a_sound_machine_passes() {
     let config = Config { seeds: 20, ..Config::default() };
     let summary = check(&config, &plan(Flaw::None)).to_string();
-    says(&summary, &["20 seeds pass: ", " entries committed, ", " s of virtual time"]);
-    check(&config, &judged(Flaw::None));
+    assert_contains(&summary, &["20 seeds pass: ", " entries committed, ", " s of virtual time"]);
+    check(&config, &plan_with_model(Flaw::None));
 }
 
 /// A state that depends on the world differs from run to run: the story ends where two runs part.
 #[test]
 fn a_state_that_depends_on_the_world_outside_goes_two_ways() {
-    says(
-        &told(Flaw::KeepsTheWorld),
+    assert_contains(
+        &report(Flaw::KeepsOutsideState),
         &[
             "are not deterministic and",
             "✗ determinism · seed ",
@@ -218,81 +218,87 @@ fn a_state_that_depends_on_the_world_outside_goes_two_ways() {
 /// The same where only answers depend on the world. Sessions keep answers, so that states differ
 /// then, too.
 #[test]
-fn an_answer_that_depends_on_the_world_outside_is_told() {
-    let story = told_of(&plan(Flaw::AnswersTheWorld).without_sessions());
-    says(&story, &["linearizability: #", "is answered \"", " by the replay."]);
-    says(&told(Flaw::AnswersTheWorld), &["✗ determinism · seed ", "something in it depends on"]);
+fn an_answer_that_depends_on_the_world_outside_is_reported() {
+    let text = report_of(&plan(Flaw::AnswersOutsideState).without_sessions());
+    assert_contains(&text, &["linearizability: #", "is answered \"", " by the replay."]);
+    assert_contains(
+        &report(Flaw::AnswersOutsideState),
+        &["✗ determinism · seed ", "something in it depends on"],
+    );
 }
 
 /// What is not in a snapshot is missed as soon as the state is restored from it.
 #[test]
-fn a_snapshot_that_forgets_a_field_is_told() {
-    says(
-        &told(Flaw::SnapshotForgets),
+fn a_snapshot_that_forgets_a_field_is_reported() {
+    assert_contains(
+        &report(Flaw::SnapshotForgets),
         &[
             "20 seeds fail: ",
             "✗ snapshots · seed ",
             "that of a machine restored from its snapshot",
             "\nreplay\n  RAFT_SIM_SEED=",
-            " cargo test a_snapshot_that_forgets_a_field_is_told\n",
+            " cargo test a_snapshot_that_forgets_a_field_is_reported\n",
         ],
     );
 }
 
 /// Without a digest it is missed as soon as a client is answered.
 #[test]
-fn a_snapshot_that_forgets_a_field_is_told_without_a_digest_too() {
-    let story = told(Flaw::SnapshotForgetsUnseen);
-    says(&story, &["✗ linearizability · seed ", "is answered \"", " by the replay."]);
+fn a_snapshot_that_forgets_a_field_is_reported_without_a_digest_too() {
+    let text = report(Flaw::SnapshotForgetsUnseen);
+    assert_contains(&text, &["✗ linearizability · seed ", "is answered \"", " by the replay."]);
 }
 
 /// A snapshot that its own machine cannot read.
 #[test]
-fn a_snapshot_that_does_not_restore_is_told_with_the_error() {
+fn a_snapshot_that_does_not_restore_is_reported_with_the_error() {
     let cause = "a snapshot was taken that cannot be restored: malformed snapshot: a count of";
-    says(&told(Flaw::SnapshotIsMalformed), &["✗ snapshots · seed ", cause]);
+    assert_contains(&report(Flaw::SnapshotIsMalformed), &["✗ snapshots · seed ", cause]);
 }
 
 /// A restore replaces everything, whatever was there.
 #[test]
-fn a_restore_that_adds_to_what_is_there_is_told() {
-    says(&told(Flaw::RestoreAdds), &["✗ snapshots · seed "]);
+fn a_restore_that_adds_to_what_is_there_is_reported() {
+    assert_contains(&report(Flaw::RestoreAdds), &["✗ snapshots · seed "]);
 }
 
 /// Nodes serve different reads and apply in different batches; their states must not show it.
 #[test]
-fn a_state_that_depends_on_the_reads_between_its_commands_is_told() {
-    says(
-        &told(Flaw::ReadsCount),
+fn a_state_that_depends_on_the_reads_between_its_commands_is_reported() {
+    assert_contains(
+        &report(Flaw::ReadsCount),
         &["✗ equal states · seed ", " has another state than n", " digest "],
     );
 }
 
 /// Nodes are restored at different times; their states must not show it.
 #[test]
-fn a_state_that_depends_on_when_it_was_restored_is_told() {
-    says(&told(Flaw::RestoresCount), &["✗ equal states · seed ", " has another state than n"]);
+fn a_state_that_depends_on_when_it_was_restored_is_reported() {
+    assert_contains(
+        &report(Flaw::RestoresCount),
+        &["✗ equal states · seed ", " has another state than n"],
+    );
 }
 
 /// All nodes agree on a wrong answer: a model finds it.
 #[test]
-fn an_answer_that_is_wrong_everywhere_is_told_by_a_model() {
-    let story = told_of(&judged(Flaw::ReadsLag));
-    says(&story, &["✗ linearizability (search) · seed ", "no order explains "]);
+fn an_answer_that_is_wrong_everywhere_is_reported_by_a_model() {
+    let text = report_of(&plan_with_model(Flaw::ReadsLag));
+    assert_contains(&text, &["✗ linearizability (search) · seed ", "no order explains "]);
 }
 
 /// A panic is told with its words and its place.
 #[test]
 fn a_panic_in_apply_is_told_with_its_place() {
     let place = "thirty commands are too many (crates/raft-sim/tests/determinism.rs:";
-    says(&told(Flaw::Panics), &["✗ panic · seed ", place]);
+    assert_contains(&report(Flaw::Panics), &["✗ panic · seed ", place]);
 }
 
 /// So is a halt, with its reason.
 #[test]
-fn a_halt_is_told_with_its_reason() {
+fn a_halt_is_reported_with_its_reason() {
     let reason = "state machine halted: thirty are too many";
-    says(&told(Flaw::Halts), &["✗ state machine · seed ", reason]);
+    assert_contains(&report(Flaw::Halts), &["✗ state machine · seed ", reason]);
 }
 
 /// Clients that count the answers they heard.

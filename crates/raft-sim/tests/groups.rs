@@ -14,6 +14,6 @@ fn groups_on_the_same_disks_do_no_harm_to_each_other() {
         }
     }
     let least = sum.committed.min(sum.crashes).min(sum.departures);
-    assert!(least >= 60, "the worlds are too quiet: {sum}");
+    assert!(least >= 60, "the runs are too quiet: {sum}");
     assert_eq!(run_groups(7), run_groups(7), "the same seed gives the same run");
 }

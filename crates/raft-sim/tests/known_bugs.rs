@@ -119,10 +119,10 @@ fn every_line_of_the_ledger_is_complete() {
 /// The mutants of the ledger are those of the registry.
 #[test]
 fn the_ledger_has_a_line_for_every_mutant() {
-    let told: BTreeSet<String> =
+    let in_ledger: BTreeSet<String> =
         ledger().into_iter().filter(|row| row.status == "mutant").map(|row| row.id).collect();
     let listed: BTreeSet<String> = REGISTRY.iter().map(|mutant| mutant.id.to_owned()).collect();
-    assert_eq!(told, listed);
+    assert_eq!(in_ledger, listed);
 }
 
 /// Every test and every script that the ledger names is there.

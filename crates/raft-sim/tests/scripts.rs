@@ -32,14 +32,17 @@ fn every_script_tells_the_story_it_recorded() {
     let update = env::var_os("UPDATE_SCRIPTS").is_some();
     let scripts = scripts();
     assert!(scripts.len() >= 150, "only {} scripts are found", scripts.len());
-    let told = |path: &PathBuf| {
+    let check = |path: &PathBuf| {
         if update {
             Script::read(path)?.update()?;
         }
         Script::read(path)?.check()
     };
-    let failures: Vec<String> =
-        scripts.iter().filter_map(|path| told(path).err()).map(|error| error.to_string()).collect();
+    let failures: Vec<String> = scripts
+        .iter()
+        .filter_map(|path| check(path).err())
+        .map(|error| error.to_string())
+        .collect();
     assert!(
         failures.is_empty(),
         "{} of {} scripts differ; UPDATE_SCRIPTS=1 records them anew\n\n{}",

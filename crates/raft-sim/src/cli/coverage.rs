@@ -9,7 +9,7 @@ use raft_sim::run;
 use serde_json::{Map, Value, json};
 
 use crate::progress::Progress;
-use crate::{Seeds, Worlds, test_build};
+use crate::{PlanArgs, Seeds, test_build};
 
 /// Arguments of `coverage`.
 #[derive(Debug, Args)]
@@ -17,21 +17,21 @@ pub(crate) struct Coverage {
     #[command(flatten)]
     seeds: Seeds,
     #[command(flatten)]
-    worlds: Worlds,
+    plan_args: PlanArgs,
     /// Prints the result as JSON on standard output.
     #[arg(long)]
     json: bool,
 }
 
 impl Coverage {
-    pub(crate) fn carry_out(&self) -> ExitCode {
+    pub(crate) fn execute(&self) -> ExitCode {
         // Only the build for tests counts marks.
         if !test_build::IS_ONE {
             return test_build::run_again();
         }
         let config = self.seeds.config();
         let progress = Progress::new(config.seeds);
-        let summary = run(&config, &self.worlds.plan(), &|summary| progress.say(summary));
+        let summary = run(&config, &self.plan_args.plan(), &|summary| progress.print(summary));
         let coverage = &summary.coverage;
         let missing = coverage.missing();
         let unmarked = REGISTRY.iter().filter(|mark| count(mark.name) == 0);

@@ -20,7 +20,7 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    pub(crate) fn carry_out(&self) -> ExitCode {
+    pub(crate) fn execute(&self) -> ExitCode {
         if let Some(code) = mutants::prepare(self.mutant.as_deref()) {
             return code;
         }

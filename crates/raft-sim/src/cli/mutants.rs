@@ -12,13 +12,13 @@ use raft_sim::{Config, Summary, hunt};
 use serde_json::{Value, json};
 
 use crate::progress::{Progress, now};
-use crate::{Worlds, test_build};
+use crate::{PlanArgs, test_build};
 
 /// Arguments of `mutants`.
 #[derive(Debug, Args)]
 pub(crate) struct Mutants {
     #[command(flatten)]
-    worlds: Worlds,
+    plan_args: PlanArgs,
     /// Prints the result as JSON on standard output.
     #[arg(long)]
     json: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Mutants {
 }
 
 /// The result of a hunt.
-struct Hunt {
+struct MutantSearch {
     mutant: Mutant,
     summary: Summary,
     core_seconds: f64,
@@ -70,7 +70,7 @@ pub(crate) fn prepare(id: Option<&str>) -> Option<ExitCode> {
 }
 
 impl Mutants {
-    pub(crate) fn carry_out(&self) -> ExitCode {
+    pub(crate) fn execute(&self) -> ExitCode {
         if self.list {
             for mutant in REGISTRY {
                 println!("{:<5} {:<9} {}", mutant.id, mutant.property, mutant.bug);
@@ -91,21 +91,21 @@ impl Mutants {
         let wanted = REGISTRY.iter().filter(|mutant| {
             if self.only.is_empty() { mutant.unseen.is_none() } else { is_named(mutant) }
         });
-        let hunts: Vec<Hunt> = wanted.map(|mutant| self.hunt(*mutant)).collect();
-        let longest = hunts.iter().map(|hunt| hunt.summary.seeds).max().unwrap_or(0);
+        let searches: Vec<MutantSearch> = wanted.map(|mutant| self.search(*mutant)).collect();
+        let longest = searches.iter().map(|search| search.summary.seeds).max().unwrap_or(0);
         let control = self.control(longest.max(self.control));
-        self.tell(&hunts, &control)
+        self.print_results(&searches, &control)
     }
 
     /// Runs seeds until one fails, or the time is up.
-    fn hunt(&self, mutant: Mutant) -> Hunt {
+    fn search(&self, mutant: Mutant) -> MutantSearch {
         select(Some(mutant.id));
         let config =
             Config { start: self.start, seeds: u64::MAX - self.start, ..Config::default() };
         let cores = u32::try_from(config.threads).unwrap_or(1);
         let limit = Duration::from_secs(self.seconds) / cores;
         let began = now();
-        let plan = self.worlds.plan();
+        let plan = self.plan_args.plan();
         let summary = hunt(&config, &plan, &|_| began.elapsed() < limit);
         let core_seconds = began.elapsed().as_secs_f64() * f64::from(cores);
         let found = match summary.failures.first() {
@@ -114,7 +114,7 @@ impl Mutants {
         };
         let found: String = found.chars().take(150).collect();
         eprintln!("{:<5} {core_seconds:>6.1} s  {found}", mutant.id);
-        Hunt { mutant, summary, core_seconds }
+        MutantSearch { mutant, summary, core_seconds }
     }
 
     /// The same seeds without a bug.
@@ -122,25 +122,25 @@ impl Mutants {
         select(None);
         let config = Config { start: self.start, seeds, ..Config::default() };
         let progress = Progress::new(seeds);
-        hunt(&config, &self.worlds.plan(), &|summary| {
-            progress.say(summary);
+        hunt(&config, &self.plan_args.plan(), &|summary| {
+            progress.print(summary);
             true
         })
     }
 
-    fn tell(&self, hunts: &[Hunt], control: &Summary) -> ExitCode {
-        let missed: Vec<&str> = hunts
+    fn print_results(&self, searches: &[MutantSearch], control: &Summary) -> ExitCode {
+        let missed: Vec<&str> = searches
             .iter()
-            .filter(|hunt| hunt.summary.failures.is_empty())
-            .map(|hunt| hunt.mutant.id)
+            .filter(|search| search.summary.failures.is_empty())
+            .map(|search| search.mutant.id)
             .collect();
-        let found = hunts.len() - missed.len();
-        let slowest = hunts.iter().map(|hunt| hunt.core_seconds).fold(0.0, f64::max);
+        let found = searches.len() - missed.len();
+        let slowest = searches.iter().map(|search| search.core_seconds).fold(0.0, f64::max);
         if self.json {
             println!(
                 "{}",
                 json!({
-                    "total": hunts.len(),
+                    "total": searches.len(),
                     "found": found,
                     "missed": missed,
                     "slowest_core_seconds": round(slowest),
@@ -149,14 +149,14 @@ impl Mutants {
                         "failures": control.failures.len(),
                         "events": control.events,
                     },
-                    "mutants": hunts.iter().map(Hunt::as_json).collect::<Vec<Value>>(),
+                    "mutants": searches.iter().map(MutantSearch::as_json).collect::<Vec<Value>>(),
                 })
             );
         } else {
             println!(
                 "{found} of {} found, the slowest after {slowest:.1} core-seconds; missed: {}; \
                  without any: {} failures in {} seeds",
-                hunts.len(),
+                searches.len(),
                 if missed.is_empty() { "none".into() } else { missed.join(" ") },
                 control.failures.len(),
                 control.seeds
@@ -170,7 +170,7 @@ impl Mutants {
     }
 }
 
-impl Hunt {
+impl MutantSearch {
     fn as_json(&self) -> Value {
         let failure = self.summary.failures.first();
         json!({

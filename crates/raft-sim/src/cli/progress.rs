@@ -14,32 +14,32 @@ pub(crate) fn now() -> Instant {
 /// Shows the progress of a run.
 pub(crate) struct Progress {
     began: Instant,
-    of: u64,
-    said: Mutex<Instant>,
+    total: u64,
+    printed_at: Mutex<Instant>,
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
 impl Progress {
-    pub(crate) fn new(of: u64) -> Self {
+    pub(crate) fn new(total: u64) -> Self {
         let began = now();
-        Self { began, of, said: Mutex::new(began) }
+        Self { began, total, printed_at: Mutex::new(began) }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    pub(crate) fn say(&self, summary: &Summary) {
-        let Ok(mut said) = self.said.try_lock() else { return };
-        if said.elapsed() < INTERVAL && summary.seeds < self.of {
+    pub(crate) fn print(&self, summary: &Summary) {
+        let Ok(mut printed_at) = self.printed_at.try_lock() else { return };
+        if printed_at.elapsed() < INTERVAL && summary.seeds < self.total {
             return;
         }
-        *said = now();
+        *printed_at = now();
         eprintln!(
             "{} of {} seeds, {} failures, {:.1} million events, {:.0} s simulated in {:.1} s",
             summary.seeds,
-            self.of,
+            self.total,
             summary.failures.len(),
             millions(summary.events),
             seconds(summary.simulated_ns),

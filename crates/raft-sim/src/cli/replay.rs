@@ -8,7 +8,7 @@ use clap::Args;
 use raft_sim::{html, replay};
 
 use crate::run::command;
-use crate::{Worlds, mutants};
+use crate::{PlanArgs, mutants};
 
 /// Arguments of `replay`.
 #[derive(Debug, Args)]
@@ -16,7 +16,7 @@ pub(crate) struct Replay {
     /// The seed to run.
     seed: u64,
     #[command(flatten)]
-    worlds: Worlds,
+    plan_args: PlanArgs,
     /// Writes a picture of the run to this file, an HTML page.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -29,12 +29,12 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn carry_out(&self) -> ExitCode {
+    pub(crate) fn execute(&self) -> ExitCode {
         if let Some(code) = mutants::prepare(self.mutant.as_deref()) {
             return code;
         }
-        let command = command(self.seed, &self.worlds, self.mutant.as_deref());
-        let mut report = replay(&self.worlds.plan(), self.seed, &command);
+        let command = command(self.seed, &self.plan_args, self.mutant.as_deref());
+        let mut report = replay(&self.plan_args.plan(), self.seed, &command);
         report.mutant.clone_from(&self.mutant);
         println!("{}", report.story(self.last));
         if let Some(path) = &self.html {

@@ -9,7 +9,7 @@ use raft_sim::{Summary, html, replay, run};
 use serde_json::json;
 
 use crate::progress::{Progress, seconds};
-use crate::{Seeds, Worlds, mutants};
+use crate::{PlanArgs, Seeds, mutants};
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -17,7 +17,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     seeds: Seeds,
     #[command(flatten)]
-    worlds: Worlds,
+    plan_args: PlanArgs,
     /// Prints the result as JSON on standard output.
     #[arg(long)]
     json: bool,
@@ -30,17 +30,17 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn carry_out(&self) -> ExitCode {
+    pub(crate) fn execute(&self) -> ExitCode {
         if let Some(code) = mutants::prepare(self.mutant.as_deref()) {
             return code;
         }
-        let (config, plan) = (self.seeds.config(), self.worlds.plan());
+        let (config, plan) = (self.seeds.config(), self.plan_args.plan());
         let progress = Progress::new(config.seeds);
-        let summary = run(&config, &plan, &|summary| progress.say(summary));
+        let summary = run(&config, &plan, &|summary| progress.print(summary));
         let wall = progress.elapsed().as_secs_f64();
         let speedup = speedup(&summary, wall, config.threads);
         if let Some((seed, failure)) = summary.failures.first() {
-            let command = command(*seed, &self.worlds, self.mutant.as_deref());
+            let command = command(*seed, &self.plan_args, self.mutant.as_deref());
             eprintln!("seed {seed} fails: {failure}; shrinking it …");
             let mut report = replay(&plan, *seed, &command);
             report.mutant.clone_from(&self.mutant);
@@ -74,9 +74,9 @@ impl Run {
 }
 
 /// The command that replays a seed.
-pub(crate) fn command(seed: u64, worlds: &Worlds, mutant: Option<&str>) -> String {
+pub(crate) fn command(seed: u64, plan_args: &PlanArgs, mutant: Option<&str>) -> String {
     let mutant = mutant.map_or_else(String::new, |id| format!(" --mutant {id}"));
-    format!("cargo run --release -p raft-sim -- replay {seed}{}{mutant}", worlds.words())
+    format!("cargo run --release -p raft-sim -- replay {seed}{}{mutant}", plan_args.to_flags())
 }
 
 /// Virtual time that was executed (each seed twice) by the time of the cores that did it.

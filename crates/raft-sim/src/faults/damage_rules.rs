@@ -67,12 +67,12 @@ pub(crate) struct Disk<'a> {
 
 /// Which nodes' disks are damaged, and whether another may be.
 #[derive(Clone, Debug)]
-pub(crate) struct Atlas {
+pub(crate) struct DamageRules {
     class: Class,
     damaged: BTreeSet<NodeId>,
 }
 
-impl Atlas {
+impl DamageRules {
     pub(crate) const fn new(class: Class) -> Self {
         Self { class, damaged: BTreeSet::new() }
     }
@@ -135,7 +135,7 @@ impl Atlas {
     }
 
     /// The disk of this node is damaged from now on.
-    pub(crate) fn strike(&mut self, node: NodeId) {
+    pub(crate) fn mark_damaged(&mut self, node: NodeId) {
         self.damaged.insert(node);
     }
 
@@ -182,21 +182,30 @@ mod tests {
             vec![disk(a, &full), disk(b, &full), disk(c, third)]
         };
         let three = group(3);
-        let mut atlas = Atlas::new(Class::A);
-        assert!(!atlas.allows(a, &disks("short"), &three), "its last entry is left on one disk");
-        assert!(atlas.allows(a, &disks("full"), &three));
-        assert!(atlas.allows(c, &disks("short"), &three), "the others hold all it has");
-        atlas.strike(a);
-        assert!(!atlas.allows(b, &disks("full"), &three), "one undamaged disk is not a quorum");
-        assert!(atlas.has_quorum(&disks("full"), &three));
-        let mut atlas = Atlas::new(Class::B);
-        assert!(atlas.allows(a, &disks("short"), &three));
-        atlas.strike(b);
-        assert!(!atlas.allows(a, &disks("short"), &three), "no other disk has its last entry");
+        let mut damage_rules = DamageRules::new(Class::A);
+        assert!(
+            !damage_rules.allows(a, &disks("short"), &three),
+            "its last entry is left on one disk"
+        );
+        assert!(damage_rules.allows(a, &disks("full"), &three));
+        assert!(damage_rules.allows(c, &disks("short"), &three), "the others hold all it has");
+        damage_rules.mark_damaged(a);
+        assert!(
+            !damage_rules.allows(b, &disks("full"), &three),
+            "one undamaged disk is not a quorum"
+        );
+        assert!(damage_rules.has_quorum(&disks("full"), &three));
+        let mut damage_rules = DamageRules::new(Class::B);
+        assert!(damage_rules.allows(a, &disks("short"), &three));
+        damage_rules.mark_damaged(b);
+        assert!(
+            !damage_rules.allows(a, &disks("short"), &three),
+            "no other disk has its last entry"
+        );
         let two = [disk(a, &full), disk(b, &other)];
-        assert!(!Atlas::new(Class::B).allows(a, &two, &group(2)), "another term");
-        assert!(Atlas::new(Class::C).allows(a, &two[..1], &group(1)));
-        assert!(!Atlas::new(Class::Undamaged).allows(a, &disks("full"), &three));
+        assert!(!DamageRules::new(Class::B).allows(a, &two, &group(2)), "another term");
+        assert!(DamageRules::new(Class::C).allows(a, &two[..1], &group(1)));
+        assert!(!DamageRules::new(Class::Undamaged).allows(a, &disks("full"), &three));
     }
 
     /// A disk that the membership does not record counts in no quorum.
@@ -209,9 +218,9 @@ mod tests {
         let log = terms(&[1]);
         let old = Disk { node: a, incarnation, log: &log };
         let new = Disk { node: a, incarnation: Some(Incarnation::new(8)), log: &log };
-        let atlas = Atlas::new(Class::A);
-        assert!(atlas.has_quorum(&[old, disk(b, &log)], &recorded));
-        assert!(!atlas.has_quorum(&[new, disk(b, &log)], &recorded));
+        let damage_rules = DamageRules::new(Class::A);
+        assert!(damage_rules.has_quorum(&[old, disk(b, &log)], &recorded));
+        assert!(!damage_rules.has_quorum(&[new, disk(b, &log)], &recorded));
     }
 
     /// The first canonical entry that no disk of the core holds is named.
@@ -219,7 +228,7 @@ mod tests {
     fn what_the_core_misses_is_named() {
         let a = NodeId::new(1).expect("not zero");
         let (canonical, log) = (terms(&[1, 2, 2]), terms(&[1, 2]));
-        assert_eq!(Atlas::missing(&canonical, &[(a, &log)]), Some(Index::new(3)));
-        assert_eq!(Atlas::missing(&canonical[..2], &[(a, &log)]), None);
+        assert_eq!(DamageRules::missing(&canonical, &[(a, &log)]), Some(Index::new(3)));
+        assert_eq!(DamageRules::missing(&canonical[..2], &[(a, &log)]), None);
     }
 }

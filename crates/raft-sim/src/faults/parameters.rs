@@ -79,7 +79,7 @@ pub struct Swarm {
 /// A [`Swarm`] with the properties that came after its release: programs can construct a `Swarm`,
 /// so it gets no more fields.
 #[derive(Clone, Debug)]
-pub(crate) struct Drawn {
+pub(crate) struct Parameters {
     pub(crate) swarm: Swarm,
     /// Ratio of the maximum to the minimum election timeout. With a large ratio, an isolated leader
     /// stays leader while the others elect a new one: the hard case for reads.
@@ -96,7 +96,7 @@ pub(crate) struct Drawn {
     pub(crate) habits: Vec<Habit>,
 }
 
-impl Deref for Drawn {
+impl Deref for Parameters {
     type Target = Swarm;
 
     fn deref(&self) -> &Swarm {
@@ -104,7 +104,7 @@ impl Deref for Drawn {
     }
 }
 
-impl DerefMut for Drawn {
+impl DerefMut for Parameters {
     fn deref_mut(&mut self) -> &mut Swarm {
         &mut self.swarm
     }
@@ -131,7 +131,7 @@ const MICROS: u64 = 1_000;
 const MILLIS: u64 = 1_000_000;
 const SECONDS: u64 = 1_000_000_000;
 
-impl Drawn {
+impl Parameters {
     /// Draws a world.
     pub(crate) fn draw(choices: &Choices, fixed: &Fixed) -> Self {
         let c = choices;
@@ -274,8 +274,8 @@ impl Drawn {
 
 impl Swarm {
     /// How the machine of a seat stores the snapshots that it takes.
-    pub(crate) const fn compression(&self, seat: usize) -> SnapshotCompression {
-        if self.compressing >> (seat % 8) & 1 == 1 {
+    pub(crate) const fn compression(&self, machine: usize) -> SnapshotCompression {
+        if self.compressing >> (machine % 8) & 1 == 1 {
             SnapshotCompression::Zstd
         } else {
             SnapshotCompression::None
@@ -331,9 +331,9 @@ fn draw_habits(c: &Choices, fixed: &Fixed, has_history: bool) -> Vec<Habit> {
         && c.chance(Site::Operator, 450_000);
     let mut habits = Habit::ALL.to_vec();
     // Version 0.1 promises nothing after a disk went back, or backups that differ.
-    let is_judged =
+    let is_checked =
         |habit: &Habit| has_history || !matches!(habit, Habit::SetBack | Habit::Restore);
-    habits.retain(|habit| is_careless && is_judged(habit) && c.chance(Site::Operator, 400_000));
+    habits.retain(|habit| is_careless && is_checked(habit) && c.chance(Site::Operator, 400_000));
     habits
 }
 

@@ -38,7 +38,7 @@ impl Frame {
     }
 
     /// Shows the last rows of a layout, at most so many.
-    pub(super) fn of(self, layout: &Layout, rows_max: usize) -> Self {
+    pub(super) fn showing(self, layout: &Layout, rows_max: usize) -> Self {
         let rows_max = i32::try_from(rows_max).unwrap_or(i32::MAX);
         Self { first: (layout.rows - rows_max).max(0), rows: layout.rows, ..self }
     }
@@ -348,11 +348,11 @@ fn draw_strip(out: &mut String, frame: Frame, strip: &Strip) -> fmt::Result {
 fn draw_fault(out: &mut String, frame: Frame, strip: &Strip) -> fmt::Result {
     let (y, text) = (frame.y(strip.row), strip.lines.concat());
     let (first, last) = (strip.lanes.iter().min().copied(), strip.lanes.iter().max().copied());
-    let room = |x: i32| frame.width() - x - 20;
+    let space = |x: i32| frame.width() - x - 20;
     // Behind the last lane concerned if there is room, for the text would cover its mark.
     let after = |lane: Option<i32>| frame.x(lane.unwrap_or(0)) + BAND / 2 + 6;
-    let x = if pixels(&text) <= room(after(last)) { after(last) } else { after(first) };
-    let shown = label::clip(&text, chars(room(x), 66));
+    let x = if pixels(&text) <= space(after(last)) { after(last) } else { after(first) };
+    let shown = label::clip(&text, chars(space(x), 66));
     writeln!(out, r#"<g class="fault"><title>{}</title>"#, Escaped(&text))?;
     if let (Some(first), Some(last)) = (first, last) {
         writeln!(out, r#"<path class="link" d="M{} {y} H{}"/>"#, frame.x(first), frame.x(last))?;

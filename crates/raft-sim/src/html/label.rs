@@ -25,7 +25,7 @@ impl Kind {
         [Self::Vote, Self::Append, Self::Answer, Self::Heartbeat, Self::Snapshot, Self::Forward];
 
     /// Reads it off a message.
-    pub(super) fn of(text: &str, is_heartbeat: bool) -> Self {
+    pub(super) fn from_text(text: &str, is_heartbeat: bool) -> Self {
         if is_heartbeat {
             return Self::Heartbeat;
         }
@@ -71,28 +71,28 @@ impl Kind {
 
 /// A message in few words: `Append [10@4 … 15@4]`.
 pub(super) fn short(text: &str) -> String {
-    let Some((name, says)) = parts(text) else { return text.to_owned() };
+    let Some((name, fields)) = parts(text) else { return text.to_owned() };
     match name {
-        "AppendEntries" => format!("Append {}", entries(says)),
-        "AppendEntriesResponse" if says.starts_with("conflict") => {
-            format!("conflict {}", value(says, "hint"))
+        "AppendEntries" => format!("Append {}", entries(fields)),
+        "AppendEntriesResponse" if fields.starts_with("conflict") => {
+            format!("conflict {}", value(fields, "hint"))
         }
-        "AppendEntriesResponse" => match (value(says, "match"), value(says, "accepted")) {
+        "AppendEntriesResponse" => match (value(fields, "match"), value(fields, "accepted")) {
             (matched, accepted) if matched == accepted || accepted.is_empty() => {
                 format!("match {matched}")
             }
             (matched, accepted) => format!("match {matched}, accepted {accepted}"),
         },
         "PreVote" | "RequestVote" | "InstallSnapshot" => {
-            format!("{name} {}", says.trim_start_matches("last="))
+            format!("{name} {}", fields.trim_start_matches("last="))
         }
-        "PreVoteResponse" => format!("pre-vote {says}"),
-        "RequestVoteResponse" => format!("vote {says}"),
-        "InstallSnapshotResponse" => format!("snapshot match {}", value(says, "match")),
-        "ReadIndex" => format!("ReadIndex {}", value(says, "batch")),
-        "ReadIndexResponse" => format!("read at {}", value(says, "index")),
-        "ProposeResponse" => says.to_owned(),
-        _ => format!("{name} {says}").trim_end().to_owned(),
+        "PreVoteResponse" => format!("pre-vote {fields}"),
+        "RequestVoteResponse" => format!("vote {fields}"),
+        "InstallSnapshotResponse" => format!("snapshot match {}", value(fields, "match")),
+        "ReadIndex" => format!("ReadIndex {}", value(fields, "batch")),
+        "ReadIndexResponse" => format!("read at {}", value(fields, "index")),
+        "ProposeResponse" => fields.to_owned(),
+        _ => format!("{name} {fields}").trim_end().to_owned(),
     }
 }
 
@@ -131,16 +131,16 @@ fn parts(text: &str) -> Option<(&str, &str)> {
     Some(message.split_once(' ').unwrap_or((message, "")))
 }
 
-fn value<'a>(says: &'a str, name: &str) -> &'a str {
+fn value<'a>(fields: &'a str, name: &str) -> &'a str {
     let named = |word: &'a str| word.strip_prefix(name)?.strip_prefix('=');
-    says.split_whitespace().find_map(named).unwrap_or_default()
+    fields.split_whitespace().find_map(named).unwrap_or_default()
 }
 
-fn entries(says: &str) -> String {
-    let inside = says.split_once('[').and_then(|(_, after)| after.split_once(']'));
+fn entries(fields: &str) -> String {
+    let inside = fields.split_once('[').and_then(|(_, after)| after.split_once(']'));
     let ids: Vec<&str> = inside.map_or("", |(ids, _)| ids).split_whitespace().collect();
     match ids.as_slice() {
-        [] => format!("[] commit={}", value(says, "commit")),
+        [] => format!("[] commit={}", value(fields, "commit")),
         [one] => format!("[{one}]"),
         [one, two] => format!("[{one} {two}]"),
         [first, .., last] => format!("[{first} … {last}]"),

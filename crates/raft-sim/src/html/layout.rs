@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_core::{NodeId, RoleName, Term};
 
 use super::label::{self, Kind};
-use crate::report::{Cast, Seen, packet, process};
+use crate::report::{NodeState, NodeStates, packet, process};
 use crate::trace::{ProcessState, Trace, TraceEvent, What};
 
 /// Where everything goes. Rows count from zero; lanes too, in the order of nodes.
@@ -231,9 +231,9 @@ struct Words {
 struct Planner {
     layout: Layout,
     chars_max: usize,
-    cast: Cast,
+    node_states: NodeStates,
     /// Where each lane's last change was, and to what.
-    since: Vec<(i32, Seen)>,
+    since: Vec<(i32, NodeState)>,
     /// The messages on their way: where their arrows are.
     open: BTreeMap<u64, usize>,
     /// The row where a broadcast begins; its label is the last one.
@@ -246,11 +246,11 @@ struct Planner {
 
 impl Planner {
     fn new(trace: &Trace, chars_max: usize) -> Self {
-        let (lanes, cast) = (nodes(trace), Cast::default());
-        let since = lanes.iter().map(|node| (0, cast.of(*node))).collect();
+        let (lanes, node_states) = (nodes(trace), NodeStates::default());
+        let since = lanes.iter().map(|node| (0, node_states.get(*node))).collect();
         let layout = Layout { lanes, ..Layout::default() };
         let (fan, losses, stamped) = (None, None, None);
-        Self { layout, chars_max, cast, since, open: BTreeMap::new(), fan, losses, stamped }
+        Self { layout, chars_max, node_states, since, open: BTreeMap::new(), fan, losses, stamped }
     }
 
     fn event(&mut self, event: &TraceEvent) {
@@ -259,9 +259,9 @@ impl Planner {
             What::Vanished { packet, why } => return self.vanished(event, *packet, why),
             What::Arrived { packet, to } => self.arrived(event, *packet, *to),
             What::Role { node, .. } => {
-                let before = self.cast.of(*node).full(*node);
-                self.cast.see(&event.what);
-                let seen = self.cast.of(*node);
+                let before = self.node_states.get(*node).full(*node);
+                self.node_states.update(&event.what);
+                let seen = self.node_states.get(*node);
                 let now = seen.full(*node);
                 let full = format!("{before} ⇨ {now}");
                 self.note(event, *node, Words { sort: Sort::Role(seen.role), text: now, full });
@@ -276,7 +276,7 @@ impl Planner {
             }
             What::Applied { node, upto } => self.applied(event, *node, upto.get()),
             What::Wrote { node, text } => {
-                let full = format!("{node}@{} ⇒ disk {text}", self.cast.of(*node).term);
+                let full = format!("{node}@{} ⇒ disk {text}", self.node_states.get(*node).term);
                 self.note(
                     event,
                     *node,
@@ -284,7 +284,7 @@ impl Planner {
                 );
             }
             What::Process { node, state, text } => {
-                self.cast.see(&event.what);
+                self.node_states.update(&event.what);
                 let gap = if text.is_empty() { "" } else { ": " };
                 let full = format!("{node} {}{gap}{text}", process(*state));
                 self.note(
@@ -331,7 +331,8 @@ impl Planner {
     fn sent(&mut self, event: &TraceEvent) {
         let What::Sent { packet, from, to, text, is_heartbeat } = &event.what else { return };
         let Some(lane) = self.lane(*from) else { return };
-        let (to, kind, short) = (self.lane(*to), Kind::of(text, *is_heartbeat), label::short(text));
+        let (to, kind, short) =
+            (self.lane(*to), Kind::from_text(text, *is_heartbeat), label::short(text));
         let is_right = to.is_none_or(|to| to >= lane);
         let label = self.layout.labels.last_mut();
         let shared = self.fan.as_mut().zip(label).filter(|(fan, label)| {
@@ -417,8 +418,8 @@ impl Planner {
     /// Ends the span of a lane if the node is something else now.
     fn close_span(&mut self, lane: i32, row: i32) {
         let index = usize::try_from(lane).expect("lanes count from zero");
-        let now = self.cast.of(self.layout.lanes[index]);
-        let (from, Seen { term, role, process, .. }) = self.since[index];
+        let now = self.node_states.get(self.layout.lanes[index]);
+        let (from, NodeState { term, role, process, .. }) = self.since[index];
         if (now.term, now.role, now.process) != (term, role, process) {
             self.layout.spans.push(Span { lane, from, to: row, term, role, process });
             self.since[index] = (row, now);
@@ -439,7 +440,7 @@ impl Planner {
     fn end(mut self) -> Layout {
         let rows = self.layout.rows;
         for (lane, (from, seen)) in (0..).zip(self.since) {
-            let Seen { term, role, process, .. } = seen;
+            let NodeState { term, role, process, .. } = seen;
             self.layout.spans.push(Span { lane, from, to: rows, term, role, process });
         }
         self.layout

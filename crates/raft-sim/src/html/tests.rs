@@ -9,7 +9,7 @@ use raft_core::RoleName;
 
 use super::label::{Kind, clip, short, wrap};
 use super::layout::{End, Layout};
-use super::sample::{self, Tale, node};
+use super::sample::{self, TraceBuilder, node};
 use super::*;
 use crate::trace::TraceEvent;
 
@@ -69,16 +69,16 @@ fn what_a_run_says_is_escaped() {
     let safe = "&lt;script&gt;alert(&#39;&amp;&quot;&#39;)&lt;/script&gt;\u{fffd}";
     assert_eq!(Escaped(evil).to_string(), safe);
 
-    let mut tale = Tale::new(2);
-    let packet = tale.after(1).send(1, 2, evil);
-    tale.after(1).arrive(packet);
-    tale.wrote(1, evil);
-    tale.process(1, ProcessState::Down, evil);
-    tale.fault(&[1], evil);
-    tale.client(2, evil);
-    tale.push(What::Part { text: evil.into() });
-    tale.push(What::Failure { node: None, text: evil.into() });
-    let mut report = tale.report(evil);
+    let mut builder = TraceBuilder::new(2);
+    let packet = builder.after(1).send(1, 2, evil);
+    builder.after(1).arrive(packet);
+    builder.wrote(1, evil);
+    builder.process(1, ProcessState::Down, evil);
+    builder.fault(&[1], evil);
+    builder.client(2, evil);
+    builder.push(What::Part { text: evil.into() });
+    builder.push(What::Failure { node: None, text: evil.into() });
+    let mut report = builder.report(evil);
     for text in [&mut report.command, &mut report.oracle] {
         *text = evil.into();
     }
@@ -114,7 +114,7 @@ fn every_message_that_arrived_has_an_arrow() {
 
 /// The picture of the short sample holds everything that happened, each in its form.
 #[test]
-fn the_picture_shows_the_whole_story() {
+fn the_picture_shows_every_event() {
     let report = sample::short();
     let page = page(&report);
     let all = picture(&page, "all");
@@ -163,7 +163,7 @@ fn the_picture_shows_the_whole_story() {
 #[test]
 fn heartbeats_can_be_folded_away() {
     let report = sample::long();
-    let page = page_of(&report, &Application::default(), 10_000);
+    let page = page_with_rows(&report, &Application::default(), 10_000);
     let (all, folded) = (picture(&page, "all"), picture(&page, "folded"));
     assert!(count(all, r#"class="message heartbeat"#) > 150);
     assert_eq!(count(folded, r#"class="message heartbeat"#), 17, "those that brought n3 a commit");
@@ -178,7 +178,7 @@ fn the_end_of_a_long_trace_is_drawn() {
     let report = sample::long();
     let chars_max = Frame::new(5).failure_chars();
     let layout = Layout::new(&report.trace, &BTreeSet::new(), chars_max);
-    let page = page_of(&report, &Application::default(), 100);
+    let page = page_with_rows(&report, &Application::default(), 100);
     let all = picture(&page, "all");
     let left_out = format!("{} earlier rows are left out", layout.rows - 100);
     assert!(all.contains(&left_out), "{left_out}");
@@ -222,18 +222,18 @@ fn rows_follow_events_and_hold_one_text_each() {
 /// A trace may be empty, name unknown nodes or begin in the middle: a page is drawn anyway.
 #[test]
 fn an_odd_trace_makes_a_page() {
-    let empty = Tale::default().report("nothing happened");
+    let empty = TraceBuilder::default().report("nothing happened");
     assert!(page(&empty).contains("nothing happened"));
 
-    let mut tale = Tale::new(2);
-    tale.push(What::Arrived { packet: 99, to: node(1) });
-    tale.push(What::Vanished { packet: 98, why: "lost" });
-    let stray = tale.after(1).send(1, 7, "AppendEntries prev=0@0 [1@1] commit=0 round=1");
-    tale.after(1).vanish(stray, "no process");
-    let own = tale.after(1).send(2, 2, "an unknown message");
-    tale.after(1).arrive(own);
-    tale.role(5, 1_000_000, RoleName::Learner, None);
-    let page = page(&tale.report("odd"));
+    let mut builder = TraceBuilder::new(2);
+    builder.push(What::Arrived { packet: 99, to: node(1) });
+    builder.push(What::Vanished { packet: 98, why: "lost" });
+    let stray = builder.after(1).send(1, 7, "AppendEntries prev=0@0 [1@1] commit=0 round=1");
+    builder.after(1).vanish(stray, "no process");
+    let own = builder.after(1).send(2, 2, "an unknown message");
+    builder.after(1).arrive(own);
+    builder.role(5, 1_000_000, RoleName::Learner, None);
+    let page = page(&builder.report("odd"));
     assert!(page.contains("· message 99 arrives"));
     assert!(page.contains(">n5</text>") && !page.contains(">n7</text>"));
     assert_eq!(count(picture(&page, "only"), r#"<g class="message"#), 2);
@@ -242,7 +242,7 @@ fn an_odd_trace_makes_a_page() {
 /// Messages are named in few words, by what matters in them.
 #[test]
 fn messages_have_short_names() {
-    for (says, kind, words) in [
+    for (fields, kind, words) in [
         ("PreVote last=9@4", Kind::Vote, "PreVote 9@4"),
         ("RequestVote last=9@4 transfer", Kind::Vote, "RequestVote 9@4 transfer"),
         ("RequestVoteResponse granted", Kind::Vote, "vote granted"),
@@ -259,9 +259,13 @@ fn messages_have_short_names() {
         ("ReadIndexResponse batch=1 index=9", Kind::Forward, "read at 9"),
         ("Propose serial=1 [\"x\"]", Kind::Forward, "Propose serial=1 [\"x\"]"),
     ] {
-        let text = format!("n1@4 → n2 {says}");
-        assert_eq!((Kind::of(&text, false), short(&text)), (kind, words.to_owned()), "{says}");
-        assert_eq!(Kind::of(&text, true), Kind::Heartbeat);
+        let text = format!("n1@4 → n2 {fields}");
+        assert_eq!(
+            (Kind::from_text(&text, false), short(&text)),
+            (kind, words.to_owned()),
+            "{fields}"
+        );
+        assert_eq!(Kind::from_text(&text, true), Kind::Heartbeat);
     }
     assert_eq!(short("unreadable"), "unreadable");
     assert_eq!((clip("abcdef", 4), clip("äöü", 3)), ("abc…".into(), "äöü".into()));

@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 use raft_storage::disk::Disk;
 
-use self::fixture::Stage;
-use super::{Lacks, Report, Verdict, laws};
+use self::fixture::Fixture;
+use super::{Lacks, Report, RuleResult, rules};
 use crate::choice::Choices;
 use crate::disk::{CallFault, Crash, DiskHandle, DiskProfile, SimDisk};
 
@@ -75,18 +75,18 @@ pub trait DiskSubject {
 ///
 /// If laws are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn DiskSubject) -> Report {
-    judge(subject).insist()
+    judge(subject).assert_none_broken()
 }
 
 /// Runs every law, and reports those that are broken too.
 pub fn judge(subject: &mut dyn DiskSubject) -> Report {
-    judge_by(LAWS, subject)
+    run_rules(RULES, subject)
 }
 
-fn judge_by(laws: &[(&'static str, Law)], subject: &mut dyn DiskSubject) -> Report {
+fn run_rules(rules: &[(&'static str, Rule)], subject: &mut dyn DiskSubject) -> Report {
     let mut report = Report::default();
-    for (name, law) in laws {
-        report.ask(name, || law(&mut Stage::new(subject)));
+    for (name, rule) in rules {
+        report.run(name, || rule(&mut Fixture::new(subject)));
     }
     report
 }
@@ -94,9 +94,9 @@ fn judge_by(laws: &[(&'static str, Law)], subject: &mut dyn DiskSubject) -> Repo
 /// Repetitions of each law on power losses.
 pub const ROUNDS: u64 = 40;
 
-type Law = for<'a, 'b> fn(&'a mut Stage<'b>) -> Verdict;
+type Rule = for<'a, 'b> fn(&'a mut Fixture<'b>) -> RuleResult;
 
-const LAWS: &[(&str, Law)] = laws! {
+const RULES: &[(&str, Rule)] = rules! {
     files:
         what_was_written_is_read_at_any_offset,
         handles_of_a_file_see_the_same,

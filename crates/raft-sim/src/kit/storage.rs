@@ -25,8 +25,8 @@ use std::sync::Arc;
 use raft_storage::Storage;
 use raft_storage::disk::Disk;
 
-use self::fixture::Stage;
-use super::{Report, Verdict, laws};
+use self::fixture::Fixture;
+use super::{Report, RuleResult, rules};
 
 /// How the kit gets the storages it examines.
 pub trait StorageSubject {
@@ -58,26 +58,26 @@ pub trait StorageSubject {
 ///
 /// If laws are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn StorageSubject) -> Report {
-    judge(subject).insist()
+    judge(subject).assert_none_broken()
 }
 
 /// Runs every law, and reports those that are broken too.
 pub fn judge(subject: &mut dyn StorageSubject) -> Report {
-    judge_by(LAWS, subject)
+    run_rules(RULES, subject)
 }
 
-fn judge_by(laws: &[(&'static str, Law)], subject: &mut dyn StorageSubject) -> Report {
+fn run_rules(rules: &[(&'static str, Rule)], subject: &mut dyn StorageSubject) -> Report {
     let mut report = Report::default();
-    let mut stage = Stage::new(subject);
-    for (name, law) in laws {
-        report.ask(name, || law(&mut stage));
+    let mut fixture = Fixture::new(subject);
+    for (name, rule) in rules {
+        report.run(name, || rule(&mut fixture));
     }
     report
 }
 
-type Law = for<'a, 'b> fn(&'a mut Stage<'b>) -> Verdict;
+type Rule = for<'a, 'b> fn(&'a mut Fixture<'b>) -> RuleResult;
 
-const LAWS: &[(&str, Law)] = laws! {
+const RULES: &[(&str, Rule)] = rules! {
     fault:
         the_contract_without_crashes_is_kept,
         no_receipt_is_given_while_blocks_are_pending,

@@ -67,7 +67,7 @@ impl Call<'_> {
             Kind::Write => model.write(&mut after, self.input),
             Kind::Read => model.read(state, self.input),
         };
-        self.answer.is_none_or(|told| *told == answer).then_some(after)
+        self.answer.is_none_or(|received| *received == answer).then_some(after)
     }
 
     /// Whether it leaves every state as it is.
@@ -86,7 +86,7 @@ pub(super) struct Part<'a> {
 }
 
 /// Searches each part and makes the verdict. What is proved outweighs what is undecided.
-pub(super) fn judge<M: Model>(
+pub(super) fn check_parts<M: Model>(
     operations: &[Operation],
     model: &M,
     mut search: impl FnMut(&Part<'_>) -> Outcome,
@@ -133,9 +133,9 @@ fn parts<'a, M: Model>(operations: &'a [Operation], model: &M) -> BTreeMap<Bytes
 
 /// Which unknown writes of a part were drawn on, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Drawn(Vec<usize>);
+pub(super) struct UsedWrites(Vec<usize>);
 
-impl Drawn {
+impl UsedWrites {
     /// How many.
     pub(super) fn len(&self) -> usize {
         self.0.len()
@@ -161,21 +161,21 @@ impl Drawn {
 /// whatever a larger one can, because the others need not have taken effect. So only minimal sets
 /// are kept.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cheapest(Vec<Drawn>);
+pub(super) struct MinimalSets(Vec<UsedWrites>);
 
-impl Cheapest {
+impl MinimalSets {
     /// Adds a set, unless a subset of it is known. Returns whether it was added.
-    pub(super) fn admit(&mut self, drawn: &Drawn) -> bool {
-        if self.0.iter().any(|known| known.is_within(drawn)) {
+    pub(super) fn admit(&mut self, used: &UsedWrites) -> bool {
+        if self.0.iter().any(|known| known.is_within(used)) {
             return false;
         }
-        self.0.retain(|known| !drawn.is_within(known));
-        self.0.push(drawn.clone());
+        self.0.retain(|known| !used.is_within(known));
+        self.0.push(used.clone());
         true
     }
 
     /// All of them.
-    pub(super) fn into_ways(self) -> Vec<Drawn> {
+    pub(super) fn into_ways(self) -> Vec<UsedWrites> {
         self.0
     }
 }

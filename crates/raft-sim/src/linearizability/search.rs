@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::history::Operation;
 use crate::model::Model;
 
-use super::part::{Call, Cheapest, Drawn, Outcome, Part, Verdict, judge};
+use super::part::{Call, MinimalSets, Outcome, Part, UsedWrites, Verdict, check_parts};
 
 /// Looks for an order of a history that begins in one of the `initial` states, as a rule that of
 /// the model. Per key it visits at most `budget` situations, which bounds memory too.
@@ -31,7 +31,7 @@ pub fn search<M: Model>(
     budget: u64,
 ) -> Verdict {
     assert!(!initial.is_empty(), "a history begins in some state");
-    judge(history, model, |part| {
+    check_parts(history, model, |part| {
         let states = States { model, numbers: BTreeMap::new(), all: Vec::new() };
         let search = Search {
             part,
@@ -98,15 +98,15 @@ impl<M: Model> States<'_, M> {
 struct Frame {
     placed: Placed,
     /// The states to continue from, those that used the fewest unknown writes first.
-    states: VecDeque<(usize, Drawn)>,
+    states: VecDeque<(usize, UsedWrites)>,
     /// Where one more operation leads, the best last.
-    next: Vec<(Placed, usize, Drawn)>,
+    next: Vec<(Placed, usize, UsedWrites)>,
 }
 
 struct Search<'a, M: Model> {
     part: &'a Part<'a>,
     states: States<'a, M>,
-    tried: BTreeMap<(Placed, usize), Cheapest>,
+    tried: BTreeMap<(Placed, usize), MinimalSets>,
     left: u64,
     /// Up to when the best attempt came: something that returned then could not be placed.
     until: u64,
@@ -117,7 +117,7 @@ impl<M: Model> Search<'_, M> {
     fn run(mut self, initial: &[M::State]) -> Outcome {
         for state in initial {
             let state = self.states.number(state.clone());
-            if let Some(outcome) = self.explore((Placed::default(), state, Drawn::default())) {
+            if let Some(outcome) = self.explore((Placed::default(), state, UsedWrites::default())) {
                 return outcome;
             }
         }
@@ -126,7 +126,7 @@ impl<M: Model> Search<'_, M> {
 
     /// Continues from one situation until an order is found, the budget is spent, or it is clear
     /// that there is none.
-    fn explore(&mut self, start: (Placed, usize, Drawn)) -> Option<Outcome> {
+    fn explore(&mut self, start: (Placed, usize, UsedWrites)) -> Option<Outcome> {
         if let Some(outcome) = self.visit(start) {
             return Some(outcome);
         }
@@ -135,8 +135,8 @@ impl<M: Model> Search<'_, M> {
                 if let Some(outcome) = self.visit(next) {
                     return Some(outcome);
                 }
-            } else if let Some((state, drawn)) = frame.states.pop_front() {
-                if let Some(outcome) = self.expand(state, &drawn) {
+            } else if let Some((state, used)) = frame.states.pop_front() {
+                if let Some(outcome) = self.expand(state, &used) {
                     return Some(outcome);
                 }
             } else {
@@ -147,24 +147,24 @@ impl<M: Model> Search<'_, M> {
     }
 
     /// Puts a situation onto the stack if it is new.
-    fn visit(&mut self, (placed, state, drawn): (Placed, usize, Drawn)) -> Option<Outcome> {
+    fn visit(&mut self, (placed, state, used): (Placed, usize, UsedWrites)) -> Option<Outcome> {
         if placed.below == self.part.answered.len() {
             return Some(Outcome::Explained);
         }
-        if !self.tried.entry((placed.clone(), state)).or_default().admit(&drawn) {
+        if !self.tried.entry((placed.clone(), state)).or_default().admit(&used) {
             return None;
         }
         if self.left == 0 {
             return Some(Outcome::Spent);
         }
         self.left -= 1;
-        let states = VecDeque::from([(state, drawn)]);
+        let states = VecDeque::from([(state, used)]);
         self.stack.push(Frame { placed, states, next: Vec::new() });
         None
     }
 
     /// Finds everything that may come next in the situation on top of the stack, in one state.
-    fn expand(&mut self, state: usize, drawn: &Drawn) -> Option<Outcome> {
+    fn expand(&mut self, state: usize, used: &UsedWrites) -> Option<Outcome> {
         let frame = self.stack.last_mut()?;
         // An operation may come next if none that lacks a place returned before its invocation.
         let mut until = u64::MAX;
@@ -178,10 +178,10 @@ impl<M: Model> Search<'_, M> {
             until = until.min(call.returned);
             let Some(after) = self.states.after(state, call) else { continue };
             if call.is_read() {
-                frame.next = vec![(frame.placed.with(number), after, drawn.clone())];
+                frame.next = vec![(frame.placed.with(number), after, used.clone())];
                 return None;
             }
-            frame.next.push((frame.placed.with(number), after, drawn.clone()));
+            frame.next.push((frame.placed.with(number), after, used.clone()));
         }
         frame.next.reverse();
         self.until = self.until.max(until);
@@ -189,16 +189,16 @@ impl<M: Model> Search<'_, M> {
             if call.invoked > until {
                 break;
             }
-            let Some(drawn) = drawn.with(number) else { continue };
+            let Some(used) = used.with(number) else { continue };
             let Some(after) = self.states.after(state, call) else { continue };
-            if !self.tried.entry((frame.placed.clone(), after)).or_default().admit(&drawn) {
+            if !self.tried.entry((frame.placed.clone(), after)).or_default().admit(&used) {
                 continue;
             }
             if self.left == 0 {
                 return Some(Outcome::Spent);
             }
             self.left -= 1;
-            frame.states.push_back((after, drawn));
+            frame.states.push_back((after, used));
         }
         None
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::History;
 use crate::model::Model;
 
-use super::part::{Call, Cheapest, Drawn, Outcome, Part, Verdict, judge};
+use super::part::{Call, MinimalSets, Outcome, Part, UsedWrites, Verdict, check_parts};
 
 /// Checks a whole history key by key, window by window, from the initial state of the model.
 ///
@@ -22,21 +22,24 @@ use super::part::{Call, Cheapest, Drawn, Outcome, Part, Verdict, judge};
 /// per window: memory does not depend on the length of the history, and time grows with it
 /// linearly.
 pub fn windows<M: Model>(history: &History, model: &M, budget: u64) -> Verdict {
-    judge(history.operations(), model, |part| sweep(part, model, budget))
+    check_parts(history.operations(), model, |part| sweep(part, model, budget))
 }
 
 /// The state, and the open operations that took effect.
-type Stand<S> = (S, BTreeSet<usize>);
+type Explanation<S> = (S, BTreeSet<usize>);
 /// A stand, and the unknown writes used to reach it.
-type Reached<S> = (Stand<S>, Drawn);
+type Reached<S> = (Explanation<S>, UsedWrites);
 /// All of them, each stand with its cheapest ways.
-type Stands<S> = BTreeMap<Stand<S>, Cheapest>;
+type Explanations<S> = BTreeMap<Explanation<S>, MinimalSets>;
 
 fn sweep<M: Model>(part: &Part<'_>, model: &M, budget: u64) -> Outcome {
     let mut returns: Vec<usize> = (0..part.answered.len()).collect();
     returns.sort_by_key(|call| part.answered[*call].returned);
-    let mut stands: Stands<M::State> = BTreeMap::new();
-    stands.entry((model.initial(), BTreeSet::new())).or_default().admit(&Drawn::default());
+    let mut explanations: Explanations<M::State> = BTreeMap::new();
+    explanations
+        .entry((model.initial(), BTreeSet::new()))
+        .or_default()
+        .admit(&UsedWrites::default());
     let (mut open, mut invoked) = (BTreeSet::new(), 0);
     for due in returns {
         let cut = part.answered[due].returned;
@@ -57,11 +60,11 @@ fn sweep<M: Model>(part: &Part<'_>, model: &M, budget: u64) -> Outcome {
             after: BTreeMap::new(),
             left: budget,
         };
-        let Ok(after) = window.pass(stands) else { return Outcome::Spent };
+        let Ok(after) = window.pass(explanations) else { return Outcome::Spent };
         if after.is_empty() {
             return Outcome::Stuck(cut);
         }
-        stands = after;
+        explanations = after;
         open.remove(&due);
     }
     Outcome::Explained
@@ -78,47 +81,55 @@ struct Window<'a, M: Model> {
     unknown: &'a [Call<'a>],
     open: &'a BTreeSet<usize>,
     due: usize,
-    visited: Stands<M::State>,
+    visited: Explanations<M::State>,
     /// Stands from which the due operation is yet to be reached, by the number of unknown writes
     /// used: the cheap ones first, so that most others need not be visited.
     waiting: BTreeMap<usize, Vec<Reached<M::State>>>,
-    after: Stands<M::State>,
+    after: Explanations<M::State>,
     left: u64,
 }
 
 impl<M: Model> Window<'_, M> {
     /// From all stands before the window to all stands after it.
-    fn pass(&mut self, before: Stands<M::State>) -> Result<Stands<M::State>, Spent> {
-        for (stand, cheapest) in before {
-            for drawn in cheapest.into_ways() {
-                self.reach(stand.clone(), drawn)?;
+    fn pass(&mut self, before: Explanations<M::State>) -> Result<Explanations<M::State>, Spent> {
+        for (explanation, minimal) in before {
+            for used in minimal.into_ways() {
+                self.reach(explanation.clone(), used)?;
             }
         }
-        while let Some(mut cheapest) = self.waiting.first_entry() {
-            match cheapest.get_mut().pop() {
-                Some((stand, drawn)) => self.expand(&stand, &drawn)?,
-                None => drop(cheapest.remove()),
+        while let Some(mut minimal) = self.waiting.first_entry() {
+            match minimal.get_mut().pop() {
+                Some((explanation, used)) => self.expand(&explanation, &used)?,
+                None => drop(minimal.remove()),
             }
         }
         Ok(std::mem::take(&mut self.after))
     }
 
     /// Records a stand: as one after the window, if the due operation has taken effect.
-    fn reach(&mut self, mut stand: Stand<M::State>, drawn: Drawn) -> Result<(), Spent> {
-        let is_after = stand.1.remove(&self.due);
+    fn reach(
+        &mut self,
+        mut explanation: Explanation<M::State>,
+        used: UsedWrites,
+    ) -> Result<(), Spent> {
+        let is_after = explanation.1.remove(&self.due);
         let known = if is_after { &mut self.after } else { &mut self.visited };
-        if !known.entry(stand.clone()).or_default().admit(&drawn) {
+        if !known.entry(explanation.clone()).or_default().admit(&used) {
             return Ok(());
         }
         self.left = self.left.checked_sub(1).ok_or(Spent)?;
         if !is_after {
-            self.waiting.entry(drawn.len()).or_default().push((stand, drawn));
+            self.waiting.entry(used.len()).or_default().push((explanation, used));
         }
         Ok(())
     }
 
     /// Lets one more operation take effect, every one that can.
-    fn expand(&mut self, (state, effective): &Stand<M::State>, drawn: &Drawn) -> Result<(), Spent> {
+    fn expand(
+        &mut self,
+        (state, effective): &Explanation<M::State>,
+        used: &UsedWrites,
+    ) -> Result<(), Spent> {
         let mut next = Vec::new();
         for number in self.open.difference(effective) {
             let call = &self.answered[*number];
@@ -126,17 +137,17 @@ impl<M: Model> Window<'_, M> {
             let mut effective = effective.clone();
             effective.insert(*number);
             if call.is_read() {
-                return self.reach((after, effective), drawn.clone());
+                return self.reach((after, effective), used.clone());
             }
             next.push((after, effective));
         }
-        for stand in next {
-            self.reach(stand, drawn.clone())?;
+        for explanation in next {
+            self.reach(explanation, used.clone())?;
         }
         for (number, call) in self.unknown.iter().enumerate() {
-            let Some(drawn) = drawn.with(number) else { continue };
+            let Some(used) = used.with(number) else { continue };
             let Some(after) = call.carry_out(self.model, state) else { continue };
-            self.reach((after, effective.clone()), drawn)?;
+            self.reach((after, effective.clone()), used)?;
         }
         Ok(())
     }

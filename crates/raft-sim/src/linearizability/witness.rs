@@ -40,9 +40,9 @@ pub struct LogCommand {
 pub fn witness(
     history: &History,
     log: &[LogCommand],
-    machine: &mut dyn StateMachine,
+    state_machine: &mut dyn StateMachine,
 ) -> Result<(), String> {
-    witness_with(&Texts::BYTES, history, log, machine)
+    witness_with(&Texts::BYTES, history, log, state_machine)
 }
 
 /// The same; errors have commands and answers as these texts.
@@ -50,31 +50,31 @@ pub(crate) fn witness_with(
     texts: &Texts,
     history: &History,
     log: &[LogCommand],
-    machine: &mut dyn StateMachine,
+    state_machine: &mut dyn StateMachine,
 ) -> Result<(), String> {
-    let told = Told { operations: history.operations(), texts };
-    let executions = executions(told, log)?;
-    claims(told, log, &executions)?;
-    let reads = reads(told, log)?;
-    let mut latest = Latest { told, number: None };
-    answer_reads(&reads, Index::ZERO, machine, &mut latest)?;
+    let context = Context { operations: history.operations(), texts };
+    let executions = executions(context, log)?;
+    claims(context, log, &executions)?;
+    let reads = reads(context, log)?;
+    let mut latest = Latest { context, number: None };
+    answer_reads(&reads, Index::ZERO, state_machine, &mut latest)?;
     for entry in log {
         if let Some(command) = &entry.command {
-            let answer = machine
+            let answer = state_machine
                 .apply(entry.id, command)
                 .map_err(|halt| format!("The replay stopped at entry {}: {halt}.", entry.id))?;
             if let Some(number) = entry.operation {
                 latest.admit(number)?;
-                compare(told, number, &answer)?;
+                compare(context, number, &answer)?;
             }
         }
-        answer_reads(&reads, entry.id.index, machine, &mut latest)?;
+        answer_reads(&reads, entry.id.index, state_machine, &mut latest)?;
     }
     Ok(())
 }
 
 /// Where each operation was executed, after checking what the log itself must satisfy.
-fn executions(told: Told<'_>, log: &[LogCommand]) -> Result<BTreeMap<usize, Index>, String> {
+fn executions(context: Context<'_>, log: &[LogCommand]) -> Result<BTreeMap<usize, Index>, String> {
     let mut executions = BTreeMap::new();
     let mut index = Index::ZERO;
     for entry in log {
@@ -84,15 +84,15 @@ fn executions(told: Told<'_>, log: &[LogCommand]) -> Result<BTreeMap<usize, Inde
             return Err(format!("The log has entry {id} where index {index} belongs."));
         }
         let Some(number) = entry.operation else { continue };
-        let Some(operation) = told.operations.get(number) else {
+        let Some(operation) = context.operations.get(number) else {
             return Err(format!("Entry {id} executes #{number}, which was never invoked."));
         };
-        let named = || told.name(number);
+        let named = || context.name(number);
         if operation.kind == Kind::Read {
             return Err(format!("{} is a read, but entry {id} executes it.", named()));
         }
         if entry.command.as_ref() != Some(&operation.input) {
-            let found = (told.texts.command)(entry.command.as_deref().unwrap_or_default());
+            let found = (context.texts.command)(entry.command.as_deref().unwrap_or_default());
             return Err(format!("{} was executed by entry {id} as {found}.", named()));
         }
         if let Some(first) = executions.insert(number, index) {
@@ -108,25 +108,25 @@ fn executions(told: Told<'_>, log: &[LogCommand]) -> Result<BTreeMap<usize, Inde
 
 /// Checks that every answered write was executed where its answer claims.
 fn claims(
-    told: Told<'_>,
+    context: Context<'_>,
     log: &[LogCommand],
     executions: &BTreeMap<usize, Index>,
 ) -> Result<(), String> {
-    for (number, operation) in told.operations.iter().enumerate() {
+    for (number, operation) in context.operations.iter().enumerate() {
         let (Kind::Write, End::Answered { index, .. }) = (operation.kind, &operation.end) else {
             continue;
         };
         if executions.get(&number) == Some(index) {
             continue;
         }
-        let named = told.name(number);
+        let named = context.name(number);
         let found = match executions.get(&number) {
             Some(other) => format!("but was executed at {other}"),
             None => "but was never executed".to_owned(),
         };
         let instead = match log.iter().find(|entry| entry.id.index == *index) {
             Some(LogCommand { operation: Some(other), .. }) => {
-                format!("entry {index} executes {}", told.name(*other))
+                format!("entry {index} executes {}", context.name(*other))
             }
             Some(LogCommand { operation: None, .. }) => {
                 format!("entry {index} executes no operation")
@@ -139,15 +139,15 @@ fn claims(
 }
 
 /// The numbers of all answered reads by the index they claim, each list by invocation.
-fn reads(told: Told<'_>, log: &[LogCommand]) -> Result<BTreeMap<Index, Vec<usize>>, String> {
+fn reads(context: Context<'_>, log: &[LogCommand]) -> Result<BTreeMap<Index, Vec<usize>>, String> {
     let last = last_index(log);
     let mut reads: BTreeMap<Index, Vec<usize>> = BTreeMap::new();
-    for (number, operation) in told.operations.iter().enumerate() {
+    for (number, operation) in context.operations.iter().enumerate() {
         let (Kind::Read, End::Answered { index, .. }) = (operation.kind, &operation.end) else {
             continue;
         };
         if *index > last {
-            let named = told.name(number);
+            let named = context.name(number);
             return Err(format!("{named} claims index {index}, but the log ends at {last}."));
         }
         reads.entry(*index).or_default().push(number);
@@ -159,27 +159,27 @@ fn reads(told: Told<'_>, log: &[LogCommand]) -> Result<BTreeMap<Index, Vec<usize
 fn answer_reads(
     reads: &BTreeMap<Index, Vec<usize>>,
     index: Index,
-    machine: &dyn StateMachine,
+    state_machine: &dyn StateMachine,
     latest: &mut Latest<'_>,
 ) -> Result<(), String> {
     for number in reads.get(&index).into_iter().flatten() {
         latest.admit(*number)?;
-        let answer = machine.query(&latest.told.operations[*number].input);
-        compare(latest.told, *number, &answer)?;
+        let answer = state_machine.query(&latest.context.operations[*number].input);
+        compare(latest.context, *number, &answer)?;
     }
     Ok(())
 }
 
 /// Compares an answer, if there was one, with that of the replay.
-fn compare(told: Told<'_>, number: usize, replayed: &Bytes) -> Result<(), String> {
-    let operation = &told.operations[number];
+fn compare(context: Context<'_>, number: usize, replayed: &Bytes) -> Result<(), String> {
+    let operation = &context.operations[number];
     match &operation.end {
         End::Answered { answer, .. } if answer != replayed => {
             let replayed = match operation.kind {
-                Kind::Write => (told.texts.answer)(replayed),
-                Kind::Read => (told.texts.state)(replayed),
+                Kind::Write => (context.texts.answer)(replayed),
+                Kind::Read => (context.texts.state)(replayed),
             };
-            Err(format!("{} is answered {replayed} by the replay.", told.name(number)))
+            Err(format!("{} is answered {replayed} by the replay.", context.name(number)))
         }
         // An answer as expected; and what was not answered cannot be wrong.
         End::Answered { .. } | End::NotApplied { .. } | End::Unknown => Ok(()),
@@ -188,14 +188,14 @@ fn compare(told: Told<'_>, number: usize, replayed: &Bytes) -> Result<(), String
 
 /// The latest invocation among the operations in the order so far: the running maximum.
 struct Latest<'a> {
-    told: Told<'a>,
+    context: Context<'a>,
     number: Option<usize>,
 }
 
 impl Latest<'_> {
     /// Appends an operation to the order. It must not have returned before a predecessor began.
     fn admit(&mut self, number: usize) -> Result<(), String> {
-        let operations = self.told.operations;
+        let operations = self.context.operations;
         let operation = &operations[number];
         let Some(before) = self.number else {
             self.number = Some(number);
@@ -206,8 +206,8 @@ impl Latest<'_> {
             End::Answered { returned, .. } | End::NotApplied { returned } if *returned < latest => {
                 return Err(format!(
                     "{} returned before {} was invoked, but the log has them the other way round.",
-                    self.told.name(number),
-                    self.told.name(before),
+                    self.context.name(number),
+                    self.context.name(before),
                 ));
             }
             // It may have taken effect at any time, or it did while its predecessor was open.
@@ -226,12 +226,12 @@ fn last_index(log: &[LogCommand]) -> Index {
 
 /// Operations and how they are named in errors.
 #[derive(Clone, Copy)]
-struct Told<'a> {
+struct Context<'a> {
     operations: &'a [Operation],
     texts: &'a Texts,
 }
 
-impl Told<'_> {
+impl Context<'_> {
     fn name(&self, number: usize) -> String {
         self.operations.get(number).map_or_else(
             || format!("#{number}"),

@@ -18,7 +18,7 @@ use raft_core::{
 
 use super::members::{is_quorum, recorded};
 use super::{Check, Failure};
-use crate::simulation::network::place;
+use crate::simulation::network::machine_of;
 
 /// What a node received and sent in elections.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,7 @@ struct NodeElections {
     led: (Term, EntryId),
     /// The newest session in which a leader sent to it; late messages of an earlier one are
     /// dropped.
-    conversation: Option<(Term, Epoch)>,
+    session: Option<(Term, Epoch)>,
     /// When it last had a reason to begin its election timeout anew.
     began: Time,
     /// It led or campaigned when it was seen last.
@@ -85,20 +85,20 @@ impl ElectionRules {
     /// A process begins or ends.
     pub(crate) fn forget(&mut self, node: NodeId, now: Time) {
         // The write of a replica that has stopped still releases its request for votes.
-        let NodeElections { has_forgotten, won, .. } = self.nodes[place(node)];
-        self.nodes[place(node)] =
+        let NodeElections { has_forgotten, won, .. } = self.nodes[machine_of(node)];
+        self.nodes[machine_of(node)] =
             NodeElections { began: now, has_forgotten, won, ..NodeElections::default() };
     }
 
     /// A follower is due within the upper election timeout.
-    pub(crate) fn is_due(
+    pub(crate) fn check_deadline(
         &mut self,
         node: NodeId,
         before: Before,
         raft: &RaftNode,
         now: Time,
     ) -> Check {
-        let record = &mut self.nodes[place(node)];
+        let record = &mut self.nodes[machine_of(node)];
         let Role::Follower(_) = raft.state().role() else { return Ok(()) };
         if before.role != RoleName::Follower {
             record.began = now;
@@ -112,12 +112,12 @@ impl ElectionRules {
             "{node} had its last reason to wait for a leader at {}, and waits until {deadline}",
             record.began
         );
-        Err(Failure::of("impatience (§5.2)", node, text))
+        Err(Failure::on_node("impatience (§5.2)", node, text))
     }
 
     /// A node that stops leading or campaigning waits for a new timeout, whatever the cause.
-    pub(crate) fn sees(&mut self, node: NodeId, state: &RaftState, now: Time) {
-        let record = &mut self.nodes[place(node)];
+    pub(crate) fn note_role(&mut self, node: NodeId, state: &RaftState, now: Time) {
+        let record = &mut self.nodes[machine_of(node)];
         let follows = matches!(state.role(), Role::Follower(_));
         if follows && record.is_active {
             record.began = now;
@@ -126,31 +126,31 @@ impl ElectionRules {
     }
 
     /// A node that may not campaign has to wait for another timeout.
-    pub(crate) fn waits(&mut self, node: NodeId, now: Time) {
-        self.nodes[place(node)].began = now;
+    pub(crate) fn restart_timeout(&mut self, node: NodeId, now: Time) {
+        self.nodes[machine_of(node)].began = now;
     }
 
     /// All immediate answers of a node were sent.
-    pub(crate) fn has_answered(&mut self, node: NodeId) -> Check {
-        let Some((to, _)) = self.nodes[place(node)].owes.take() else { return Ok(()) };
+    pub(crate) fn check_answered(&mut self, node: NodeId) -> Check {
+        let Some((to, _)) = self.nodes[machine_of(node)].owes.take() else { return Ok(()) };
         let text = format!("{node} does not send the current term to pre-candidate {to}");
-        Err(Failure::of("pre-vote (thesis §9.6)", node, text))
+        Err(Failure::on_node("pre-vote (thesis §9.6)", node, text))
     }
 
     /// Notes whether the disk of a node has lost entries under its present incarnation.
     pub(crate) fn may_have_forgotten(&mut self, node: NodeId, has_forgotten: bool) {
-        self.nodes[place(node)].has_forgotten |= has_forgotten;
+        self.nodes[machine_of(node)].has_forgotten |= has_forgotten;
     }
 
     /// A connection broke.
     pub(crate) fn alarm(&mut self, node: NodeId, now: Time) {
-        self.nodes[place(node)].alarmed = Some(now);
+        self.nodes[machine_of(node)].alarmed = Some(now);
     }
 
     /// Whether this was less than a timeout ago, and nothing alarmed the node since.
     fn is_recent(&self, node: NodeId, moment: Option<Time>, now: Time) -> bool {
         let recently = moment.is_some_and(|moment| now.since(moment) < self.timeout);
-        recently && self.nodes[place(node)].alarmed < moment
+        recently && self.nodes[machine_of(node)].alarmed < moment
     }
 
     /// A message is about to be handled.
@@ -160,12 +160,12 @@ impl ElectionRules {
             Role::Candidate(_) => RoleName::Candidate,
             Role::Follower(_) => RoleName::Follower,
         };
-        let hears = self.is_recent(node, self.nodes[place(node)].heard, now);
+        let hears = self.is_recent(node, self.nodes[machine_of(node)].heard, now);
         Before { term: state.current_term(), role, hears, leader: state.leader() }
     }
 
     /// A message was handled: a vote request disturbed no node with a leader.
-    pub(crate) fn after(
+    pub(crate) fn check_received(
         &mut self,
         message: &Message,
         before: Before,
@@ -187,22 +187,22 @@ impl ElectionRules {
                 before.term,
                 message.from.node
             );
-            return Err(Failure::of("stickiness (thesis §4.2.3)", node, text));
+            return Err(Failure::on_node("stickiness (thesis §4.2.3)", node, text));
         }
-        Self::votes_with_cause(message, before, state)?;
+        Self::check_vote_rule(message, before, state)?;
         self.note(message, state, now);
         if matches!(message.body, Body::PreVote(_)) && message.term < before.term && is_durable {
-            self.nodes[place(node)].owes = Some((message.from.node, message.epoch));
+            self.nodes[machine_of(node)].owes = Some((message.from.node, message.epoch));
         }
         if matches!(message.body, Body::AppendEntriesResponse(_)) {
-            self.look_at_progress(node, state)?;
+            self.check_progress(node, state)?;
         }
         Ok(())
     }
 
     /// A node that follows a candidate into its term votes for it, if and only if the candidate's
     /// log is at least as up-to-date (§5.4.1).
-    fn votes_with_cause(message: &Message, before: Before, state: &RaftState) -> Check {
+    fn check_vote_rule(message: &Message, before: Before, state: &RaftState) -> Check {
         let Body::RequestVote(ask) = &message.body else { return Ok(()) };
         let (node, from, term) = (message.to, message.from.node, message.term);
         if term <= before.term || state.current_term() != term {
@@ -222,22 +222,23 @@ impl ElectionRules {
              ends with {}",
             ask.last
         );
-        Err(Failure::of("vote rule (§5.4.1)", node, text))
+        Err(Failure::on_node("vote rule (§5.4.1)", node, text))
     }
 
     fn note(&mut self, message: &Message, state: &RaftState, now: Time) {
-        let record = &mut self.nodes[place(message.to)];
+        let record = &mut self.nodes[machine_of(message.to)];
         let (from, term) = (message.from.node, message.term);
         let is_present = term == state.current_term();
-        let is_word = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
-        let may_calm = is_word || matches!(message.body, Body::RequestVote(_));
+        let is_from_leader =
+            matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
+        let may_calm = is_from_leader || matches!(message.body, Body::RequestVote(_));
         if is_present && may_calm {
             record.began = now;
         }
-        if is_present && is_word {
-            let conversation = Some((term, message.epoch));
-            if state.leader() == Some(from) && record.conversation <= conversation {
-                record.conversation = conversation;
+        if is_present && is_from_leader {
+            let session = Some((term, message.epoch));
+            if state.leader() == Some(from) && record.session <= session {
+                record.session = session;
                 (record.heard, record.calmed) = (Some(now), Some(now));
             }
         } else if is_present && matches!(message.body, Body::RequestVote(_)) {
@@ -254,11 +255,11 @@ impl ElectionRules {
     }
 
     /// Within a term that a node leads, what it knows of others only grows.
-    fn look_at_progress(&mut self, node: NodeId, state: &RaftState) -> Check {
+    fn check_progress(&mut self, node: NodeId, state: &RaftState) -> Check {
         let Role::Leader(leader) = state.role() else { return Ok(()) };
         let mut progress = leader.progress();
-        progress.retain(|(peer, _)| !self.nodes[place(*peer)].has_forgotten);
-        let record = &mut self.nodes[place(node)];
+        progress.retain(|(peer, _)| !self.nodes[machine_of(*peer)].has_forgotten);
+        let record = &mut self.nodes[machine_of(node)];
         let known = std::mem::replace(&mut record.progress, progress);
         let present = (state.current_term(), state.membership().id());
         let led = std::mem::replace(&mut record.led, present);
@@ -276,18 +277,18 @@ impl ElectionRules {
                     "{node} takes the match index of {peer} back from {} to {}",
                     before.match_index, now.match_index
                 );
-                return Err(Failure::of("match index", node, text));
+                return Err(Failure::on_node("match index", node, text));
             }
         }
         Ok(())
     }
 
     /// A message leaves a node.
-    pub(crate) fn leaves(&mut self, message: &Message) -> Check {
+    pub(crate) fn check_sent(&mut self, message: &Message) -> Check {
         let (node, term) = (message.from.node, message.term);
         match &message.body {
             Body::PreVote(_) => {
-                let record = &mut self.nodes[place(node)];
+                let record = &mut self.nodes[machine_of(node)];
                 if record.pre_vote != Some((term, message.epoch)) {
                     record.pre_vote = Some((term, message.epoch));
                     record.promised = BTreeSet::from([node]);
@@ -295,14 +296,14 @@ impl ElectionRules {
                 Ok(())
             }
             Body::RequestVote(ask) if self.pre_vote && !ask.transfer => {
-                if self.nodes[place(node)].won.is_some_and(|won| won.next() >= term) {
+                if self.nodes[machine_of(node)].won.is_some_and(|won| won.next() >= term) {
                     return Ok(());
                 }
                 let text = format!("{node} asks for votes in term {term}, of which no quorum knew");
-                Err(Failure::of("pre-vote (thesis §9.6)", node, text))
+                Err(Failure::on_node("pre-vote (thesis §9.6)", node, text))
             }
             Body::RequestVoteResponse(vote) => {
-                let record = &mut self.nodes[place(node)];
+                let record = &mut self.nodes[machine_of(node)];
                 if let Some((asked, from, at)) = record.asked
                     && vote.granted
                     && (asked, from) == (term, message.to)
@@ -312,7 +313,7 @@ impl ElectionRules {
                 Ok(())
             }
             Body::PreVoteResponse(_) => {
-                let record = &mut self.nodes[place(node)];
+                let record = &mut self.nodes[machine_of(node)];
                 record.owes = record.owes.filter(|owed| *owed != (message.to, message.epoch));
                 Ok(())
             }
@@ -332,14 +333,14 @@ impl ElectionRules {
     }
 
     /// A follower begins to campaign, which needs a reason.
-    pub(crate) fn campaigns(&self, node: NodeId, now: Time) -> Check {
-        if !self.is_recent(node, self.nodes[place(node)].calmed, now) {
+    pub(crate) fn check_campaign(&self, node: NodeId, now: Time) -> Check {
+        if !self.is_recent(node, self.nodes[machine_of(node)].calmed, now) {
             return Ok(());
         }
         let text = format!(
             "{node} campaigns although it heard its leader, or gave its vote, less than {:?} ago",
             self.timeout
         );
-        Err(Failure::of("patience (§5.2)", node, text))
+        Err(Failure::on_node("patience (§5.2)", node, text))
     }
 }

@@ -13,10 +13,10 @@ use raft_core::{
     Checksum, EntryId, History, Incarnation, Index, NodeId, Payload, SnapshotId, SnapshotMeta, Term,
 };
 
-use super::members::Ghost;
-use super::{Check, Committed, Failure, Image, Oracle, WriteFacts, at};
+use super::members::LostDisk;
+use super::{Check, Committed, Failure, Image, Oracle, WriteSummary, at};
 use crate::choice::mix;
-use crate::simulation::network::place;
+use crate::simulation::network::machine_of;
 
 /// What the oracle knows of all logs that were ever written.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Oracle {
 
     /// A node has written a snapshot of its own log.
     pub(crate) fn captured(&mut self, node: NodeId, snapshot: &SnapshotMeta) {
-        let (image, len) = (&self.images[place(node)], at(snapshot.last_included.index));
+        let (image, len) = (&self.images[machine_of(node)], at(snapshot.last_included.index));
         if let (Some(terms), Some(hashes)) = (image.log.get(..len), image.hashes.get(..len))
             && self.histories.is_needed
         {
@@ -95,7 +95,7 @@ impl Oracle {
     /// A disk is about to be lost.
     pub(super) fn note_survivors(&mut self) {
         let founders = self.memberships[0].members().keys();
-        let disks = founders.map(|node| (*node, &self.images[place(*node)]));
+        let disks = founders.map(|node| (*node, &self.images[machine_of(*node)]));
         let holders = disks.filter(|(_, image)| image.hard.commit > Index::ZERO);
         let holders = holders.map(|(node, image)| (node, image.incarnation)).collect();
         self.histories.survivors.get_or_insert(holders);
@@ -104,19 +104,19 @@ impl Oracle {
     /// The empty disk of a node is replaced by an older copy of one of its disks.
     pub(crate) fn goes_back(&mut self, node: NodeId, copy: Image) {
         self.histories.set_back.insert((node, copy.incarnation));
-        self.images[place(node)] = copy;
+        self.images[machine_of(node)] = copy;
     }
 
     /// Whether a disk is gone that took part in an election.
     pub(crate) fn has_lost_a_disk(&self) -> bool {
-        self.ghosts.iter().any(|ghost| ghost.image.hard.term > Term::ZERO)
+        self.lost_disks.iter().any(|lost_disk| lost_disk.image.hard.term > Term::ZERO)
     }
 
     /// The earlier states of the present disk of a node, before it went back or deleted its
     /// replica.
-    fn earlier_states(&self, node: NodeId) -> impl Iterator<Item = &Ghost> + Clone {
-        let disk = self.images[place(node)].incarnation;
-        self.ghosts.iter().filter(move |it| it.node == node && it.image.incarnation == disk)
+    fn earlier_states(&self, node: NodeId) -> impl Iterator<Item = &LostDisk> + Clone {
+        let disk = self.images[machine_of(node)].incarnation;
+        self.lost_disks.iter().filter(move |it| it.node == node && it.image.incarnation == disk)
     }
 
     /// Whether the present disk of a node once had entries that it may have lost.
@@ -127,8 +127,8 @@ impl Oracle {
     /// Whether the group may count on a disk that cannot vote yet: it went back or deleted its
     /// replica while it was a member, and has not regained all that it had.
     pub(crate) fn is_recovering(&self, node: NodeId) -> bool {
-        let image = &self.images[place(node)];
-        let is_behind = |past: &Ghost| {
+        let image = &self.images[machine_of(node)];
+        let is_behind = |past: &LostDisk| {
             image.last() < past.image.last().max(image.floor) || image.log.is_empty()
         };
         self.earlier_states(node)
@@ -137,8 +137,8 @@ impl Oracle {
 
     /// What the disk of a node had promised, if it went back.
     pub(crate) fn forgotten_by(&self, node: NodeId) -> Option<Past> {
-        self.histories.set_back.get(&(node, self.images[place(node)].incarnation))?;
-        let images = self.earlier_states(node).map(|ghost| &ghost.image);
+        self.histories.set_back.get(&(node, self.images[machine_of(node)].incarnation))?;
+        let images = self.earlier_states(node).map(|lost_disk| &lost_disk.image);
         let term = images.clone().map(|image| image.hard.term).max()?;
         let has_campaigned =
             images.clone().any(|it| (it.hard.term, it.hard.voted_for) == (term, Some(node)));
@@ -146,31 +146,31 @@ impl Oracle {
     }
 
     /// A node leads a group that it has founded by the strict rule.
-    pub(crate) fn may_found_again(&self, node: NodeId) -> Check {
+    pub(crate) fn check_founding(&self, node: NodeId) -> Check {
         let survives = |(node, disk): &&(NodeId, Option<Incarnation>)| {
-            self.images[place(*node)].incarnation == *disk && !self.has_forgotten(*node)
+            self.images[machine_of(*node)].incarnation == *disk && !self.has_forgotten(*node)
         };
         let mut survivors = self.histories.survivors.iter().flatten();
         match survivors.find(survives).filter(|_| self.histories.set_back.is_empty()) {
             Some((survivor, _)) => {
                 let text =
                     format!("{node} founds the group again, although {survivor} has its data");
-                Err(Failure::of("one history", node, text))
+                Err(Failure::on_node("one history", node, text))
             }
             None => Ok(()),
         }
     }
 
     /// A write has changed the disk of a node, which held `before`.
-    pub(super) fn keeps_its_history(
+    pub(super) fn check_history_is_kept(
         &mut self,
         node: NodeId,
         before: &Kept,
-        facts: &WriteFacts,
+        summary: &WriteSummary,
     ) -> Check {
-        let image = &self.images[place(node)];
-        let fault = |text: String| Err(Failure::of("one history", node, text));
-        for (id, checksum) in facts.unique_entries() {
+        let image = &self.images[machine_of(node)];
+        let fault = |text: String| Err(Failure::on_node("one history", node, text));
+        for (id, checksum) in summary.unique_entries() {
             let hashes = self.histories.hashes.entry((id, checksum.get())).or_default();
             hashes.extend(image.hashes.get(at(id.index) - 1));
             if hashes.len() > self.histories.proposed.get(&id).copied().unwrap_or(1) {
@@ -179,7 +179,7 @@ impl Oracle {
                 ));
             }
         }
-        if facts.is_removal() {
+        if summary.is_removal() {
             return Ok(());
         }
         if before.has_commands && image.hashes.first().copied() != before.first {
@@ -197,13 +197,13 @@ impl Oracle {
 
     /// The entry that a node knows to be committed, if the disk of a leader has another one there.
     pub(crate) fn lacked_by(&self, leader: NodeId, node: NodeId) -> Option<usize> {
-        let (index, hash) = self.images[place(node)].kept().committed?;
-        (self.images[place(leader)].hashes.get(index) != Some(&hash)).then_some(index + 1)
+        let (index, hash) = self.images[machine_of(node)].kept().committed?;
+        (self.images[machine_of(leader)].hashes.get(index) != Some(&hash)).then_some(index + 1)
     }
 
     /// A replica has concluded that it was removed: the group has been without it at some time
     /// since it had its first entry.
-    pub(crate) fn was_removed(&self, node: NodeId, born_at: Index) -> Check {
+    pub(crate) fn check_removal(&self, node: NodeId, born_at: Index) -> Check {
         let first = self.membership_at(born_at).id().index;
         let lists = |membership: &raft_core::Membership| membership.members().contains_key(&node);
         let listed = self.memberships.iter().skip_while(|membership| !lists(membership));
@@ -218,7 +218,7 @@ impl Oracle {
         }
         let text =
             format!("{node} takes itself for removed, and the group is {}", self.membership());
-        Err(Failure::of("removal", node, text))
+        Err(Failure::on_node("removal", node, text))
     }
 }
 

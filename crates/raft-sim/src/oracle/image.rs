@@ -53,7 +53,7 @@ impl PartialEq for Image {
 
 /// What a write changes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WriteFacts {
+pub(crate) struct WriteSummary {
     hard: HardState,
     base: Option<Base>,
     first: Index,
@@ -64,8 +64,8 @@ pub(crate) struct WriteFacts {
     is_removal: bool,
 }
 
-impl WriteFacts {
-    pub(crate) fn of(persist: &Persist) -> Self {
+impl WriteSummary {
+    pub(crate) fn new(persist: &Persist) -> Self {
         let entries = persist.entries();
         Self {
             hard: persist.hard_state(),
@@ -147,14 +147,14 @@ pub(super) fn membership(entry: &Entry) -> Option<Membership> {
 
 impl Image {
     /// `committed` are the terms of the committed log, which a snapshot represents.
-    pub(super) fn write(&mut self, facts: &WriteFacts, committed: &[Term], known: &Histories) {
-        if facts.is_removal {
+    pub(super) fn write(&mut self, summary: &WriteSummary, committed: &[Term], known: &Histories) {
+        if summary.is_removal {
             let hard = HardState { commit: Index::ZERO, ..self.hard };
             *self = Self { hard, incarnation: self.incarnation, ..Self::default() };
             return;
         }
-        self.hard = facts.hard;
-        match &facts.base {
+        self.hard = summary.hard;
+        match &summary.base {
             None => {}
             Some(Base::Created(created)) => {
                 self.is_created = true;
@@ -170,18 +170,20 @@ impl Image {
                 let covered = snapshot.last_included.index;
                 (self.base, self.covered) = (covered, covered);
                 let prefix = known.snapshots.get(&snapshot.id).cloned().unwrap_or_else(|| {
-                    let terms = committed[..place(covered).min(committed.len())].to_vec();
+                    let terms = committed[..to_usize(covered).min(committed.len())].to_vec();
                     Prefix { terms, hashes: Vec::new() }
                 });
                 (self.log, self.hashes) = (prefix.terms, prefix.hashes);
                 self.members = vec![snapshot.membership.clone()];
             }
         }
-        if let Some(before) = facts.first.get().checked_sub(1).filter(|_| !facts.terms.is_empty()) {
-            self.log.truncate(place(Index::new(before)));
-            self.log.extend_from_slice(&facts.terms);
-            self.hashes.truncate(place(Index::new(before)));
-            for (term, (kind, checksum)) in facts.terms.iter().zip(&facts.payloads) {
+        if let Some(before) =
+            summary.first.get().checked_sub(1).filter(|_| !summary.terms.is_empty())
+        {
+            self.log.truncate(to_usize(Index::new(before)));
+            self.log.extend_from_slice(&summary.terms);
+            self.hashes.truncate(to_usize(Index::new(before)));
+            for (term, (kind, checksum)) in summary.terms.iter().zip(&summary.payloads) {
                 self.hashes.push(chained(
                     self.hashes.last().copied().unwrap_or(0),
                     *term,
@@ -190,13 +192,13 @@ impl Image {
                 self.has_commands |= *kind == PayloadKind::Command;
             }
             self.members.retain(|brought| brought.id().index.get() <= before);
-            self.members.extend(facts.memberships.iter().cloned());
+            self.members.extend(summary.memberships.iter().cloned());
         }
     }
 
     pub(super) fn restored(restored: &Restored, committed: &[Term]) -> Self {
         let base = restored.base.index;
-        let mut log = committed[..place(base).min(committed.len())].to_vec();
+        let mut log = committed[..to_usize(base).min(committed.len())].to_vec();
         let ends = restored.terms.iter().skip(1).map(|(first, _)| first.get());
         let ends = ends.chain([restored.last.index.get() + 1]);
         for ((first, term), end) in restored.terms.iter().zip(ends) {
@@ -233,7 +235,7 @@ impl Image {
 
     /// Whether it holds the entry of this term at this index.
     pub(crate) fn holds(&self, index: Index, term: Term) -> bool {
-        self.log.get(place(index) - 1) == Some(&term)
+        self.log.get(to_usize(index) - 1) == Some(&term)
     }
 }
 
@@ -242,8 +244,8 @@ fn initial(created: &Membership) -> Option<Membership> {
     (!created.is_empty()).then(|| Membership::bootstrap(created.members().clone()))
 }
 
-fn place(index: Index) -> usize {
-    usize::try_from(index.get()).expect("the log of a world fits into memory")
+fn to_usize(index: Index) -> usize {
+    usize::try_from(index.get()).expect("a simulated log fits into memory")
 }
 
 /// Term, vote, and the log as runs of terms: `term 4 vote n2 log 1..9@1 10..11@4`.

@@ -10,7 +10,7 @@ use super::{Check, Failure, Image, Oracle};
 
 impl Oracle {
     /// A leader that had time to choose its successor sends `TimeoutNow`.
-    pub(crate) fn checks_successor(&self, message: &Message, state: &RaftState) -> Check {
+    pub(crate) fn check_successor(&self, message: &Message, state: &RaftState) -> Check {
         if self.is_forked {
             return Ok(());
         }
@@ -27,11 +27,11 @@ impl Oracle {
             return Ok(());
         }
         let text = format!("{node} transfers leadership to {to}, whose disk lacks {last}");
-        Err(Failure::of("handover (thesis §3.10)", node, text))
+        Err(Failure::on_node("handover (thesis §3.10)", node, text))
     }
 
     /// A node that becomes a voter by a change of this leader holds a part of the log.
-    pub(super) fn votes_with_a_log(&self, node: NodeId, state: &RaftState) -> Check {
+    pub(super) fn check_promotions(&self, node: NodeId, state: &RaftState) -> Check {
         let (Role::Leader(_), id) = (state.role(), state.membership().id()) else { return Ok(()) };
         let before = state.log().memberships().iter().rev().nth(1);
         let (Some(before), true) = (before, id.term == state.current_term()) else { return Ok(()) };
@@ -39,7 +39,7 @@ impl Oracle {
         for voter in fresh {
             if !self.disks_of(*voter).any(|image| !image.log.is_empty()) {
                 let text = format!("{node} promotes {voter}, whose disk is empty");
-                return Err(Failure::of("promotion (thesis §4.2.1)", node, text));
+                return Err(Failure::on_node("promotion (thesis §4.2.1)", node, text));
             }
         }
         Ok(())

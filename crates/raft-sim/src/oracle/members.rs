@@ -12,12 +12,12 @@ use raft_core::{
     Change, EntryId, Incarnation, Index, Membership, NodeId, RaftState, Role, SnapshotMeta, Term,
 };
 
-use super::{Check, Failure, Image, Oracle, WriteFacts, at};
-use crate::simulation::network::place;
+use super::{Check, Failure, Image, Oracle, WriteSummary, at};
+use crate::simulation::network::machine_of;
 
 /// What a disk held before it was replaced: what it had promised counts while it is recorded.
 #[derive(Clone, Debug)]
-pub(super) struct Ghost {
+pub(super) struct LostDisk {
     pub(super) node: NodeId,
     pub(super) image: Image,
     /// Whether the group may have counted on it when it was lost.
@@ -57,20 +57,20 @@ pub(crate) fn recorded(membership: &Membership, node: NodeId) -> Option<Incarnat
 impl Oracle {
     /// A process begins with the disk of this incarnation.
     pub(crate) fn begins(&mut self, node: NodeId, incarnation: Incarnation) {
-        self.images[place(node)].incarnation = Some(incarnation);
+        self.images[machine_of(node)].incarnation = Some(incarnation);
     }
 
     /// The disk of a node is a blank one from now on. The writes that were under way count as done,
     /// because a copy of the disk may have them.
-    pub(crate) fn wiped(&mut self, node: NodeId, under_way: &[WriteFacts]) {
+    pub(crate) fn wiped(&mut self, node: NodeId, under_way: &[WriteSummary]) {
         self.note_survivors();
         self.deletes(node);
-        let mut image = std::mem::take(&mut self.images[place(node)]);
+        let mut image = std::mem::take(&mut self.images[machine_of(node)]);
         if self.histories.is_needed && !under_way.is_empty() {
-            for facts in under_way {
-                image.write(facts, &self.terms, &self.histories);
+            for summary in under_way {
+                image.write(summary, &self.terms, &self.histories);
             }
-            self.ghosts.push(Ghost { node, image, was_member: true });
+            self.lost_disks.push(LostDisk { node, image, was_member: true });
         }
         self.rounds.forget(node);
     }
@@ -78,17 +78,21 @@ impl Oracle {
     /// A node is about to lose the log of its replica. What it has promised still counts.
     pub(crate) fn deletes(&mut self, node: NodeId) {
         let was_member = self.possible().iter().any(|it| it.members().contains_key(&node));
-        self.ghosts.push(Ghost { node, image: self.images[place(node)].clone(), was_member });
+        self.lost_disks.push(LostDisk {
+            node,
+            image: self.images[machine_of(node)].clone(),
+            was_member,
+        });
     }
 
     /// A leader appended these changes.
     pub(crate) fn adds(&mut self, id: EntryId, changes: &[Change]) {
         for change in changes {
             let Change::AddLearner { node, .. } = change else { continue };
-            let lost = self.ghosts.iter().filter(|ghost| ghost.node == *node);
-            let present = self.images[place(*node)].incarnation;
+            let lost = self.lost_disks.iter().filter(|lost_disk| lost_disk.node == *node);
+            let present = self.images[machine_of(*node)].incarnation;
             let lost = lost
-                .filter_map(|ghost| ghost.image.incarnation)
+                .filter_map(|lost_disk| lost_disk.image.incarnation)
                 .filter(|disk| Some(*disk) != present)
                 .collect();
             self.added.push(Added { id, node: *node, lost });
@@ -97,7 +101,7 @@ impl Oracle {
 
     /// The newest committed membership does not record a disk that was lost before its member was
     /// added: other members would refuse its messages, and it could never vote.
-    pub(super) fn records_no_lost_disk(&self, told_by: NodeId) -> Check {
+    pub(super) fn check_no_lost_disk_is_recorded(&self, told_by: NodeId) -> Check {
         let newest = self.membership();
         let is_committed = |id: EntryId| {
             id.index < newest.id().index && self.terms.get(at(id.index) - 1) == Some(&id.term)
@@ -111,7 +115,7 @@ impl Oracle {
         });
         let Some((node, disk)) = wrong.next() else { return Ok(()) };
         let text = format!("{node} was added after disk {disk} was gone, and {newest} records it");
-        Err(Failure::of("membership", told_by, text))
+        Err(Failure::on_node("membership", told_by, text))
     }
 
     /// The newest committed membership.
@@ -154,8 +158,8 @@ impl Oracle {
 
     /// The disk of a node, and those it had before.
     pub(super) fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Image> {
-        let ghosts = self.ghosts.iter().filter(move |ghost| ghost.node == node);
-        ghosts.map(|ghost| &ghost.image).chain(self.images.get(place(node)))
+        let lost_disks = self.lost_disks.iter().filter(move |lost_disk| lost_disk.node == node);
+        lost_disks.map(|lost_disk| &lost_disk.image).chain(self.images.get(machine_of(node)))
     }
 
     /// Whether the recorded disk of a node voted so. Where none is recorded, any disk it had.
@@ -175,11 +179,11 @@ impl Oracle {
     }
 
     /// A node is in the membership that its log brought last.
-    pub(super) fn is_in_force(&mut self, node: NodeId, state: &RaftState) -> Check {
-        let image = &self.images[place(node)];
+    pub(super) fn check_membership(&mut self, node: NodeId, state: &RaftState) -> Check {
+        let image = &self.images[machine_of(node)];
         let (present, log) = (state.membership(), state.log());
         let id = present.id();
-        let fault = |text: String| Err(Failure::of("membership", node, text));
+        let fault = |text: String| Err(Failure::on_node("membership", node, text));
         let is_here = |brought: &&Membership| {
             let id = brought.id();
             // Of what left the log only the committed was ever in it.
@@ -191,11 +195,11 @@ impl Oracle {
                 return fault(format!("{node} is in {present} of {id}, its log has {held}"));
             }
             let seen = (id, image.members.len());
-            if id == held.id() && self.members_seen[place(node)] != seen {
-                self.members_seen[place(node)] = seen;
+            if id == held.id() && self.members_seen[machine_of(node)] != seen {
+                self.members_seen[machine_of(node)] = seen;
                 if present != held {
                     let text = format!("{node} is in {present:?}, its disk holds {held:?}");
-                    return Err(Failure::of("membership", node, text));
+                    return Err(Failure::on_node("membership", node, text));
                 }
             }
         }
@@ -206,19 +210,19 @@ impl Oracle {
                 return fault(format!("{node} is in {present} of {id}, which brought no such"));
             }
         }
-        self.votes_with_a_log(node, state)?;
-        Self::changes_in_turn(node, state)
+        self.check_promotions(node, state)?;
+        Self::check_change_order(node, state)
     }
 
     /// A leader changes the membership after it committed an entry of its term, one at a time.
-    fn changes_in_turn(node: NodeId, state: &RaftState) -> Check {
+    fn check_change_order(node: NodeId, state: &RaftState) -> Check {
         let (id, commit, term) =
             (state.membership().id(), state.commit_index(), state.current_term());
         let Role::Leader(_) = state.role() else { return Ok(()) };
         if id.term != term || id.index <= commit {
             return Ok(());
         }
-        let fault = |text: String| Err(Failure::of("membership", node, text));
+        let fault = |text: String| Err(Failure::on_node("membership", node, text));
         let before = state.log().memberships().iter().rev().nth(1);
         let voters = |it: &Membership| (it.voters().clone(), it.outgoing().clone());
         let is_first = state.log().term_at(id.index.prev()) != Some(term);
@@ -240,7 +244,7 @@ impl Oracle {
     }
 
     /// A snapshot covers committed entries and contains the membership at that point.
-    pub(super) fn is_sound(&self, node: NodeId, snapshot: &SnapshotMeta) -> Check {
+    pub(super) fn check_snapshot(&self, node: NodeId, snapshot: &SnapshotMeta) -> Check {
         if self.is_forked {
             return Ok(());
         }
@@ -248,7 +252,7 @@ impl Oracle {
         let known = self.terms.get(at(covered.index).wrapping_sub(1));
         if known != Some(&covered.term) {
             let text = format!("{node} has a snapshot up to {covered}, which is not committed");
-            return Err(Failure::of("state machine safety", node, text));
+            return Err(Failure::on_node("state machine safety", node, text));
         }
         let expected = self.membership_at(covered.index);
         if *expected == snapshot.membership {
@@ -258,7 +262,7 @@ impl Oracle {
             "the snapshot of {node} up to {covered} says {:?}, the log {expected:?}",
             snapshot.membership
         );
-        Err(Failure::of("membership", node, text))
+        Err(Failure::on_node("membership", node, text))
     }
 
     /// Whether this refusal is right: some membership of the refusing node records another disk.
@@ -268,7 +272,7 @@ impl Oracle {
         present: &Membership,
         (peer, incarnation): (NodeId, Incarnation),
     ) -> bool {
-        let known = self.images[place(node)].members.iter().chain([present]);
+        let known = self.images[machine_of(node)].members.iter().chain([present]);
         let records = |membership: &Membership| {
             recorded(membership, peer).is_some_and(|recorded| recorded != incarnation)
         };
@@ -282,11 +286,11 @@ impl Oracle {
         node: NodeId,
         is_out: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let mine = self.images[place(node)].incarnation;
+        let mine = self.images[machine_of(node)].incarnation;
         let ids = (1..=self.images.len() as u64).filter_map(NodeId::new);
         let others = ids.filter(|other| *other != node && !is_out(*other));
         let knows = |other: NodeId| {
-            let image = &self.images[place(other)];
+            let image = &self.images[machine_of(other)];
             let newest = image.membership();
             let is_member = newest.is_some_and(|known| known.members().contains_key(&node));
             match newest {

@@ -25,7 +25,7 @@ pub(super) struct Rounds {
     /// When the newest round was sent that a node answered, of any term, and its leader.
     bound: BTreeMap<NodeId, (u64, NodeId)>,
     /// Nodes that campaigned because their leader sent `TimeoutNow`.
-    told: BTreeSet<(Term, NodeId)>,
+    transfer_targets: BTreeSet<(Term, NodeId)>,
 }
 
 const FIRST: Round = Round::new(0);
@@ -59,7 +59,7 @@ impl Rounds {
 
 impl Oracle {
     /// A message leaves, and may be part of a round or break the promise of one.
-    pub(super) fn rounds(&mut self, message: &Message) -> Check {
+    pub(super) fn track_rounds(&mut self, message: &Message) -> Check {
         let (node, to, term, now) = (message.from.node, message.to, message.term, self.now);
         let rounds = &mut self.rounds;
         let leads = self.leaders.get(&term) == Some(&to);
@@ -73,11 +73,11 @@ impl Oracle {
                 rounds.answers(node, to, (term, answer.round));
             }
             Body::RequestVote(ask) if ask.transfer => {
-                rounds.told.insert((term, node));
+                rounds.transfer_targets.insert((term, node));
             }
             Body::RequestVoteResponse(vote) => {
-                if vote.granted && !rounds.told.contains(&(term, to)) {
-                    return self.is_free(node, to, term);
+                if vote.granted && !rounds.transfer_targets.contains(&(term, to)) {
+                    return self.check_no_lease_binds(node, to, term);
                 }
             }
             Body::PreVote(_)
@@ -97,7 +97,7 @@ impl Oracle {
     }
 
     /// A voter is not bound by a lease.
-    fn is_free(&self, node: NodeId, to: NodeId, term: Term) -> Check {
+    fn check_no_lease_binds(&self, node: NodeId, to: NodeId, term: Term) -> Check {
         let (Some(lease), Some((since, leader))) =
             (self.rounds.lease_ns, self.rounds.bound.get(&node))
         else {
@@ -112,12 +112,12 @@ impl Oracle {
              lease lasts {lease} ns",
             self.now - since
         );
-        Err(Failure::of("promise of a lease (thesis §6.4.1)", node, text))
+        Err(Failure::on_node("promise of a lease (thesis §6.4.1)", node, text))
     }
 
     /// A read of the leader's own callers, without a lease: a quorum answered a round of which no
     /// message had left when the read was invoked.
-    pub(crate) fn is_confirmed(
+    pub(crate) fn check_read_is_confirmed(
         &mut self,
         ticket: Ticket,
         node: NodeId,
@@ -142,7 +142,7 @@ impl Oracle {
             "{node} answers read t{ticket} in term {term}, and no quorum answered a round after \
              {round:?}"
         );
-        Err(Failure::of("read index", node, text))
+        Err(Failure::on_node("read index", node, text))
     }
 }
 

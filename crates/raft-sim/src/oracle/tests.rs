@@ -27,10 +27,10 @@ fn entry(index: u64, term: u64, command: &'static str) -> Entry {
 }
 
 /// A write of term, vote and entries.
-fn facts(term: u64, vote: Option<u64>, entries: Vec<Entry>) -> WriteFacts {
+fn write_of(term: u64, vote: Option<u64>, entries: Vec<Entry>) -> WriteSummary {
     let voted_for = vote.and_then(NodeId::new);
     let hard = HardState { term: Term::new(term), voted_for, commit: Index::ZERO };
-    WriteFacts::of(&Persist::unnumbered(hard, None, entries))
+    WriteSummary::new(&Persist::unnumbered(hard, None, entries))
 }
 
 fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
@@ -46,7 +46,7 @@ fn restored(entries: &[Entry]) -> Restored {
     Restored { hard_state, last, terms: terms.into_iter().collect(), ..Restored::default() }
 }
 
-fn complains(check: Check, oracle: &str) {
+fn assert_fails(check: Check, oracle: &str) {
     let failure = check.expect_err("the oracle must complain");
     assert_eq!(failure.oracle, oracle, "{failure}");
 }
@@ -55,9 +55,9 @@ fn complains(check: Check, oracle: &str) {
 #[test]
 fn a_second_vote_and_a_falling_term_are_noticed() {
     let mut oracle = oracle(3);
-    oracle.wrote(node(1), &facts(4, Some(2), vec![])).expect("a first vote");
-    complains(oracle.wrote(node(1), &facts(4, Some(3), vec![])), "election safety");
-    complains(oracle.wrote(node(1), &facts(3, None, vec![])), "promises");
+    oracle.check_write(node(1), &write_of(4, Some(2), vec![])).expect("a first vote");
+    assert_fails(oracle.check_write(node(1), &write_of(4, Some(3), vec![])), "election safety");
+    assert_fails(oracle.check_write(node(1), &write_of(3, None, vec![])), "promises");
 }
 
 /// A disk that lost an acknowledged entry, or kept half of a write.
@@ -65,25 +65,27 @@ fn a_second_vote_and_a_falling_term_are_noticed() {
 fn a_disk_that_lost_what_it_acknowledged_is_noticed() {
     let log = vec![entry(1, 1, "a"), entry(2, 1, "b")];
     let mut oracle = oracle(1);
-    oracle.wrote(node(1), &facts(1, None, log.clone())).expect("a write");
-    complains(oracle.recovered(node(1), &restored(&log[..1]), &[]), "durability");
-    let under_way = [facts(1, None, vec![entry(3, 1, "c"), entry(4, 1, "d")])];
+    oracle.check_write(node(1), &write_of(1, None, log.clone())).expect("a write");
+    assert_fails(oracle.check_recovered(node(1), &restored(&log[..1]), &[]), "durability");
+    let under_way = [write_of(1, None, vec![entry(3, 1, "c"), entry(4, 1, "d")])];
     let half = [log[0].clone(), log[1].clone(), entry(3, 1, "c")];
-    complains(oracle.recovered(node(1), &restored(&half), &under_way), "durability");
+    assert_fails(oracle.check_recovered(node(1), &restored(&half), &under_way), "durability");
     let whole = [half[0].clone(), half[1].clone(), half[2].clone(), entry(4, 1, "d")];
-    oracle.recovered(node(1), &restored(&whole), &under_way).expect("a write may survive whole");
+    oracle
+        .check_recovered(node(1), &restored(&whole), &under_way)
+        .expect("a write may survive whole");
 }
 
 /// A vote, a request for votes or an acknowledgement that leaves before the disk holds it.
 #[test]
 fn promises_that_leave_early_are_noticed() {
     let mut oracle = oracle(3);
-    oracle.wrote(node(2), &facts(4, None, vec![entry(1, 4, "a")])).expect("a write");
+    oracle.check_write(node(2), &write_of(4, None, vec![entry(1, 4, "a")])).expect("a write");
     let vote = |granted| Body::RequestVoteResponse(RequestVoteResponse { granted });
-    complains(oracle.leaves(&message(2, 1, 5, vote(false)), None), "promises");
-    complains(oracle.leaves(&message(2, 1, 4, vote(true)), None), "promises");
+    assert_fails(oracle.check_sent(&message(2, 1, 5, vote(false)), None), "promises");
+    assert_fails(oracle.check_sent(&message(2, 1, 4, vote(true)), None), "promises");
     let ask = Body::RequestVote(RequestVote { last: EntryId::ZERO, transfer: false });
-    complains(oracle.leaves(&message(2, 1, 4, ask), None), "promises");
+    assert_fails(oracle.check_sent(&message(2, 1, 4, ask), None), "promises");
     let matched = |index| {
         let (match_index, accepted) = (Index::new(index), Index::new(index));
         let result = AppendResult::Matched { match_index, accepted };
@@ -93,15 +95,15 @@ fn promises_that_leave_early_are_noticed() {
             has_room: true,
         })
     };
-    complains(oracle.leaves(&message(2, 1, 4, matched(2)), None), "promises");
-    oracle.leaves(&message(2, 1, 4, matched(1)), None).expect("that is durable");
+    assert_fails(oracle.check_sent(&message(2, 1, 4, matched(2)), None), "promises");
+    oracle.check_sent(&message(2, 1, 4, matched(1)), None).expect("that is durable");
 }
 
 /// A node that appends in a term it was not seen to lead.
 #[test]
-fn a_leader_nobody_elected_is_noticed() {
+fn a_leader_without_an_election_is_noticed() {
     let mut oracle = oracle(3);
-    oracle.wrote(node(1), &facts(4, Some(1), vec![])).expect("a write");
+    oracle.check_write(node(1), &write_of(4, Some(1), vec![])).expect("a write");
     let slice = LogSlice::empty(EntryId::ZERO);
     let body = AppendEntries {
         slice,
@@ -109,7 +111,10 @@ fn a_leader_nobody_elected_is_noticed() {
         round: Round::ZERO,
         broadcast_time: Duration::ZERO,
     };
-    complains(oracle.leaves(&message(1, 2, 4, Body::AppendEntries(body)), None), "election safety");
+    assert_fails(
+        oracle.check_sent(&message(1, 2, 4, Body::AppendEntries(body)), None),
+        "election safety",
+    );
 }
 
 /// One id for two payloads, or after two different entries; bytes a disk made up.
@@ -118,18 +123,18 @@ fn an_entry_with_two_meanings_is_noticed() {
     let mut oracle = oracle(2);
     let (one, other) = (entry(2, 1, "a"), entry(2, 1, "b"));
     let prev = EntryId::new(Term::new(1), Index::new(1));
-    oracle.entry(node(1), prev, &one).expect("a first meaning");
-    complains(oracle.entry(node(2), prev, &other), "log matching");
-    complains(oracle.entry(node(2), EntryId::ZERO, &one), "log matching");
-    complains(oracle.loaded(node(1), &[other]), "disk");
+    oracle.check_entry(node(1), prev, &one).expect("a first meaning");
+    assert_fails(oracle.check_entry(node(2), prev, &other), "log matching");
+    assert_fails(oracle.check_entry(node(2), EntryId::ZERO, &one), "log matching");
+    assert_fails(oracle.check_loaded(node(1), &[other]), "disk");
 }
 
 /// Two states at one index.
 #[test]
 fn different_states_at_one_index_are_noticed() {
     let mut oracle = oracle(2);
-    oracle.digest(node(1), Index::new(7), 1).expect("a first state");
-    complains(oracle.digest(node(2), Index::new(7), 2), "equal states");
+    oracle.check_digest(node(1), Index::new(7), 1).expect("a first state");
+    assert_fails(oracle.check_digest(node(2), Index::new(7), 2), "equal states");
 }
 
 /// What the disk of a node really does.
@@ -155,30 +160,30 @@ fn commit_alone(writes: Writes) -> Check {
     raft.handle_timeout(now);
     while let Some(persist) = raft.take_persist() {
         for entry in persist.entries() {
-            oracle.entry(node(1), EntryId::ZERO, entry)?;
+            oracle.check_entry(node(1), EntryId::ZERO, entry)?;
         }
         match writes {
             Writes::Nothing => {}
-            Writes::Votes => oracle.wrote(node(1), &facts(1, Some(1), vec![]))?,
-            Writes::All => oracle.wrote(node(1), &WriteFacts::of(&persist))?,
+            Writes::Votes => oracle.check_write(node(1), &write_of(1, Some(1), vec![]))?,
+            Writes::All => oracle.check_write(node(1), &WriteSummary::new(&persist))?,
         }
         let written = write(&mut storage, vec![(raft_core::GroupId::ZERO, persist)]);
         for written in written.expect("memory does not fail") {
             raft.handle_persisted(now, written.persisted);
-            oracle.look(node(1), raft.state())?;
+            oracle.check_node(node(1), raft.state())?;
         }
     }
     assert_eq!(oracle.committed(), 1, "the no-op of the leader");
-    oracle.applies(node(1), &entry(1, 1, "another command"))
+    oracle.check_applied(node(1), &entry(1, 1, "another command"))
 }
 
 /// A leader without votes, a commit without durable copies, and an applied entry that is not the
 /// committed one.
 #[test]
 fn leaders_commits_and_applies_without_ground_are_noticed() {
-    complains(commit_alone(Writes::Nothing), "election safety");
-    complains(commit_alone(Writes::Votes), "durable quorum");
-    complains(commit_alone(Writes::All), "state machine safety");
+    assert_fails(commit_alone(Writes::Nothing), "election safety");
+    assert_fails(commit_alone(Writes::Votes), "durable quorum");
+    assert_fails(commit_alone(Writes::All), "state machine safety");
 }
 
 /// *Not applied*, reported of a proposal that became an entry; a read index from before the read.
@@ -187,19 +192,19 @@ fn wrong_claims_are_noticed() {
     let mut oracle = oracle(1);
     let ticket = Ticket::new(9);
     oracle.appended(EntryId::new(Term::new(1), Index::new(3)), ticket);
-    complains(oracle.denied(node(1), ticket), "outcomes");
+    assert_fails(oracle.check_denied(node(1), ticket), "outcomes");
     let (forwarded, id) = (Ticket::new(10), EntryId::new(Term::new(1), Index::new(4)));
-    oracle.denied(node(1), forwarded).expect("it is not in a log yet");
-    complains(oracle.executes(node(1), forwarded, id), "outcomes");
-    complains(oracle.executes(node(1), forwarded, id), "exactly once");
+    oracle.check_denied(node(1), forwarded).expect("it is not in a log yet");
+    assert_fails(oracle.check_executed(node(1), forwarded, id), "outcomes");
+    assert_fails(oracle.check_executed(node(1), forwarded, id), "exactly once");
     let (read, term) = ((node(1), Ticket::new(11)), Term::new(3));
-    let asked = Asked { floor: 5, newest: term, led: None };
+    let asked = ReadStart { commit_min: 5, newest: term, led: None };
     oracle.asked.insert(read.1, asked);
-    complains(oracle.may_read(read, Index::new(4), term), "read index");
+    assert_fails(oracle.check_read(read, Index::new(4), term), "read index");
     oracle.asked.insert(read.1, asked);
-    complains(oracle.may_read(read, Index::new(5), Term::new(2)), "read index");
+    assert_fails(oracle.check_read(read, Index::new(5), Term::new(2)), "read index");
     oracle.asked.insert(read.1, asked);
-    oracle.may_read(read, Index::new(5), term).expect("it sees everything");
+    oracle.check_read(read, Index::new(5), term).expect("it sees everything");
 }
 
 /// A change that began after the voters confirmed their leader needs no further confirmation; a

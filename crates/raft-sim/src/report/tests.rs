@@ -1,12 +1,12 @@
 //! The text report lists the events in the notation of scripts.
 
 use super::*;
-use crate::html::sample::{self, Tale, node};
+use crate::html::sample::{self, TraceBuilder, node};
 
 /// The text begins with the signature, has the command for a replay, and ends with the remaining
 /// state.
 #[test]
-fn a_report_tells_its_story() {
+fn a_report_has_all_its_parts_in_order() {
     let text = sample::short().story(1_000);
     let mut rest = text.as_str();
     for part in [
@@ -57,10 +57,10 @@ fn a_terminal_gets_the_last_events() {
 
 /// A message whose sending is unknown is shown by its number; an empty report has no empty parts.
 #[test]
-fn an_odd_report_is_told_too() {
-    let mut tale = Tale::new(1);
-    tale.push(What::Arrived { packet: 9, to: node(1) });
-    let mut report = tale.report("odd");
+fn an_odd_report_is_printed_too() {
+    let mut builder = TraceBuilder::new(1);
+    builder.push(What::Arrived { packet: 9, to: node(1) });
+    let mut report = builder.report("odd");
     (report.disks, report.history, report.known_bugs) = (Vec::new(), Vec::new(), Vec::new());
     report.mutant = None;
     let text = report.to_string();
@@ -80,12 +80,12 @@ fn time_is_for_people() {
 /// A heartbeat that brings a commit is not idle; one that brings nothing, or never arrives, is.
 #[test]
 fn a_heartbeat_that_changes_something_is_kept() {
-    let mut tale = Tale::new(2);
-    let beats = [(); 3].map(|()| tale.after(1).send(1, 2, "AppendEntries prev=1@1 [] commit=1"));
-    tale.after(1).arrive(beats[0]);
-    tale.commit(2, 1, 1);
-    tale.after(1).arrive(beats[1]);
-    tale.after(1).vanish(beats[2], "lost");
-    let idle = idle_heartbeats(&tale.trace);
+    let mut builder = TraceBuilder::new(2);
+    let beats = [(); 3].map(|()| builder.after(1).send(1, 2, "AppendEntries prev=1@1 [] commit=1"));
+    builder.after(1).arrive(beats[0]);
+    builder.commit(2, 1, 1);
+    builder.after(1).arrive(beats[1]);
+    builder.after(1).vanish(beats[2], "lost");
+    let idle = idle_heartbeats(&builder.trace);
     assert_eq!(idle.into_iter().collect::<Vec<_>>(), [beats[1], beats[2]]);
 }

@@ -10,7 +10,7 @@ use super::notation;
 
 /// A request to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct ChangeArgs {
     parts: Vec<Part>,
     expected: Option<EntryId>,
     is_at_risk: bool,
@@ -23,23 +23,23 @@ enum Part {
     Readmit(NodeId),
 }
 
-impl Asked {
+impl ChangeArgs {
     pub(super) fn parse(args: &mut Args<'_>) -> Result<Self, String> {
-        let mut asked = Self { parts: Vec::new(), expected: None, is_at_risk: false };
+        let mut change = Self { parts: Vec::new(), expected: None, is_at_risk: false };
         while args.peek().is_some() {
             let word = args.word()?;
             if let Some(id) = word.strip_prefix("expected=") {
-                asked.expected = Some(notation::id(id)?);
+                change.expected = Some(notation::id(id)?);
             } else if word == "risk" {
-                asked.is_at_risk = true;
+                change.is_at_risk = true;
             } else {
-                asked.parts.push(part(word, args)?);
+                change.parts.push(parse_part(word, args)?);
             }
         }
-        if asked.parts.is_empty() {
+        if change.parts.is_empty() {
             return Err("a change is expected, such as add n4".into());
         }
-        Ok(asked)
+        Ok(change)
     }
 
     /// The request, given the disks that the nodes have now.
@@ -54,7 +54,7 @@ impl Asked {
     }
 }
 
-fn part(word: &str, args: &mut Args<'_>) -> Result<Part, String> {
+fn parse_part(word: &str, args: &mut Args<'_>) -> Result<Part, String> {
     let add = |node, promotion| Change::AddLearner { node, address: Bytes::new(), promotion };
     let change = match word {
         "add" => add(args.node()?, Promotion::Automatic),

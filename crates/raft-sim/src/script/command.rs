@@ -59,7 +59,7 @@ use std::time::Duration;
 
 use raft_core::{EntryId, NodeId, ReadMode, Term};
 
-use super::change::Asked;
+use super::change::ChangeArgs;
 use super::notation;
 
 /// From one node to another.
@@ -78,7 +78,7 @@ pub(super) enum Which {
 
 /// What a script can hold back at a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
+pub(crate) enum JobKind {
     /// Writes to disks.
     Disk,
     /// The state machine.
@@ -91,11 +91,11 @@ pub(crate) enum Lane {
 
 /// What a script does with the lanes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum JobCommand {
     /// Nothing happens there any more without a command.
-    Hold(Lane),
+    Hold(JobKind),
     /// What waits there happens.
-    Release(Lane),
+    Release(JobKind),
     /// The oldest job of the state machine is done.
     Applied,
     /// The snapshot being written is published, or cannot be.
@@ -113,7 +113,7 @@ pub(super) enum Command {
     Elect(NodeId),
     Propose { node: NodeId, texts: Vec<String> },
     Read { node: NodeId, consistency: ReadMode },
-    Change { node: NodeId, asked: Asked },
+    Change { node: NodeId, change: ChangeArgs },
     Transfer { node: NodeId, to: Option<NodeId> },
     Snapshot(NodeId),
     Deliver { link: Option<Link>, which: Which },
@@ -125,7 +125,7 @@ pub(super) enum Command {
     Cut(Link),
     Heal,
     Persist(Option<NodeId>),
-    Lane { node: NodeId, order: Order },
+    Jobs { node: NodeId, job_command: JobCommand },
     Wipe { node: NodeId, joins: bool },
     Delete(NodeId),
     Copy(NodeId),
@@ -172,7 +172,7 @@ impl Command {
             "elect" => Self::Elect(args.node()?),
             "propose" => Self::Propose { node: args.node()?, texts: args.texts()? },
             "read" => Self::Read { node: args.node()?, consistency: args.consistency()? },
-            "change" => Self::Change { node: args.node()?, asked: Asked::parse(args)? },
+            "change" => Self::Change { node: args.node()?, change: ChangeArgs::parse(args)? },
             "transfer" => {
                 let node = args.node()?;
                 let to = args.peek().map(|_| args.node()).transpose()?;
@@ -223,30 +223,30 @@ impl Command {
             "members" => Self::Members(args.node()?),
             "wire" => Self::Wire,
             _ => {
-                let order = parse_order(name).ok_or_else(|| {
+                let job_command = parse_job_command(name).ok_or_else(|| {
                     "there is no such command; they are listed in script/command.rs".to_owned()
                 })?;
-                Self::Lane { node: args.node()?, order }
+                Self::Jobs { node: args.node()?, job_command }
             }
         })
     }
 }
 
-fn parse_order(name: &str) -> Option<Order> {
+fn parse_job_command(name: &str) -> Option<JobCommand> {
     Some(match name {
-        "hold-disk" => Order::Hold(Lane::Disk),
-        "release-disk" => Order::Release(Lane::Disk),
-        "hold-apply" => Order::Hold(Lane::Apply),
-        "release-apply" => Order::Release(Lane::Apply),
-        "hold-capture" => Order::Hold(Lane::Capture),
-        "release-capture" => Order::Release(Lane::Capture),
-        "hold-fetch" => Order::Hold(Lane::Fetch),
-        "release-fetch" => Order::Release(Lane::Fetch),
-        "applied" => Order::Applied,
-        "captured" => Order::Captured { works: true },
-        "capture-fails" => Order::Captured { works: false },
-        "fetched" => Order::Fetched { works: true },
-        "fetch-fails" => Order::Fetched { works: false },
+        "hold-disk" => JobCommand::Hold(JobKind::Disk),
+        "release-disk" => JobCommand::Release(JobKind::Disk),
+        "hold-apply" => JobCommand::Hold(JobKind::Apply),
+        "release-apply" => JobCommand::Release(JobKind::Apply),
+        "hold-capture" => JobCommand::Hold(JobKind::Capture),
+        "release-capture" => JobCommand::Release(JobKind::Capture),
+        "hold-fetch" => JobCommand::Hold(JobKind::Fetch),
+        "release-fetch" => JobCommand::Release(JobKind::Fetch),
+        "applied" => JobCommand::Applied,
+        "captured" => JobCommand::Captured { works: true },
+        "capture-fails" => JobCommand::Captured { works: false },
+        "fetched" => JobCommand::Fetched { works: true },
+        "fetch-fails" => JobCommand::Fetched { works: false },
         _ => return None,
     })
 }

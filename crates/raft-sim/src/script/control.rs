@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::{Epoch, Incarnation, Message, Persist};
 
-use super::command::{Lane, Link};
-use crate::simulation::World;
+use super::command::{JobKind, Link};
+use crate::simulation::Simulation;
 use crate::simulation::event::Event;
 use crate::simulation::machine::{DiskJob, SnapshotJob};
 use crate::simulation::network::Packet;
@@ -21,16 +21,16 @@ pub(crate) struct Control {
     /// Links that `settle` passes over.
     pub(super) links: BTreeSet<Link>,
     /// Lanes that are held, by seat.
-    pub(super) lanes: BTreeSet<(usize, Lane)>,
+    pub(super) held_jobs: BTreeSet<(usize, JobKind)>,
     /// The epoch of the last request, by link and name.
-    pub(super) conversations: BTreeMap<(Link, &'static str), Epoch>,
+    pub(super) epochs: BTreeMap<(Link, &'static str), Epoch>,
     /// The incarnation of each disk, by seat.
     pub(crate) disks: Vec<Incarnation>,
     /// Node, term and role as last reported, by seat.
     pub(super) names: Vec<String>,
     pub(crate) records_disks: bool,
     pub(super) tickets: u64,
-    pub(super) story: Vec<String>,
+    pub(super) transcript: Vec<String>,
 }
 
 impl Control {
@@ -39,37 +39,37 @@ impl Control {
         let name = message.body.name();
         if !name.ends_with("Response") {
             let link = (message.from.node, message.to);
-            self.conversations.insert((link, conversation(name)), message.epoch);
+            self.epochs.insert((link, session(name)), message.epoch);
         }
     }
 
     /// The epoch for a message of this name.
     pub(super) fn epoch(&self, (from, to): Link, name: &'static str) -> Epoch {
         let link = if name.ends_with("Response") { (to, from) } else { (from, to) };
-        let known = self.conversations.get(&(link, conversation(name)));
+        let known = self.epochs.get(&(link, session(name)));
         known.copied().unwrap_or(Epoch::new(1))
     }
 }
 
 /// What a message belongs to: entries and offers of snapshots are one session of replication.
-fn conversation(name: &'static str) -> &'static str {
+fn session(name: &'static str) -> &'static str {
     let name = name.strip_suffix("Response").unwrap_or(name);
     if name == "InstallSnapshot" { "AppendEntries" } else { name }
 }
 
 /// The lane by which a script holds a job back.
-fn lane(job: &DiskJob) -> Option<Lane> {
+fn kind_of(job: &DiskJob) -> Option<JobKind> {
     let DiskJob::Snapshot(job) = job else {
-        return matches!(job, DiskJob::Write(_)).then_some(Lane::Disk);
+        return matches!(job, DiskJob::Write(_)).then_some(JobKind::Disk);
     };
     match job {
-        SnapshotJob::Build(..) => Some(Lane::Capture),
-        SnapshotJob::Receive(_) => Some(Lane::Fetch),
+        SnapshotJob::Build(..) => Some(JobKind::Capture),
+        SnapshotJob::Receive(_) => Some(JobKind::Fetch),
         SnapshotJob::Accept(_) | SnapshotJob::Finish | SnapshotJob::Serve(_) => None,
     }
 }
 
-impl World {
+impl Simulation {
     /// Takes an event that a script decides about; gives back what just happens.
     pub(crate) fn hold_back(&mut self, event: Event) -> Option<Event> {
         let Some(script) = &mut self.script else { return Some(event) };
@@ -80,63 +80,63 @@ impl World {
             }
             Event::DiskDone { .. }
             | Event::Ready { .. }
-            | Event::ChunkAsked(_)
-            | Event::ChunkHere { .. } => Some(event),
+            | Event::ChunkRequested(_)
+            | Event::ChunkReceived { .. } => Some(event),
             // Commands let time pass, the state machine work, and processes start.
             Event::Timer { .. }
-            | Event::Pump { .. }
+            | Event::Drive { .. }
             | Event::Applied { .. }
             | Event::Stopped { .. }
             | Event::Start { .. }
             | Event::Resume { .. }
             | Event::Unreachable { .. }
             | Event::Client { .. }
-            | Event::Ask { .. }
+            | Event::Request { .. }
             | Event::GiveUp { .. }
             | Event::SendKept { .. }
-            | Event::ChunkLate { .. }
-            | Event::Strike
+            | Event::ChunkTimeout { .. }
+            | Event::DrawFault
             | Event::Habit
             | Event::Operate
             | Event::Exchange(_)
-            | Event::Mend(_)
-            | Event::Checkup => None,
+            | Event::Repair(_)
+            | Event::CheckLiveness => None,
         }
     }
 
     /// Whether a script holds back what this node does there.
-    pub(crate) fn is_held(&self, seat: usize, lane: Lane) -> bool {
-        self.script.as_ref().is_some_and(|script| script.lanes.contains(&(seat, lane)))
+    pub(crate) fn is_held(&self, machine: usize, job_kind: JobKind) -> bool {
+        self.script.as_ref().is_some_and(|script| script.held_jobs.contains(&(machine, job_kind)))
     }
 
     /// The next job of a disk: the oldest, or the oldest for which a script needs no command.
-    pub(crate) fn next_disk_job(&mut self, seat: usize) -> Option<DiskJob> {
-        let waits = |job: &DiskJob| match lane(job) {
-            Some(Lane::Disk | Lane::Fetch) => self.script.is_some(),
-            Some(lane) => self.is_held(seat, lane),
+    pub(crate) fn next_disk_job(&mut self, machine: usize) -> Option<DiskJob> {
+        let waits = |job: &DiskJob| match kind_of(job) {
+            Some(JobKind::Disk | JobKind::Fetch) => self.script.is_some(),
+            Some(job_kind) => self.is_held(machine, job_kind),
             None => false,
         };
-        let queue = &self.seats[seat].process()?.disk_queue;
+        let queue = &self.machines[machine].process()?.disk_queue;
         let at = queue.iter().position(|job| !waits(job))?;
-        self.seats[seat].process_mut()?.disk_queue.remove(at)
+        self.machines[machine].process_mut()?.disk_queue.remove(at)
     }
 
     /// The oldest job of a disk that waits in this lane.
-    pub(super) fn take_job(&mut self, seat: usize, wanted: Lane) -> Option<DiskJob> {
-        let queue = &mut self.seats[seat].process_mut()?.disk_queue;
-        let at = queue.iter().position(|job| lane(job) == Some(wanted))?;
+    pub(super) fn take_job(&mut self, machine: usize, wanted: JobKind) -> Option<DiskJob> {
+        let queue = &mut self.machines[machine].process_mut()?.disk_queue;
+        let at = queue.iter().position(|job| kind_of(job) == Some(wanted))?;
         queue.remove(at)
     }
 
     /// Whether a job waits in this lane.
-    pub(super) fn has_job(&self, seat: usize, wanted: Lane) -> bool {
-        let process = self.seats[seat].process();
-        process.is_some_and(|p| p.disk_queue.iter().any(|job| lane(job) == Some(wanted)))
+    pub(super) fn has_job(&self, machine: usize, wanted: JobKind) -> bool {
+        let process = self.machines[machine].process();
+        process.is_some_and(|p| p.disk_queue.iter().any(|job| kind_of(job) == Some(wanted)))
     }
 
     /// The writes of a node that are not finished.
-    pub(super) fn writes(&self, seat: usize) -> impl DoubleEndedIterator<Item = &Persist> {
-        let jobs = self.seats[seat].process().into_iter().flat_map(|p| &p.disk_queue);
+    pub(super) fn writes(&self, machine: usize) -> impl DoubleEndedIterator<Item = &Persist> {
+        let jobs = self.machines[machine].process().into_iter().flat_map(|p| &p.disk_queue);
         jobs.filter_map(|job| match job {
             DiskJob::Write(persist) => Some(persist),
             DiskJob::Load(_) | DiskJob::Snapshot(_) => None,

@@ -69,12 +69,12 @@ pub(crate) fn message_with(texts: &Texts, message: &Message) -> String {
         }
         _ => {}
     }
-    let (name, says) = (body.name(), says(texts, body));
-    let gap = if says.is_empty() { "" } else { " " };
-    format!("{}@{term} → {to} {name}{gap}{says}", from.node)
+    let (name, fields) = (body.name(), fields(texts, body));
+    let gap = if fields.is_empty() { "" } else { " " };
+    format!("{}@{term} → {to} {name}{gap}{fields}", from.node)
 }
 
-fn says(texts: &Texts, body: &Body) -> String {
+fn fields(texts: &Texts, body: &Body) -> String {
     match body {
         Body::PreVote(ask) => format!("last={}", ask.last),
         Body::RequestVote(ask) if ask.transfer => format!("last={} transfer", ask.last),

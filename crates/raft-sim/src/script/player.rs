@@ -12,24 +12,24 @@ use raft_core::{
     Message, NodeId, Payload, Peer, Persist, Proposed, RaftNode, ReadMode, Term, Ticket, Time,
 };
 
-use super::change::Asked;
-use super::command::{Command, Lane, Link, Order, Which};
+use super::change::ChangeArgs;
+use super::command::{Command, JobCommand, JobKind, Link, Which};
 use super::settings::Settings;
 use super::{Control, notation, transcript};
-use crate::checked_state_machine::Examination;
+use crate::checked_state_machine::StateMachineChecks;
 use crate::choice::Choices;
 use crate::disk::Crash;
 use crate::faults::parameters::Fixed;
-use crate::oracle::{Check, Failure, WriteFacts};
+use crate::oracle::{Check, Failure, WriteSummary};
 use crate::simulation::machine::{DiskJob, SnapshotJob, SnapshotWork};
 use crate::simulation::network::{self, Packet};
-use crate::simulation::{Ingredients, World};
+use crate::simulation::{Setup, Simulation};
 use crate::workload::Registers;
 
 /// What a script plays on. Empty until `cluster`.
 #[derive(Default)]
-pub(super) struct Stage {
-    world: Option<World>,
+pub(super) struct Player {
+    simulation: Option<Simulation>,
 }
 
 /// Maximum number of steps of one command.
@@ -44,92 +44,93 @@ impl From<Failure> for String {
     }
 }
 
-impl Stage {
+impl Player {
     /// Carries out a command and returns the lines it made happen.
     pub(super) fn carry_out(&mut self, command: &Command) -> Outcome<Vec<String>> {
         if let Command::Cluster { settings } = command {
-            self.world = Some(World::scripted(Settings::parse(settings)?)?);
+            self.simulation = Some(Simulation::scripted(Settings::parse(settings)?)?);
         } else {
-            let world = self.world.as_mut().ok_or("`cluster nodes=…` comes first")?;
-            world.obey(command)?;
+            let simulation = self.simulation.as_mut().ok_or("`cluster nodes=…` comes first")?;
+            simulation.execute(command)?;
         }
-        let script = self.world.as_mut().and_then(|world| world.script.as_mut());
-        Ok(script.map(|script| std::mem::take(&mut script.story)).unwrap_or_default())
+        let script = self.simulation.as_mut().and_then(|simulation| simulation.script.as_mut());
+        Ok(script.map(|script| std::mem::take(&mut script.transcript)).unwrap_or_default())
     }
 }
 
-impl World {
+impl Simulation {
     /// A world with this many nodes, whose disks hold the first membership before the script
     /// begins.
     fn scripted(settings: Settings) -> Outcome<Self> {
-        let ingredients = Ingredients {
-            machines: Arc::new(Arc::new(Examination::new(InMemoryStateMachine::new))),
+        let setup = Setup {
+            state_machines: Arc::new(Arc::new(StateMachineChecks::new(InMemoryStateMachine::new))),
             workload: Arc::new(Registers::default()),
-            judge: None,
+            history_checker: None,
             fixed: Fixed::default(),
             events: 0,
             groups: Some(1),
         };
-        let mut world = Self::still(Choices::replay(&[]), ingredients, settings.swarm, None);
-        let nodes: Vec<NodeId> = world.seats.iter().map(|seat| seat.id).collect();
-        world.script = Some(Control {
+        let mut simulation =
+            Self::powered_off(Choices::replay(&[]), setup, settings.parameters, None);
+        let nodes: Vec<NodeId> = simulation.machines.iter().map(|machine| machine.id).collect();
+        simulation.script = Some(Control {
             disks: nodes.iter().map(|node| Incarnation::new(node.get().into())).collect(),
             names: vec![String::new(); nodes.len()],
             records_disks: settings.records_disks,
             ..Control::default()
         });
         for node in nodes {
-            world.switch_on(node)?;
-            world.persist(node)?;
+            simulation.switch_on(node)?;
+            simulation.persist(node)?;
         }
-        world.script().story.clear();
-        Ok(world)
+        simulation.script().transcript.clear();
+        Ok(simulation)
     }
 
     fn script(&mut self) -> &mut Control {
         self.script.as_mut().expect("commands come from a script")
     }
 
-    fn obey(&mut self, command: &Command) -> Outcome {
+    fn execute(&mut self, command: &Command) -> Outcome {
         match command {
             Command::Cluster { .. } => Err("a script has one cluster".into()),
             Command::Given { node, term, vote, log } => {
                 let hard = HardState { term: *term, voted_for: *vote, commit: Index::ZERO };
                 self.give(*node, hard, log)
             }
-            Command::Campaign(node) => self.at(*node, Self::campaign),
+            Command::Campaign(node) => self.act_on(*node, Self::campaign),
             Command::Elect(node) => {
-                self.at(*node, Self::campaign)?;
+                self.act_on(*node, Self::campaign)?;
                 self.settle()?;
-                self.script().story.clear();
-                self.tell_status(*node)
+                self.script().transcript.clear();
+                self.print_status(*node)
             }
             Command::Propose { node, texts } => self.ask_to_propose(*node, texts),
             Command::Read { node, consistency } => self.ask_to_read(*node, *consistency),
-            Command::Change { node, asked } => self.ask_to_change(*node, asked),
+            Command::Change { node, change } => self.ask_to_change(*node, change),
             Command::Transfer { node, to } => self.ask_to_transfer(*node, *to),
             Command::Snapshot(node) => self.ask_for_snapshot(*node),
             Command::Deliver { link, which } => self.arrive_next(*link, *which),
-            Command::Drop { link, which } => self.take_away(*link, *which),
+            Command::Drop { link, which } => self.drop_messages(*link, *which),
             Command::Duplicate(link) => self.double(*link),
-            Command::Hold(link) => said(self.script().links.insert(*link), "the link is held"),
+            Command::Hold(link) => ensure(self.script().links.insert(*link), "the link is held"),
             Command::Release(link) => {
-                said(self.script().links.remove(link), "the link is not held")
+                ensure(self.script().links.remove(link), "the link is not held")
             }
-            Command::Partition(sides) => self.part(sides),
-            Command::Cut(link) => said(self.cut_link(*link)?, "the link is cut"),
+            Command::Partition(sides) => self.partition(sides),
+            Command::Cut(link) => ensure(self.cut_link(*link)?, "the link is cut"),
             Command::Heal => {
                 self.network.heal(self.now);
                 Ok(())
             }
             Command::Persist(Some(node)) => {
-                said(self.persist(*node)?, "this node has no write to finish")
+                ensure(self.persist(*node)?, "this node has no write to finish")
             }
             Command::Persist(None) => self.persist_all(),
-            Command::Lane { node, order } => self.order(*node, *order),
+            Command::Jobs { node, job_command } => self.control_jobs(*node, *job_command),
             Command::Wipe { node, joins } => self.exchange_disk(*node, *joins),
             Command::Delete(node) => self.delete(*node),
-            Command::Copy(node) => self.seat(*node).map(|seat| self.copy_disk(seat)),
+            Command::Copy(node) => self.find_machine(*node).map(|machine| self.copy_disk(machine)),
             Command::SetBack(node) => self.go_back(*node),
             Command::Crash(node) => self.end(*node),
             Command::Restart(node) => self.restart(*node),
@@ -137,25 +138,25 @@ impl World {
             Command::Elapse(span) => self.pass(*span, |_| Ok(())),
             Command::Run(span) => self.pass(*span, Self::settle),
             Command::Settle => self.settle(),
-            Command::Unreachable { node, peer } => {
-                self.at(*node, |world, seat| world.unreachable(seat, world.seats[seat].life, *peer))
-            }
+            Command::Unreachable { node, peer } => self.act_on(*node, |simulation, machine| {
+                simulation.unreachable(machine, simulation.machines[machine].life, *peer)
+            }),
             Command::Inject { from, term, to, words } => {
-                self.make_arrive((*from, *to), *term, words)
+                self.inject_message((*from, *to), *term, words)
             }
-            Command::Status(Some(node)) => self.tell_status(*node),
-            Command::Status(None) => self.tell_all(),
-            Command::Log(node) => self.tell_log(*node),
-            Command::Disk(node) => self.tell_disk(*node),
-            Command::Members(node) => self.tell_members(*node),
+            Command::Status(Some(node)) => self.print_status(*node),
+            Command::Status(None) => self.print_all(),
+            Command::Log(node) => self.print_log(*node),
+            Command::Disk(node) => self.print_disk(*node),
+            Command::Members(node) => self.print_members(*node),
             Command::Wire => {
-                self.tell_wire();
+                self.print_wire();
                 Ok(())
             }
             Command::Quietly(command) => {
-                let before = self.script().story.len();
-                self.obey(command)?;
-                self.script().story.truncate(before);
+                let before = self.script().transcript.len();
+                self.execute(command)?;
+                self.script().transcript.truncate(before);
                 Ok(())
             }
         }
@@ -163,68 +164,68 @@ impl World {
 
     // Nodes.
 
-    fn seat(&self, node: NodeId) -> Outcome<usize> {
-        let seat = self.seats.iter().position(|seat| seat.id == node);
-        seat.ok_or_else(|| format!("there is no {node}"))
+    fn find_machine(&self, node: NodeId) -> Outcome<usize> {
+        let machine = self.machines.iter().position(|machine| machine.id == node);
+        machine.ok_or_else(|| format!("there is no {node}"))
     }
 
     fn running(&self, node: NodeId) -> Outcome<&RaftNode> {
-        let process = self.seats[self.seat(node)?].process();
+        let process = self.machines[self.find_machine(node)?].process();
         process.map(|process| &process.raft).ok_or_else(|| format!("{node} is down"))
     }
 
     /// Acts on a running node, and lets everything follow that needs no command.
-    fn at(&mut self, node: NodeId, act: impl FnOnce(&mut Self, usize) -> Check) -> Outcome {
+    fn act_on(&mut self, node: NodeId, act: impl FnOnce(&mut Self, usize) -> Check) -> Outcome {
         self.running(node)?;
-        self.group.oracle.passes(self.now);
-        let seat = self.seat(node)?;
-        act(self, seat)?;
-        Ok(self.go_on()?)
+        self.group.oracle.set_time(self.now);
+        let machine = self.find_machine(node)?;
+        act(self, machine)?;
+        Ok(self.dispatch_queued()?)
     }
 
-    fn go_on(&mut self) -> Check {
+    fn dispatch_queued(&mut self) -> Check {
         while let Some((_, (_, event))) = self.queue.pop() {
-            self.happens(event)?;
+            self.dispatch(event)?;
         }
         Ok(())
     }
 
     /// Starts a node from its disk.
     fn switch_on(&mut self, node: NodeId) -> Outcome {
-        let seat = self.seat(node)?;
+        let machine = self.find_machine(node)?;
         if self.running(node).is_ok() {
             return Err(format!("{node} runs"));
         }
-        self.script().names[seat].clear();
-        self.start(seat, self.seats[seat].life)?;
-        self.go_on()?;
+        self.script().names[machine].clear();
+        self.start(machine, self.machines[machine].life)?;
+        self.dispatch_queued()?;
         let name = transcript::name(self.running(node)?);
-        self.script().names[seat] = name;
+        self.script().names[machine] = name;
         Ok(())
     }
 
     fn restart(&mut self, node: NodeId) -> Outcome {
         self.switch_on(node)?;
-        self.tell_status(node)
+        self.print_status(node)
     }
 
     /// Gives a node a disk of an earlier life, and starts it from there.
     fn give(&mut self, node: NodeId, hard: HardState, log: &[EntryId]) -> Outcome {
-        let seat = self.seat(node)?;
-        self.replace_disk(seat);
-        let opened = self.open_disk(seat).map_err(|error| error.to_string())?;
+        let machine = self.find_machine(node)?;
+        self.replace_disk(machine);
+        let opened = self.open_disk(machine).map_err(|error| error.to_string())?;
         let mut storage = opened.host.storage;
-        let disk = self.script().disks[seat];
+        let disk = self.script().disks[machine];
         self.group.oracle.begins(node, disk);
         let entries: Vec<_> = log.iter().copied().map(notation::entry).collect();
         let mut prev = EntryId::ZERO;
         for entry in &entries {
-            self.group.oracle.entry(node, prev, entry)?;
+            self.group.oracle.check_entry(node, prev, entry)?;
             prev = entry.id;
         }
         let created = Base::Created(self.first_members());
         let persist = Persist::unnumbered(hard, Some(created), entries);
-        self.group.oracle.wrote(node, &WriteFacts::of(&persist))?;
+        self.group.oracle.check_write(node, &WriteSummary::new(&persist))?;
         let written = raft_storage::write(&mut storage, vec![(self.group.id(), persist)]);
         written.map_err(|error| error.to_string())?;
         drop(storage);
@@ -233,48 +234,48 @@ impl World {
 
     /// The disk is lost with everything else; the node starts with a new one.
     fn exchange_disk(&mut self, node: NodeId, joins: bool) -> Outcome {
-        let seat = self.seat(node)?;
-        self.replace_disk(seat);
-        self.seats[seat].joins = joins;
-        let disk = &mut self.script().disks[seat];
+        let machine = self.find_machine(node)?;
+        self.replace_disk(machine);
+        self.machines[machine].joins = joins;
+        let disk = &mut self.script().disks[machine];
         *disk = Incarnation::new(disk.get() + 16);
         self.restart(node)
     }
 
     fn delete(&mut self, node: NodeId) -> Outcome {
-        self.at(node, |world, seat| {
-            world.delete_replica(seat);
+        self.act_on(node, |simulation, machine| {
+            simulation.delete_replica(machine);
             Ok(())
         })
     }
 
     /// The node starts from the copy of its disk.
     fn go_back(&mut self, node: NodeId) -> Outcome {
-        let seat = self.seat(node)?;
-        if self.seats[seat].copy.is_none() {
+        let machine = self.find_machine(node)?;
+        if self.machines[machine].copy.is_none() {
             return Err(format!("{node} has no copy: say `copy {node}` first"));
         }
-        self.set_back(seat);
+        self.set_back(machine);
         self.restart(node)
     }
 
     /// The members that the nodes are configured to begin with.
     fn first_members(&self) -> Membership {
-        let nodes = (1..=self.swarm.nodes).filter_map(NodeId::new);
+        let nodes = (1..=self.parameters.nodes).filter_map(NodeId::new);
         Membership::bootstrap(nodes.map(|node| (node, Member::default())).collect())
     }
 
     /// Memory and unfinished writes are lost.
     fn end(&mut self, node: NodeId) -> Outcome {
         self.running(node)?;
-        let seat = self.seat(node)?;
-        let lost = self.writes(seat).filter(|persist| !persist.is_empty()).count();
+        let machine = self.find_machine(node)?;
+        let lost = self.writes(machine).filter(|persist| !persist.is_empty()).count();
         let writes = match lost {
             0 => String::new(),
             1 => ", and with it an unfinished write".into(),
             _ => format!(", and with it {lost} unfinished writes"),
         };
-        self.crash(seat, Crash::Power, "crashes");
+        self.crash(machine, Crash::Power, "crashes");
         self.line(format!("{node} is down{writes}"));
         Ok(())
     }
@@ -288,11 +289,12 @@ impl World {
     }
 
     fn ask_to_propose(&mut self, node: NodeId, texts: &[String]) -> Outcome {
-        self.at(node, |world, seat| {
+        self.act_on(node, |simulation, machine| {
             for text in texts {
-                let ticket = world.ticket();
-                let proposed = world.propose(seat, Payload::command(text.clone()), ticket)?;
-                world.narrate(seat, |_| match proposed {
+                let ticket = simulation.ticket();
+                let proposed =
+                    simulation.propose(machine, Payload::command(text.clone()), ticket)?;
+                simulation.narrate(machine, |_| match proposed {
                     Ok(Proposed::Appended(id)) => format!("appends {id} {text:?} for t{ticket}"),
                     Ok(Proposed::Forwarded(leader)) => {
                         format!("forwards {text:?} to {leader} for t{ticket}")
@@ -300,57 +302,58 @@ impl World {
                     Err(error) => format!("refuses t{ticket} {text:?}: {error}"),
                 });
             }
-            world.touched(seat)
+            simulation.touched(machine)
         })
     }
 
     fn ask_to_read(&mut self, node: NodeId, consistency: ReadMode) -> Outcome {
         if let ReadMode::Bounded { age_max } = consistency {
-            self.swarm.age_max_ns = u64::try_from(age_max.as_nanos()).unwrap_or(u64::MAX);
+            self.parameters.age_max_ns = u64::try_from(age_max.as_nanos()).unwrap_or(u64::MAX);
         }
-        self.at(node, |world, seat| {
-            let ticket = world.ticket();
-            let asked = world.read(seat, (consistency, Bytes::new()), ticket)?;
-            world.narrate(seat, |_| match asked {
+        self.act_on(node, |simulation, machine| {
+            let ticket = simulation.ticket();
+            let asked = simulation.read(machine, (consistency, Bytes::new()), ticket)?;
+            simulation.narrate(machine, |_| match asked {
                 Ok(()) => format!("reads for t{ticket}"),
                 Err(error) => format!("refuses t{ticket}, a read: {error}"),
             });
-            world.touched(seat)
+            simulation.touched(machine)
         })
     }
 
-    fn ask_to_change(&mut self, node: NodeId, asked: &Asked) -> Outcome {
+    fn ask_to_change(&mut self, node: NodeId, change: &ChangeArgs) -> Outcome {
         let disks = self.script().disks.clone();
-        let disk = |node| self.seat(node).map_or_else(|_| Incarnation::default(), |at| disks[at]);
-        let request = asked.request(disk);
-        self.at(node, |world, seat| {
-            let ticket = world.ticket();
-            let appended = world.change_members(seat, &request, ticket);
-            world.narrate(seat, |_| match appended {
+        let disk =
+            |node| self.find_machine(node).map_or_else(|_| Incarnation::default(), |at| disks[at]);
+        let request = change.request(disk);
+        self.act_on(node, |simulation, machine| {
+            let ticket = simulation.ticket();
+            let appended = simulation.change_members(machine, &request, ticket);
+            simulation.narrate(machine, |_| match appended {
                 Ok(id) => format!("appends {id}, a membership, for t{ticket}"),
                 Err(error) => format!("refuses t{ticket}, a change: {error}"),
             });
-            world.touched(seat)
+            simulation.touched(machine)
         })
     }
 
     fn ask_to_transfer(&mut self, node: NodeId, to: Option<NodeId>) -> Outcome {
-        self.at(node, |world, seat| {
-            let begun = world.transfer(seat, to)?;
-            world.narrate(seat, |_| match begun {
+        self.act_on(node, |simulation, machine| {
+            let begun = simulation.transfer(machine, to)?;
+            simulation.narrate(machine, |_| match begun {
                 Ok(to) => format!("transfers leadership to {to}"),
                 Err(error) => format!("does not transfer leadership: {error}"),
             });
-            world.touched(seat)
+            simulation.touched(machine)
         })
     }
 
     fn ask_for_snapshot(&mut self, node: NodeId) -> Outcome {
-        self.at(node, |world, seat| {
+        self.act_on(node, |simulation, machine| {
             let mut is_taken = false;
-            world.with_raft(seat, |raft, now| is_taken = raft.capture(now))?;
+            simulation.with_raft(machine, |raft, now| is_taken = raft.capture(now))?;
             if !is_taken {
-                world.narrate(seat, |_| {
+                simulation.narrate(machine, |_| {
                     "takes no snapshot: there is nothing new, or one is being taken".into()
                 });
             }
@@ -392,7 +395,7 @@ impl World {
         Ok(())
     }
 
-    fn take_away(&mut self, link: Option<Link>, which: Which) -> Outcome {
+    fn drop_messages(&mut self, link: Option<Link>, which: Which) -> Outcome {
         for (gone, at) in self.pick(link, which)?.into_iter().enumerate() {
             let packet = self.script().wire.remove(at - gone);
             self.lose(&opened(&packet), "dropped");
@@ -410,12 +413,12 @@ impl World {
 
     /// Cuts a link. `false` if it is cut already.
     fn cut_link(&mut self, (from, to): Link) -> Outcome<bool> {
-        self.seat(from)?;
-        self.seat(to)?;
+        self.find_machine(from)?;
+        self.find_machine(to)?;
         Ok(self.network.cut(from, to))
     }
 
-    fn part(&mut self, sides: &[Vec<NodeId>]) -> Outcome {
+    fn partition(&mut self, sides: &[Vec<NodeId>]) -> Outcome {
         for (i, side) in sides.iter().enumerate() {
             let others = sides.iter().enumerate().filter(|(j, _)| *j != i).flat_map(|(_, s)| s);
             for link in others.flat_map(|to| side.iter().map(|from| (*from, *to))) {
@@ -423,7 +426,7 @@ impl World {
             }
         }
         let all: usize = sides.iter().map(Vec::len).sum();
-        said(all == self.seats.len(), "every node is on one side")
+        ensure(all == self.machines.len(), "every node is on one side")
     }
 
     /// The message at this place of the wire arrives, or finds that it cannot.
@@ -442,14 +445,14 @@ impl World {
 
     /// A node receives a message.
     fn receive(&mut self, message: &Message) -> Outcome {
-        self.at(message.to, |world, seat| world.deliver(seat, message))
+        self.act_on(message.to, |simulation, machine| simulation.deliver(machine, message))
     }
 
     /// A message made by hand arrives, with the current epoch.
-    fn make_arrive(&mut self, (node, to): Link, term: Term, words: &[String]) -> Outcome {
+    fn inject_message(&mut self, (node, to): Link, term: Term, words: &[String]) -> Outcome {
         let body = notation::body(words, &self.first_members())?;
-        let seat = self.seat(node)?;
-        let incarnation = self.script().disks[seat];
+        let machine = self.find_machine(node)?;
+        let incarnation = self.script().disks[machine];
         let epoch = self.script().epoch((node, to), body.name());
         self.receive(&Message { from: Peer { node, incarnation }, to, term, epoch, body })
     }
@@ -459,11 +462,11 @@ impl World {
     /// Finishes the oldest write of a node, if there is one.
     fn persist(&mut self, node: NodeId) -> Outcome<bool> {
         self.running(node)?;
-        let job = self.take_job(self.seat(node)?, Lane::Disk);
+        let job = self.take_job(self.find_machine(node)?, JobKind::Disk);
         let is_there = job.is_some();
-        self.at(node, |world, seat| {
+        self.act_on(node, |simulation, machine| {
             if let Some(job) = job {
-                world.work_on_disk(seat, job);
+                simulation.work_on_disk(machine, job);
             }
             Ok(())
         })?;
@@ -480,24 +483,28 @@ impl World {
     }
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.seats.iter().map(|seat| seat.id).collect()
+        self.machines.iter().map(|machine| machine.id).collect()
     }
 
-    fn order(&mut self, node: NodeId, order: Order) -> Outcome {
-        match order {
-            Order::Hold(lane) => self.hold(node, lane, true),
-            Order::Release(lane) => self.hold(node, lane, false),
-            Order::Applied => said(self.apply_next(node)?, "nothing waits to be applied"),
-            Order::Captured { works } => self.capture_ends(node, works),
-            Order::Fetched { works } => self.fetch_ends(node, works),
+    fn control_jobs(&mut self, node: NodeId, job_command: JobCommand) -> Outcome {
+        match job_command {
+            JobCommand::Hold(job_kind) => self.hold(node, job_kind, true),
+            JobCommand::Release(job_kind) => self.hold(node, job_kind, false),
+            JobCommand::Applied => ensure(self.apply_next(node)?, "nothing waits to be applied"),
+            JobCommand::Captured { works } => self.capture_ends(node, works),
+            JobCommand::Fetched { works } => self.fetch_ends(node, works),
         }
     }
 
-    fn hold(&mut self, node: NodeId, lane: Lane, is_held: bool) -> Outcome {
-        let (seat, lanes) = (self.seat(node)?, &mut self.script().lanes);
-        let is_new = if is_held { lanes.insert((seat, lane)) } else { lanes.remove(&(seat, lane)) };
-        said(is_new, "that is so already")?;
-        if lane == Lane::Apply && !is_held {
+    fn hold(&mut self, node: NodeId, job_kind: JobKind, is_held: bool) -> Outcome {
+        let (machine, held_jobs) = (self.find_machine(node)?, &mut self.script().held_jobs);
+        let is_new = if is_held {
+            held_jobs.insert((machine, job_kind))
+        } else {
+            held_jobs.remove(&(machine, job_kind))
+        };
+        ensure(is_new, "that is so already")?;
+        if job_kind == JobKind::Apply && !is_held {
             while self.apply_next(node)? {}
         }
         Ok(())
@@ -506,10 +513,12 @@ impl World {
     /// Does the oldest job of the state machine; returns whether there was one.
     fn apply_next(&mut self, node: NodeId) -> Outcome<bool> {
         self.running(node)?;
-        let process = self.seats[self.seat(node)?].process();
+        let process = self.machines[self.find_machine(node)?].process();
         let waits = process.is_some_and(|process| !process.application_queue.is_empty());
         if waits {
-            self.at(node, |world, seat| world.application_done(seat, world.seats[seat].life))?;
+            self.act_on(node, |simulation, machine| {
+                simulation.application_done(machine, simulation.machines[machine].life)
+            })?;
         }
         Ok(waits)
     }
@@ -517,15 +526,15 @@ impl World {
     /// The snapshot that is being written is published, or cannot be.
     fn capture_ends(&mut self, node: NodeId, works: bool) -> Outcome {
         self.running(node)?;
-        let job = self.take_job(self.seat(node)?, Lane::Capture);
+        let job = self.take_job(self.find_machine(node)?, JobKind::Capture);
         let job = job.ok_or("no snapshot is being written")?;
-        self.at(node, |world, seat| match job {
+        self.act_on(node, |simulation, machine| match job {
             DiskJob::Snapshot(SnapshotJob::Build(capture, _)) if !works => {
                 let failed = Box::new(capture.into_failed());
-                world.snapshot_work_done(seat, SnapshotWork::Captured(failed))
+                simulation.snapshot_work_done(machine, SnapshotWork::Captured(failed))
             }
             job @ (DiskJob::Write(_) | DiskJob::Load(_) | DiskJob::Snapshot(_)) => {
-                world.work_on_disk(seat, job);
+                simulation.work_on_disk(machine, job);
                 Ok(())
             }
         })
@@ -534,18 +543,20 @@ impl World {
     /// The snapshot that is being fetched is here, or cannot be had.
     fn fetch_ends(&mut self, node: NodeId, works: bool) -> Outcome {
         self.running(node)?;
-        let job = self.take_job(self.seat(node)?, Lane::Fetch).ok_or("nothing is being fetched")?;
-        self.at(node, |world, seat| match job {
+        let job = self
+            .take_job(self.find_machine(node)?, JobKind::Fetch)
+            .ok_or("nothing is being fetched")?;
+        self.act_on(node, |simulation, machine| match job {
             DiskJob::Snapshot(SnapshotJob::Receive(fetch)) if !works => {
-                world.fetch_fails(seat, fetch)
+                simulation.fetch_fails(machine, fetch)
             }
             job @ (DiskJob::Write(_) | DiskJob::Load(_) | DiskJob::Snapshot(_)) => {
-                world.work_on_disk(seat, job);
+                simulation.work_on_disk(machine, job);
                 Ok(())
             }
         })?;
         // A peer that has not answered by now never will: the clock is stopped.
-        self.at(node, Self::fetch_breaks)
+        self.act_on(node, Self::fetch_breaks)
     }
 
     // Time.
@@ -553,14 +564,15 @@ impl World {
     /// Delivers, writes and applies until only held work is left.
     fn settle(&mut self) -> Outcome {
         for _ in 0..STEPS_MAX {
-            let waits = |lane| {
-                let is_next =
-                    |seat: &usize| self.has_job(*seat, lane) && !self.is_held(*seat, lane);
-                (0..self.seats.len()).find(is_next).map(|seat| self.seats[seat].id)
+            let waits = |job_kind| {
+                let is_next = |machine: &usize| {
+                    self.has_job(*machine, job_kind) && !self.is_held(*machine, job_kind)
+                };
+                (0..self.machines.len()).find(is_next).map(|machine| self.machines[machine].id)
             };
-            if let Some(node) = waits(Lane::Disk) {
+            if let Some(node) = waits(JobKind::Disk) {
                 self.persist(node)?;
-            } else if let Some(node) = waits(Lane::Fetch) {
+            } else if let Some(node) = waits(JobKind::Fetch) {
                 self.fetch_ends(node, true)?;
             } else {
                 let Control { wire, links, .. } = self.script();
@@ -576,12 +588,12 @@ impl World {
 
     /// A node wakes up because its deadline passed.
     fn wake_node(&mut self, node: NodeId) -> Outcome {
-        self.at(node, |world, seat| {
-            let (now, life) = (world.now, world.seats[seat].life);
-            if let Some(process) = world.seats[seat].process_mut() {
+        self.act_on(node, |simulation, machine| {
+            let (now, life) = (simulation.now, simulation.machines[machine].life);
+            if let Some(process) = simulation.machines[machine].process_mut() {
                 process.timer = Some(now);
             }
-            world.timer(seat, life, now)
+            simulation.timer(machine, life, now)
         })
     }
 
@@ -608,19 +620,19 @@ impl World {
 
     // What is.
 
-    fn tell_wire(&mut self) {
+    fn print_wire(&mut self) {
         let script = self.script();
         let messages = script.wire.iter().map(|packet| notation::message(&opened(packet)));
-        script.story.extend(messages);
+        script.transcript.extend(messages);
     }
 
-    fn tell_all(&mut self) -> Outcome {
-        self.nodes().into_iter().try_for_each(|node| self.tell_status(node))
+    fn print_all(&mut self) -> Outcome {
+        self.nodes().into_iter().try_for_each(|node| self.print_status(node))
     }
 
-    fn tell_status(&mut self, node: NodeId) -> Outcome {
-        let seat = self.seat(node)?;
-        let line = self.seats[seat].process().map_or_else(
+    fn print_status(&mut self, node: NodeId) -> Outcome {
+        let machine = self.find_machine(node)?;
+        let line = self.machines[machine].process().map_or_else(
             || format!("{node} is down"),
             |process| {
                 let troubles = process.raft.troubles().into_iter().map(|trouble| {
@@ -637,7 +649,7 @@ impl World {
     }
 
     /// The log after its base, with a bar after what is committed.
-    fn tell_log(&mut self, node: NodeId) -> Outcome {
+    fn print_log(&mut self, node: NodeId) -> Outcome {
         let raft = self.running(node)?;
         let (log, commit) = (raft.state().log(), raft.state().commit_index());
         let id = |index: u64| {
@@ -653,14 +665,14 @@ impl World {
     }
 
     /// What a restart would find, and how many writes are not finished.
-    fn tell_disk(&mut self, node: NodeId) -> Outcome {
-        let seat = self.seat(node)?;
-        let image = &self.group.oracle.images[seat];
+    fn print_disk(&mut self, node: NodeId) -> Outcome {
+        let machine = self.find_machine(node)?;
+        let image = &self.group.oracle.images[machine];
         let vote = image.hard.voted_for.map_or_else(|| "nobody".into(), |vote| vote.to_string());
         let ids = (1..).zip(&image.log).map(|(index, term)| EntryId::new(*term, Index::new(index)));
         let (before, log): (Vec<_>, Vec<_>) = ids.partition(|id| id.index <= image.base);
         let after = before.last().map_or_else(String::new, |base| format!(" after={base}"));
-        let open = self.writes(seat).filter(|persist| !persist.is_empty()).count();
+        let open = self.writes(machine).filter(|persist| !persist.is_empty()).count();
         let writing = if open == 0 { String::new() } else { format!(" writing={open}") };
         let (term, log) = (image.hard.term, notation::list(log));
         self.line(format!("{node} disk term={term} vote={vote}{after} [{log}]{writing}"));
@@ -668,7 +680,7 @@ impl World {
     }
 
     /// The members of the group, as this node knows them.
-    fn tell_members(&mut self, node: NodeId) -> Outcome {
+    fn print_members(&mut self, node: NodeId) -> Outcome {
         let state = self.running(node)?.state();
         let membership = state.membership();
         let open = membership.id().index > state.commit_index();
@@ -691,6 +703,6 @@ fn begins(log: &Log) -> String {
     })
 }
 
-fn said(is_so: bool, otherwise: &str) -> Outcome {
+fn ensure(is_so: bool, otherwise: &str) -> Outcome {
     if is_so { Ok(()) } else { Err(otherwise.into()) }
 }

@@ -7,7 +7,7 @@ use raft_core::{Founding, Limits, NodeId, SnapshotPolicy};
 use super::notation;
 use crate::choice::Choices;
 use crate::disk::DiskProfile;
-use crate::faults::parameters::{Drawn, Fixed, Swarm};
+use crate::faults::parameters::{Fixed, Parameters, Swarm};
 use crate::simulation::network::NetworkProfile;
 
 const MILLIS: u64 = 1_000_000;
@@ -15,7 +15,7 @@ const MILLIS: u64 = 1_000_000;
 /// How every node of the script is configured.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    pub(super) swarm: Drawn,
+    pub(super) parameters: Parameters,
     /// Whether memberships record which disks their voters have.
     pub(super) records_disks: bool,
 }
@@ -24,7 +24,7 @@ impl Settings {
     /// Parses the words after `cluster`. Snapshots are taken on request only, and no entries are
     /// kept behind them, so that a script shows all it needs.
     pub(super) fn parse(words: &[(String, String)]) -> Result<Self, String> {
-        let mildest = Drawn::draw(&Choices::replay(&[]), &Fixed::default());
+        let mildest = Parameters::draw(&Choices::replay(&[]), &Fixed::default());
         let snapshots =
             SnapshotPolicy { entries: 0, bytes: 0, keep_entries: 0, ..SnapshotPolicy::default() };
         // Only commands take time.
@@ -44,8 +44,10 @@ impl Settings {
             writes_max: WRITES_MAX,
             ..mildest.swarm
         };
-        let mut settings =
-            Self { swarm: Drawn { swarm, founding: None, ..mildest }, records_disks: false };
+        let mut settings = Self {
+            parameters: Parameters { swarm, founding: None, ..mildest },
+            records_disks: false,
+        };
         let mut joining = 0;
         for (name, value) in words {
             if name == "joining" {
@@ -54,39 +56,39 @@ impl Settings {
                 settings.set(name, value)?;
             }
         }
-        if settings.swarm.nodes == 0 {
+        if settings.parameters.nodes == 0 {
             return Err("nodes=… is expected, at least one".into());
         }
-        settings.swarm.machines = settings.swarm.nodes + joining;
+        settings.parameters.machines = settings.parameters.nodes + joining;
         Ok(settings)
     }
 
     /// A rule of founding needs recorded disks.
     const fn set_founding(&mut self, founding: Founding) {
-        (self.swarm.founding, self.records_disks) = (Some(founding), true);
+        (self.parameters.founding, self.records_disks) = (Some(founding), true);
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let swarm = &mut self.swarm;
-        let limits = &mut swarm.limits;
+        let parameters = &mut self.parameters;
+        let limits = &mut parameters.limits;
         match (name, value) {
-            ("nodes", count) => swarm.nodes = notation::number(count)?,
-            ("pre-vote", "off") => swarm.pre_vote = false,
-            ("forwarding", "off") => swarm.forwarding = false,
+            ("nodes", count) => parameters.nodes = notation::number(count)?,
+            ("pre-vote", "off") => parameters.pre_vote = false,
+            ("forwarding", "off") => parameters.forwarding = false,
             ("record", "on") => self.records_disks = true,
             ("founding", "majority") => self.set_founding(Founding::Majority),
             ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
             ("lease", ppm) => {
                 let ppm = ppm.parse().map_err(|_| format!("{ppm:?}: parts per million"))?;
-                swarm.lease_drift_ppm = Some(ppm);
+                parameters.lease_drift_ppm = Some(ppm);
             }
             ("prefer", names) => {
                 let nodes = names.split(',').map(notation::node);
                 let ids = nodes.map(|node| node.map(NodeId::get)).collect::<Result<_, _>>();
-                swarm.preferred = ids?;
+                parameters.preferred = ids?;
             }
-            ("snapshot-every", count) => swarm.snapshots.entries = notation::number(count)?,
-            ("keep", count) => swarm.snapshots.keep_entries = notation::number(count)?,
+            ("snapshot-every", count) => parameters.snapshots.entries = notation::number(count)?,
+            ("keep", count) => parameters.snapshots.keep_entries = notation::number(count)?,
             ("inflight", bytes) => limits.inflight_bytes_max = notation::number(bytes)?,
             ("message", bytes) => limits.message_bytes_max = notation::number(bytes)?,
             ("uncommitted", bytes) => limits.uncommitted_bytes_max = notation::number(bytes)?,

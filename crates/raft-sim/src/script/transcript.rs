@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use raft_core::{Apply, Message, Notice, Persist, RaftNode};
 
-use super::command::Lane;
+use super::command::JobKind;
 use super::notation;
-use crate::oracle::WriteFacts;
-use crate::simulation::World;
+use crate::oracle::WriteSummary;
+use crate::simulation::Simulation;
 
 /// `n1@4`.
 fn short(raft: &RaftNode) -> String {
@@ -23,18 +23,18 @@ pub(super) fn name(raft: &RaftNode) -> String {
     format!("{} {}", short(raft), notation::role(&raft.status()))
 }
 
-impl World {
+impl Simulation {
     /// Adds a line to the record, if a script is played.
     pub(super) fn line(&mut self, line: String) {
         if let Some(script) = &mut self.script {
-            script.story.push(line);
+            script.transcript.push(line);
         }
     }
 
     /// The same of what a running node does: `n1@4 …`.
-    pub(crate) fn narrate(&mut self, seat: usize, does: impl FnOnce(&RaftNode) -> String) {
+    pub(crate) fn narrate(&mut self, machine: usize, does: impl FnOnce(&RaftNode) -> String) {
         if self.script.is_some()
-            && let Some(process) = self.seats[seat].process()
+            && let Some(process) = self.machines[machine].process()
         {
             let line = format!("{} {}", short(&process.raft), does(&process.raft));
             self.line(line);
@@ -58,64 +58,65 @@ impl World {
     }
 
     /// How many messages a node did not listen to, by reason; nothing if no script is played.
-    pub(crate) fn unheard(&self, seat: usize) -> BTreeMap<&'static str, u64> {
-        let process = self.seats[seat].process().filter(|_| self.script.is_some());
+    pub(crate) fn unheard(&self, machine: usize) -> BTreeMap<&'static str, u64> {
+        let process = self.machines[machine].process().filter(|_| self.script.is_some());
         process.map(|process| process.raft.status().counters.dropped).unwrap_or_default()
     }
 
     /// A node received a message, and perhaps dropped it.
     pub(crate) fn narrate_unheard(
         &mut self,
-        seat: usize,
+        machine: usize,
         message: &Message,
         before: &BTreeMap<&'static str, u64>,
     ) {
         let (name, from) = (message.body.name(), message.from.node);
-        for (reason, count) in self.unheard(seat) {
+        for (reason, count) in self.unheard(machine) {
             if before.get(reason) != Some(&count) {
-                self.narrate(seat, |_| format!("ignores {name} of {from}: {reason}"));
+                self.narrate(machine, |_| format!("ignores {name} of {from}: {reason}"));
             }
         }
     }
 
     /// A write begins that only a command will finish.
-    pub(crate) fn narrate_held_write(&mut self, seat: usize, persist: &Persist) {
-        if self.is_held(seat, Lane::Disk) && !persist.is_empty() {
-            let before = self.writes(seat).next_back().map(Persist::hard_state);
-            let image = &self.group.oracle.images[seat];
-            let text = WriteFacts::of(persist).describe(image, before.unwrap_or(image.hard));
-            self.narrate(seat, |_| format!("⇢ disk {text}"));
+    pub(crate) fn narrate_held_write(&mut self, machine: usize, persist: &Persist) {
+        if self.is_held(machine, JobKind::Disk) && !persist.is_empty() {
+            let before = self.writes(machine).next_back().map(Persist::hard_state);
+            let image = &self.group.oracle.images[machine];
+            let text = WriteSummary::new(persist).describe(image, before.unwrap_or(image.hard));
+            self.narrate(machine, |_| format!("⇢ disk {text}"));
         }
     }
 
     /// The state machine applies entries, and callers are answered.
-    pub(crate) fn narrate_apply(&mut self, seat: usize, apply: &Apply) {
+    pub(crate) fn narrate_apply(&mut self, machine: usize, apply: &Apply) {
         if self.script.is_none() {
             return;
         }
         let entries = apply.entries();
-        self.narrate(seat, |_| {
+        self.narrate(machine, |_| {
             format!("applies {}", notation::list(entries.iter().map(|entry| entry.id)))
         });
         for (index, ticket) in apply.tickets() {
             let entry = entries.iter().find(|entry| entry.id.index == *index);
             let entry = entry.expect("a ticket comes with its entry");
-            self.narrate(seat, |_| format!("answers t{ticket}: {entry:?}"));
+            self.narrate(machine, |_| format!("answers t{ticket}: {entry:?}"));
         }
     }
 
     /// A node returned a notice to its host.
-    pub(crate) fn narrate_notice(&mut self, seat: usize, notice: &Notice) {
-        let (Some(script), Some(process)) = (&mut self.script, self.seats[seat].process()) else {
+    pub(crate) fn narrate_notice(&mut self, machine: usize, notice: &Notice) {
+        let (Some(script), Some(process)) = (&mut self.script, self.machines[machine].process())
+        else {
             return;
         };
         let raft = &process.raft;
         let does = match notice {
             Notice::RoleChanged { .. } => {
                 let now = name(raft);
-                let before = std::mem::replace(&mut script.names[seat], now.clone());
+                let before = std::mem::replace(&mut script.names[machine], now.clone());
                 if before != now && !before.is_empty() {
-                    script.story.push(format!("{before} ⇨ {now}"));
+                    script.transcript.push(format!("{before} ⇨ {now}"));
                 }
                 return;
             }
@@ -152,6 +153,6 @@ impl World {
             }
             Notice::Violation(violation) => format!("accuses: {violation:?}"),
         };
-        self.narrate(seat, |_| does);
+        self.narrate(machine, |_| does);
     }
 }

@@ -1,6 +1,6 @@
 //! The last look: what clients saw, judged twice.
 
-use super::World;
+use super::Simulation;
 use crate::history::History;
 use crate::linearizability::{Verdict, windows, witness_with};
 use crate::model::Model;
@@ -8,11 +8,11 @@ use crate::oracle::{Check, Failure};
 use crate::texts::Texts;
 
 /// Judges a history without knowing what nodes claim about it.
-pub(crate) trait Judge: Send + Sync {
+pub(crate) trait HistoryChecker: Send + Sync {
     /// # Errors
     ///
     /// Why it is not linearizable, or could not be decided.
-    fn judge(&self, history: &History, texts: &Texts) -> Result<(), String>;
+    fn check(&self, history: &History, texts: &Texts) -> Result<(), String>;
 }
 
 /// A judge that searches for an order, by a model of the user's.
@@ -21,8 +21,8 @@ pub(crate) struct Search<M>(pub(crate) M);
 /// Stands visited per window before a judge gives up.
 const BUDGET: u64 = 200_000;
 
-impl<M: Model> Judge for Search<M> {
-    fn judge(&self, history: &History, texts: &Texts) -> Result<(), String> {
+impl<M: Model> HistoryChecker for Search<M> {
+    fn check(&self, history: &History, texts: &Texts) -> Result<(), String> {
         let operations = history.operations();
         match windows(history, &self.0, BUDGET) {
             Verdict::Linearizable => Ok(()),
@@ -38,10 +38,10 @@ impl<M: Model> Judge for Search<M> {
     }
 }
 
-impl World {
+impl Simulation {
     /// The order of the log explains every answer; and so does some order that an independent
     /// search finds.
-    pub(super) fn judge_clients(&self) -> Check {
+    pub(super) fn check_clients(&self) -> Check {
         // Its clients were judged up to the fork.
         if self.group.oracle.is_forked {
             return Ok(());
@@ -49,45 +49,45 @@ impl World {
         let log = self
             .group
             .oracle
-            .log(self.swarm.sessions, |ticket| self.group.attempts.get(&ticket).copied());
-        let mut machine = self.ingredients.machines.plain();
-        let texts = self.ingredients.machines.texts();
-        witness_with(texts, &self.group.history, &log, &mut *machine)
+            .log(self.parameters.sessions, |ticket| self.group.attempts.get(&ticket).copied());
+        let mut state_machine = self.setup.state_machines.plain();
+        let texts = self.setup.state_machines.texts();
+        witness_with(texts, &self.group.history, &log, &mut *state_machine)
             .map_err(|text| Failure::new("linearizability", text))?;
-        self.judge_old_reads()?;
-        match &self.ingredients.judge {
-            Some(judge) => {
-                let judged = judge.judge(&self.group.history, texts);
-                judged.map_err(|text| Failure::new("linearizability (search)", text))
+        self.check_old_reads()?;
+        match &self.setup.history_checker {
+            Some(history_checker) => {
+                let checked = history_checker.check(&self.group.history, texts);
+                checked.map_err(|text| Failure::new("linearizability (search)", text))
             }
             None => Ok(()),
         }
     }
 
     /// Reads that may be old were answered from a state that there was.
-    fn judge_old_reads(&self) -> Check {
+    fn check_old_reads(&self) -> Check {
         let mut reads: Vec<_> = self.group.old_reads.iter().collect();
         reads.sort_by_key(|read| read.index);
-        let mut machine = self.ingredients.machines.plain();
-        let log = self.group.oracle.log(self.swarm.sessions, |_| None);
+        let mut state_machine = self.setup.state_machines.plain();
+        let log = self.group.oracle.log(self.parameters.sessions, |_| None);
         let mut entries = log.iter().peekable();
         for read in reads {
             while let Some(entry) = entries.next_if(|entry| entry.id.index <= read.index) {
                 let Some(command) = &entry.command else { continue };
                 // The witness reported a machine that halts.
-                let _ = machine.apply(entry.id, command);
+                let _ = state_machine.apply(entry.id, command);
             }
-            let expected = machine.query(&read.query);
+            let expected = state_machine.query(&read.query);
             if expected != read.answer {
                 let (node, index) = (read.node, read.index);
-                let texts = self.ingredients.machines.texts();
+                let texts = self.setup.state_machines.texts();
                 let query = (texts.query)(&read.query);
                 let [answer, expected] =
                     [&read.answer, &expected].map(|bytes| (texts.state)(bytes));
                 let text = format!(
                     "{node} answers {query} at {index} by {answer}; the log says {expected}"
                 );
-                return Err(Failure::of("bounded reads", node, text));
+                return Err(Failure::on_node("bounded reads", node, text));
             }
         }
         Ok(())

@@ -16,9 +16,9 @@ use raft_core::{
 };
 use raft_storage::Answer;
 
-use super::World;
+use super::Simulation;
 use super::event::Event;
-use super::network::place;
+use super::network::machine_of;
 use crate::choice::Site;
 use crate::history::{End, Kind};
 use crate::oracle::{Check, Failure};
@@ -33,7 +33,7 @@ const SECONDS: u64 = 1_000_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     /// The node it usually uses.
-    seat: usize,
+    machine: usize,
     /// When it acts next.
     due: Option<u64>,
     /// Its session, and the last serial it used there.
@@ -58,7 +58,7 @@ pub(super) struct Current {
     /// Its mark in the session of the client, if it was sent in one.
     pub(super) tag: Option<SessionTag>,
     /// Whether an abandoned attempt may have taken effect, or still may.
-    pub(super) is_doubtful: bool,
+    pub(super) may_have_applied: bool,
 }
 
 /// A read that may be answered from an older state.
@@ -78,12 +78,12 @@ pub(crate) struct Probe {
     pub(crate) script: VecDeque<(usize, Kind)>,
 }
 
-impl World {
-    pub(super) fn open_clients(&mut self) {
-        for client in 0..usize::try_from(self.swarm.clients).unwrap_or(1) {
-            let seat = self.some_seat();
-            self.group.clients.push(Client { seat, ..Client::default() });
-            let at = self.some_time(self.swarm.think_ns);
+impl Simulation {
+    pub(super) fn start_clients(&mut self) {
+        for client in 0..usize::try_from(self.parameters.clients).unwrap_or(1) {
+            let machine = self.random_machine();
+            self.group.clients.push(Client { machine, ..Client::default() });
+            let at = self.random_time(self.parameters.think_ns);
             self.wake(client, at);
         }
     }
@@ -94,21 +94,21 @@ impl World {
         self.push(at, Event::Client { client, at });
     }
 
-    fn some_seat(&self) -> usize {
-        let seats: Vec<usize> = match &self.group.liveness {
+    fn random_machine(&self) -> usize {
+        let machines: Vec<usize> = match &self.group.liveness {
             Some(liveness) if !liveness.core.is_empty() => liveness.core.clone(),
-            Some(_) | None => (0..self.seats.len()).collect(),
+            Some(_) | None => (0..self.machines.len()).collect(),
         };
-        *self.choices.pick(Site::Client, &seats)
+        *self.choices.pick(Site::Client, &machines)
     }
 
     /// Whether no client waits for anything.
-    pub(super) fn clients_rest(&self) -> bool {
+    pub(super) fn are_clients_idle(&self) -> bool {
         self.group.clients.iter().all(|client| client.current.is_none())
     }
 
     /// A client acts: it begins an operation, or tries the present one again.
-    pub(super) fn client(&mut self, client: usize, at: u64) {
+    pub(super) fn on_client_due(&mut self, client: usize, at: u64) {
         if self.group.clients[client].due != Some(at) {
             return;
         }
@@ -118,7 +118,7 @@ impl World {
             Some(current) if current.ticket.is_some() && current.tag.is_none() => false,
             Some(current) => {
                 if let Some(ticket) = current.ticket.take() {
-                    current.is_doubtful = true;
+                    current.may_have_applied = true;
                     let at = current.at;
                     self.forget(at, ticket);
                 }
@@ -133,13 +133,13 @@ impl World {
         let ticket = Ticket::new(self.tickets);
         let moves = self.choices.chance(Site::Client, 300_000);
         if moves && !self.is_probe(client) {
-            self.group.clients[client].seat = self.some_seat();
+            self.group.clients[client].machine = self.random_machine();
         }
-        let seat = self.seat_for(client);
+        let machine = self.machine_for(client);
         let Some(current) = &mut self.group.clients[client].current else { return };
         current.ticket = Some(ticket);
         self.group.attempts.insert(ticket, current.number);
-        self.push(self.now + 20 * MICROS, Event::Ask { client, ticket, seat });
+        self.push(self.now + 20 * MICROS, Event::Request { client, ticket, machine });
     }
 
     pub(super) fn is_probe(&self, client: usize) -> bool {
@@ -148,16 +148,18 @@ impl World {
 
     /// The node that this client uses now. Without forwarding, only leaders accept the writes of a
     /// probe; the leader may be a bystander.
-    fn seat_for(&self, client: usize) -> usize {
+    fn machine_for(&self, client: usize) -> usize {
         let Some(probe) = self.group.probe.as_ref().filter(|probe| probe.client == client) else {
-            return self.group.clients[client].seat;
+            return self.group.clients[client].machine;
         };
-        let (seat, kind) = *probe.script.front().expect("a probe that acts has something to ask");
-        if self.swarm.forwarding || kind == Kind::Read {
-            return seat;
+        let (machine, kind) =
+            *probe.script.front().expect("a probe that acts has something to ask");
+        if self.parameters.forwarding || kind == Kind::Read {
+            return machine;
         }
-        let known = self.seats[seat].process().and_then(|process| process.raft.state().leader());
-        self.core_leader().or_else(|| known.map(place)).unwrap_or(seat)
+        let known =
+            self.machines[machine].process().and_then(|process| process.raft.state().leader());
+        self.core_leader().or_else(|| known.map(machine_of)).unwrap_or(machine)
     }
 
     fn begin_operation(&mut self, client: usize) -> bool {
@@ -165,7 +167,7 @@ impl World {
         let request = if let Some(probe) = self.group.probe.as_ref().filter(|p| p.client == client)
         {
             let Some((_, kind)) = probe.script.front() else { return false };
-            let (command, query) = self.ingredients.workload.probe(self.group.operations);
+            let (command, query) = self.setup.workload.probe(self.group.operations);
             match kind {
                 Kind::Write => Request::Write(command),
                 Kind::Read => Request::Read(query),
@@ -175,9 +177,9 @@ impl World {
                 return false;
             }
             let number = self.group.operations;
-            let who = u32::try_from(client).unwrap_or(u32::MAX);
+            let client_id = u32::try_from(client).unwrap_or(u32::MAX);
             let last = self.group.clients[client].last.as_ref();
-            self.ingredients.workload.next_after(&self.choices, who, number, last)
+            self.setup.workload.next_after(&self.choices, client_id, number, last)
         };
         let (kind, input) = match request {
             Request::Write(command) => (Kind::Write, command),
@@ -187,26 +189,27 @@ impl World {
             self.group.clients[client].last =
                 Some(LastCommand { command: input.clone(), answer: None });
         }
-        let who = u32::try_from(client).unwrap_or(u32::MAX);
-        let node = self.seats[self.seat_for(client)].id;
-        let number = self.group.history.invoke(self.step, who, node, kind, input.clone());
+        let client_id = u32::try_from(client).unwrap_or(u32::MAX);
+        let node = self.machines[self.machine_for(client)].id;
+        let number = self.group.history.invoke(self.step, client_id, node, kind, input.clone());
         let consistency = self.draw_consistency(client);
         let at = (usize::MAX, 0);
-        let (ticket, tag, is_doubtful) = (None, None, false);
-        let current = Current { number, kind, input, consistency, ticket, at, tag, is_doubtful };
+        let (ticket, tag, may_have_applied) = (None, None, false);
+        let current =
+            Current { number, kind, input, consistency, ticket, at, tag, may_have_applied };
         self.group.clients[client].current = Some(current);
-        let at = self.now + self.swarm.patience_ns;
+        let at = self.now + self.parameters.patience_ns;
         self.push(at, Event::GiveUp { client, operation: number });
         true
     }
 
     fn draw_consistency(&self, client: usize) -> ReadMode {
-        let leases = self.swarm.lease_drift_ppm.is_some();
-        if self.swarm.age_max_ns > 0
+        let leases = self.parameters.lease_drift_ppm.is_some();
+        if self.parameters.age_max_ns > 0
             && !self.is_probe(client)
             && self.choices.chance(Site::Members, 300_000)
         {
-            let age_max = Duration::from_nanos(self.swarm.age_max_ns);
+            let age_max = Duration::from_nanos(self.parameters.age_max_ns);
             return ReadMode::Bounded { age_max };
         }
         if leases && self.choices.chance(Site::Members, 700_000) {
@@ -216,53 +219,53 @@ impl World {
     }
 
     /// A question reaches a machine.
-    pub(super) fn ask(&mut self, client: usize, ticket: Ticket, seat: usize) -> Check {
-        let life = self.seats[seat].life;
+    pub(super) fn on_request(&mut self, client: usize, ticket: Ticket, machine: usize) -> Check {
+        let life = self.machines[machine].life;
         let payload = self.payload(client);
         let Some(current) = &mut self.group.clients[client].current else { return Ok(()) };
         if current.ticket != Some(ticket) {
             return Ok(());
         }
-        if self.seats[seat].process().is_none() {
+        if self.machines[machine].process().is_none() {
             // No process runs there: certainly not applied.
             self.try_again(client);
             return Ok(());
         }
-        current.at = (seat, life);
+        current.at = (machine, life);
         let (kind, input, number) = (current.kind, current.input.clone(), current.number);
         let consistency = current.consistency;
         let accepted = match kind {
-            Kind::Write => self.propose(seat, payload, ticket)?.is_ok(),
-            Kind::Read => self.read(seat, (consistency, input), ticket)?.is_ok(),
+            Kind::Write => self.propose(machine, payload, ticket)?.is_ok(),
+            Kind::Read => self.read(machine, (consistency, input), ticket)?.is_ok(),
         };
-        let node = self.seats[seat].id;
+        let node = self.machines[machine].id;
         if self.group.trace.is_some() {
-            let texts = self.ingredients.machines.texts();
+            let texts = self.setup.state_machines.texts();
             let what = self.group.history.operations()[number].text(texts);
-            self.tell(|| What::Client { node, text: format!("asks: t{ticket} {what}") });
+            self.record(|| What::Client { node, text: format!("asks: t{ticket} {what}") });
         }
         if accepted {
-            self.grow_impatient(client);
+            self.maybe_retry_early(client);
         } else {
             self.try_again(client);
         }
-        self.touched(seat)
+        self.touched(machine)
     }
 
     /// Proposes a command at a running node.
     pub(crate) fn propose(
         &mut self,
-        seat: usize,
+        machine: usize,
         payload: Payload,
         ticket: Ticket,
     ) -> Result<Result<Proposed, ProposeError>, Failure> {
-        let (node, now) = (self.seats[seat].id, self.seats[seat].clock.at(self.now));
-        let process = self.seats[seat].process_mut().expect("it listens");
+        let (node, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));
+        let process = self.machines[machine].process_mut().expect("it listens");
         let proposed = process.raft.propose(now, payload, ticket);
         if proposed.is_ok() {
             process.open.insert(ticket);
         } else {
-            self.group.oracle.denied(node, ticket)?;
+            self.group.oracle.check_denied(node, ticket)?;
         }
         if let Ok(Proposed::Appended(id)) = proposed {
             self.group.oracle.appended(id, ticket);
@@ -273,15 +276,15 @@ impl World {
     /// Invokes a read at a running node.
     pub(crate) fn read(
         &mut self,
-        seat: usize,
+        machine: usize,
         (consistency, query): (ReadMode, Bytes),
         ticket: Ticket,
     ) -> Result<Result<(), ReadError>, Failure> {
-        let (node, now) = (self.seats[seat].id, self.seats[seat].clock.at(self.now));
-        let process = self.seats[seat].process_mut().expect("it listens");
+        let (node, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));
+        let process = self.machines[machine].process_mut().expect("it listens");
         let accepted = process.raft.read(now, consistency, ticket);
         if accepted.is_err() {
-            self.group.oracle.denied(node, ticket)?;
+            self.group.oracle.check_denied(node, ticket)?;
             return Ok(accepted);
         }
         process.open.insert(ticket);
@@ -289,7 +292,7 @@ impl World {
         if let ReadMode::Bounded { .. } = consistency {
             process.bounded.insert(ticket);
         }
-        self.group.oracle.asks(ticket, process.raft.state());
+        self.group.oracle.note_read(ticket, process.raft.state());
         Ok(accepted)
     }
 
@@ -301,26 +304,26 @@ impl World {
     }
 
     /// A ticket comes back to a process. Once only.
-    fn comes_back(&mut self, seat: usize, ticket: Ticket) -> Check {
-        let machine = &mut self.seats[seat];
-        let node = machine.id;
-        let Some(process) = machine.process_mut() else { return Ok(()) };
+    fn close_ticket(&mut self, machine: usize, ticket: Ticket) -> Check {
+        let target = &mut self.machines[machine];
+        let node = target.id;
+        let Some(process) = target.process_mut() else { return Ok(()) };
         process.queries.remove(&ticket);
         process.bounded.remove(&ticket);
         if process.open.remove(&ticket) {
             return Ok(());
         }
         let text = format!("t{ticket} comes back on {node}, where no client waits for it");
-        Err(Failure::of("answers", node, text))
+        Err(Failure::on_node("answers", node, text))
     }
 
     /// A client is answered.
-    pub(super) fn answer(&mut self, seat: usize, answer: &Answer) -> Check {
-        self.comes_back(seat, answer.ticket)?;
-        let node = self.seats[seat].id;
+    pub(super) fn answer(&mut self, machine: usize, answer: &Answer) -> Check {
+        self.close_ticket(machine, answer.ticket)?;
+        let node = self.machines[machine].id;
         if self.group.trace.is_some() {
             let text = self.answer_text(answer);
-            self.tell(|| What::Client { node, text });
+            self.record(|| What::Client { node, text });
         }
         self.change_took_effect(node, answer)?;
         let Some(client) = self.waits_for(answer.ticket) else { return Ok(()) };
@@ -343,7 +346,7 @@ impl World {
                 .history
                 .end(current.number, End::Answered { returned, index, answer: bytes });
         }
-        self.feed(index.get());
+        self.add_to_hash(index.get());
         if self.is_probe(client)
             && let Some(probe) = &mut self.group.probe
         {
@@ -355,7 +358,7 @@ impl World {
 
     fn answer_text(&self, answer: &Answer) -> String {
         let Answer { ticket, id, bytes } = answer;
-        let texts = self.ingredients.machines.texts();
+        let texts = self.setup.state_machines.texts();
         let operation =
             self.group.attempts.get(ticket).map(|number| &self.group.history.operations()[*number]);
         let text = match (bytes, operation.map(|operation| operation.kind)) {
@@ -367,8 +370,8 @@ impl World {
     }
 
     /// A node reports that an attempt was not applied and never will be.
-    pub(super) fn refused(&mut self, seat: usize, ticket: Ticket) -> Check {
-        self.comes_back(seat, ticket)?;
+    pub(super) fn refused(&mut self, machine: usize, ticket: Ticket) -> Check {
+        self.close_ticket(machine, ticket)?;
         if let Some(client) = self.waits_for(ticket) {
             self.try_again(client);
         }
@@ -376,10 +379,10 @@ impl World {
     }
 
     /// A node reports that the outcome of an attempt is unknown.
-    pub(super) fn dropped(&mut self, seat: usize, ticket: Ticket) -> Check {
-        self.comes_back(seat, ticket)?;
+    pub(super) fn dropped(&mut self, machine: usize, ticket: Ticket) -> Check {
+        self.close_ticket(machine, ticket)?;
         if let Some(client) = self.waits_for(ticket) {
-            self.doubt(client);
+            self.on_unknown_outcome(client);
         }
         Ok(())
     }
@@ -394,7 +397,7 @@ impl World {
                     current.ticket = None;
                     self.think(client);
                 }
-                Some(_) | None => self.doubt(client),
+                Some(_) | None => self.on_unknown_outcome(client),
             }
         }
     }
@@ -411,7 +414,7 @@ impl World {
     /// A client does something else before its next operation.
     pub(super) fn think(&mut self, client: usize) {
         let long = self.choices.chance(Site::Client, 3_000);
-        let think_ns = if long { 20 * SECONDS } else { self.swarm.think_ns };
+        let think_ns = if long { 20 * SECONDS } else { self.parameters.think_ns };
         let at = if self.group.liveness.is_some() {
             self.now + MILLIS
         } else {
@@ -427,7 +430,7 @@ impl World {
             return;
         };
         match current.ticket {
-            None if current.is_doubtful => {}
+            None if current.may_have_applied => {}
             // Every attempt so far was refused.
             None => self.group.history.end(operation, End::NotApplied { returned: self.step }),
             Some(ticket) => self.forget(current.at, ticket),
@@ -445,11 +448,11 @@ impl World {
     }
 
     /// The host drops the ticket of an abandoned operation.
-    fn forget(&mut self, (seat, life): (usize, u64), ticket: Ticket) {
-        let Some(machine) = self.seats.get_mut(seat).filter(|machine| machine.life == life) else {
+    fn forget(&mut self, (machine, life): (usize, u64), ticket: Ticket) {
+        let Some(target) = self.machines.get_mut(machine).filter(|it| it.life == life) else {
             return;
         };
-        if let Some(process) = machine.process_mut() {
+        if let Some(process) = target.process_mut() {
             // Only a proposal on its way to the leader can be given up. All others must come back.
             let before = process.raft.forwarded_proposals();
             process.raft.forget(ticket);

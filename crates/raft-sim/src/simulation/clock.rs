@@ -7,7 +7,7 @@ use raft_core::Time;
 /// A monotonic clock that drifts.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeClock {
-    world: u64,
+    global: u64,
     local: u64,
     /// Nanoseconds of this clock in a million of the world.
     rate: u64,
@@ -24,19 +24,19 @@ pub(crate) const TRUE_RATE: u64 = 1_000_000;
 
 impl NodeClock {
     pub(crate) const fn new() -> Self {
-        Self { world: 0, local: 0, rate: TRUE_RATE, is_frozen: false, past: Vec::new() }
+        Self { global: 0, local: 0, rate: TRUE_RATE, is_frozen: false, past: Vec::new() }
     }
 
     /// What it shows at a moment of the world.
-    pub(crate) fn at(&self, world: u64) -> Time {
-        Time::from_nanos(self.nanos(world))
+    pub(crate) fn at(&self, global: u64) -> Time {
+        Time::from_nanos(self.nanos(global))
     }
 
-    fn nanos(&self, world: u64) -> u64 {
+    fn nanos(&self, global: u64) -> u64 {
         if self.is_frozen {
             return self.local;
         }
-        let passed = u128::from(world.saturating_sub(self.world));
+        let passed = u128::from(global.saturating_sub(self.global));
         let passed = passed * u128::from(self.rate) / u128::from(TRUE_RATE);
         self.local + u64::try_from(passed).unwrap_or(u64::MAX / 4)
     }
@@ -48,50 +48,50 @@ impl NodeClock {
         }
         let left = u128::from(local.as_nanos().saturating_sub(self.local));
         let left = (left * u128::from(TRUE_RATE)).div_ceil(u128::from(self.rate));
-        u64::try_from(left).ok().map(|left| self.world.saturating_add(left))
+        u64::try_from(left).ok().map(|left| self.global.saturating_add(left))
     }
 
     /// The first moment of the world at which it showed this time, as far as it is remembered.
     pub(crate) fn first_at(&self, local: Time) -> u64 {
         let local = local.as_nanos();
         let rate = if self.is_frozen { 0 } else { self.rate };
-        let present = (self.world, self.local, rate);
+        let present = (self.global, self.local, rate);
         let before = self.past.iter().chain([&present]).rev().find(|(_, then, _)| *then < local);
-        let Some((world, then, rate)) = before else { return 0 };
+        let Some((global, then, rate)) = before else { return 0 };
         // A clock that stood still, or jumped over it, showed it when it went on.
         let left = u128::from(local - then) * u128::from(TRUE_RATE) / u128::from((*rate).max(1));
-        let last = self.past.iter().chain([&present]).find(|(next, ..)| next > world);
+        let last = self.past.iter().chain([&present]).find(|(next, ..)| next > global);
         let end = last.map_or(u64::MAX, |(next, ..)| *next);
-        world.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)).min(end)
+        global.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)).min(end)
     }
 
-    fn anchor(&mut self, world: u64) {
+    fn anchor(&mut self, global: u64) {
         if self.past.len() == PAST_MAX {
             self.past.remove(0);
         }
         let rate = if self.is_frozen { 0 } else { self.rate };
-        self.past.push((self.world, self.local, rate));
-        (self.local, self.world) = (self.nanos(world), world);
+        self.past.push((self.global, self.local, rate));
+        (self.local, self.global) = (self.nanos(global), global);
     }
 
-    pub(crate) fn set_rate(&mut self, world: u64, rate: u64) {
-        self.anchor(world);
+    pub(crate) fn set_rate(&mut self, global: u64, rate: u64) {
+        self.anchor(global);
         self.rate = rate;
     }
 
     /// Jumps ahead, as after a suspended machine wakes.
-    pub(crate) fn jump(&mut self, world: u64, nanos: u64) {
-        self.anchor(world);
+    pub(crate) fn jump(&mut self, global: u64, nanos: u64) {
+        self.anchor(global);
         self.local += nanos;
     }
 
-    pub(crate) fn freeze(&mut self, world: u64) {
-        self.anchor(world);
+    pub(crate) fn freeze(&mut self, global: u64) {
+        self.anchor(global);
         self.is_frozen = true;
     }
 
-    pub(crate) fn thaw(&mut self, world: u64) {
-        self.anchor(world);
+    pub(crate) fn thaw(&mut self, global: u64) {
+        self.anchor(global);
         self.is_frozen = false;
     }
 }
@@ -103,7 +103,7 @@ mod tests {
     /// A deadline is reached exactly at the computed time of the world, whatever the rate, and
     /// never before.
     #[test]
-    fn a_deadline_is_reached_when_told() {
+    fn a_deadline_is_reached_at_the_computed_time() {
         for rate in [500_000, 999_999, TRUE_RATE, 1_999_999] {
             let mut clock = NodeClock::new();
             clock.set_rate(1000, rate);

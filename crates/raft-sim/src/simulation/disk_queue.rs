@@ -7,254 +7,260 @@ use std::collections::BTreeSet;
 use raft_core::{EntryId, Persist};
 use raft_storage::{Storage, Written, write};
 
-use super::World;
+use super::Simulation;
 use super::event::Event;
 use super::group::group_id;
-use super::machine::{DiskJob, DiskWork, Seat};
+use super::machine::{DiskJob, DiskWork, Machine};
 use crate::coverage::{Phase, Phases};
-use crate::oracle::{Check, Failure, WriteFacts};
+use crate::oracle::{Check, Failure, WriteSummary};
 use crate::trace::What;
 
-impl World {
-    pub(super) fn pull_disk(&mut self, seat: usize) -> Result<bool, Failure> {
-        let (writes_max, id) = (self.swarm.writes_max, self.seats[seat].id);
+impl Simulation {
+    pub(super) fn pull_disk(&mut self, machine: usize) -> Result<bool, Failure> {
+        let (writes_max, id) = (self.parameters.writes_max, self.machines[machine].id);
         let mut is_busy = false;
-        while let Some(process) = self.seats[seat].process_mut()
+        while let Some(process) = self.machines[machine].process_mut()
             && process.writes < writes_max
             && let Some(persist) = process.raft.take_persist()
         {
             is_busy = true;
-            self.note_entries(seat, &persist)?;
-            self.narrate_held_write(seat, &persist);
-            let now = self.seats[seat].clock.at(self.now);
-            let process = self.seats[seat].process_mut().expect("it runs");
+            self.note_entries(machine, &persist)?;
+            self.narrate_held_write(machine, &persist);
+            let now = self.machines[machine].clock.at(self.now);
+            let process = self.machines[machine].process_mut().expect("it runs");
             process.writes += 1;
             // A node measures from the last time it was given.
             process.written_since.push_back((process.touched_at, now));
             process.disk_queue.push_back(DiskJob::Write(persist));
         }
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(false) };
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(false) };
         while let Some(load) = process.raft.take_load() {
             is_busy = true;
             process.disk_queue.push_back(DiskJob::Load(load));
         }
         if process.disk_queue.len() > writes_max + LOADS_MAX {
             let text = format!("{} jobs wait for the disk of {id}", process.disk_queue.len());
-            return Err(Failure::of("bounds", id, text));
+            return Err(Failure::on_node("bounds", id, text));
         }
-        self.begin_disk_work(seat);
-        self.aim(seat)?;
+        self.begin_disk_work(machine);
+        self.inject_armed(machine)?;
         Ok(is_busy)
     }
 
     /// Log Matching is shown where entries are about to be written.
-    fn note_entries(&mut self, seat: usize, persist: &Persist) -> Check {
-        let machine = &self.seats[seat];
-        let (id, Some(process)) = (machine.id, machine.process()) else { return Ok(()) };
+    fn note_entries(&mut self, machine: usize, persist: &Persist) -> Check {
+        let target = &self.machines[machine];
+        let (id, Some(process)) = (target.id, target.process()) else { return Ok(()) };
         let Some(first) = persist.entries().first() else { return Ok(()) };
         let before = first.id.index.prev();
         let term = process.raft.state().log().term_at(before);
         let term = term.ok_or_else(|| {
-            Failure::of("log matching", id, format!("{id} writes {} after nothing", first.id))
+            Failure::on_node("log matching", id, format!("{id} writes {} after nothing", first.id))
         })?;
         let mut prev = EntryId::new(term, before);
         for entry in persist.entries() {
-            self.group.oracle.entry(id, prev, entry)?;
+            self.group.oracle.check_entry(id, prev, entry)?;
             prev = entry.id;
         }
         Ok(())
     }
 
     /// Does the next job of the disk, if it is not busy. The groups take turns.
-    pub(super) fn begin_disk_work(&mut self, seat: usize) {
-        let (before, count) = (self.group.place, self.group_count());
-        let Some(host) = self.seats[seat].host_mut().filter(|host| host.disk_work.is_none()) else {
+    pub(super) fn begin_disk_work(&mut self, machine: usize) {
+        let (before, count) = (self.group.position, self.group_count());
+        let Some(host) = self.machines[machine].host_mut().filter(|host| host.disk_work.is_none())
+        else {
             return;
         };
-        if let Some(place) = host.deletions.pop_front() {
-            self.focus(place);
-            self.delete_on_disk(seat);
+        if let Some(position) = host.deletions.pop_front() {
+            self.focus(position);
+            self.delete_on_disk(machine);
         } else {
-            let (turn, replicas) = (host.turn, &self.seats[seat].replicas);
-            let has_job = |place: &usize| {
-                replicas[*place].process.as_ref().is_some_and(|it| !it.disk_queue.is_empty())
+            let (turn, replicas) = (host.turn, &self.machines[machine].replicas);
+            let has_job = |position: &usize| {
+                replicas[*position].process.as_ref().is_some_and(|it| !it.disk_queue.is_empty())
             };
-            let Some(place) = (1..=count).map(|next| (turn + next) % count).find(has_job) else {
+            let Some(position) = (1..=count).map(|next| (turn + next) % count).find(has_job) else {
                 return;
             };
-            self.focus(place);
-            if let Some(job) = self.next_disk_job(seat) {
-                self.work_on_disk(seat, job);
+            self.focus(position);
+            if let Some(job) = self.next_disk_job(machine) {
+                self.work_on_disk(machine, job);
             }
         }
         self.focus(before);
     }
 
-    fn delete_on_disk(&mut self, seat: usize) {
-        let (id, machine) = (self.group.id(), &mut self.seats[seat]);
-        machine.disk.begin_job(self.now);
-        self.group.oracle.deletes(machine.id);
-        let host = machine.host_mut().expect("it asked for the work");
+    fn delete_on_disk(&mut self, machine: usize) {
+        let (id, target) = (self.group.id(), &mut self.machines[machine]);
+        target.disk.begin_job(self.now);
+        self.group.oracle.deletes(target.id);
+        let host = target.host_mut().expect("it asked for the work");
         let result = host.storage.remove_group(id).map_err(|error| error.to_string());
         let result =
             result.and_then(|()| host.snapshots.remove_group(id).map_err(|it| it.to_string()));
-        self.finish_later(seat, DiskWork::Deleted { result, facts: WriteFacts::removal() });
+        self.finish_later(machine, DiskWork::Deleted { result, summary: WriteSummary::removal() });
     }
 
     /// Executes a job of the disk. Its result is known at once and delivered when its time has
     /// come.
-    pub(crate) fn work_on_disk(&mut self, seat: usize, job: DiskJob) {
-        let (id, machine) = (self.group.id(), &mut self.seats[seat]);
-        machine.disk.begin_job(self.now);
-        let Some(host) = machine.host_mut() else { return };
+    pub(crate) fn work_on_disk(&mut self, machine: usize, job: DiskJob) {
+        let (id, target) = (self.group.id(), &mut self.machines[machine]);
+        target.disk.begin_job(self.now);
+        let Some(host) = target.host_mut() else { return };
         let work = match job {
             DiskJob::Load(load) => {
                 let result = host.storage.entries(id, load.range(), load.bytes_max());
                 DiskWork::Loaded { load, result }
             }
             DiskJob::Write(persist) => {
-                let mut batch = vec![(self.group.place, persist)];
+                let mut batch = vec![(self.group.position, persist)];
                 // A script finishes one write after the other.
                 if self.script.is_none() {
-                    batch.extend(machine.waiting_writes());
+                    batch.extend(target.waiting_writes());
                 }
-                self.write(seat, batch)
+                self.write(machine, batch)
             }
-            DiskJob::Snapshot(job) => self.work_on_snapshot(seat, job),
+            DiskJob::Snapshot(job) => self.work_on_snapshot(machine, job),
         };
-        self.finish_later(seat, work);
+        self.finish_later(machine, work);
     }
 
-    fn finish_later(&mut self, seat: usize, work: DiskWork) {
-        let (place, machine) = (self.group.place, &mut self.seats[seat]);
-        let (life, at) = (machine.life, machine.disk.job_end().max(self.now));
-        let host = machine.host_mut().expect("it asked for the work");
-        (host.disk_work, host.turn) = (Some((place, work)), place);
-        self.push(at, Event::DiskDone { seat, life });
+    fn finish_later(&mut self, machine: usize, work: DiskWork) {
+        let (position, target) = (self.group.position, &mut self.machines[machine]);
+        let (life, at) = (target.life, target.disk.job_end().max(self.now));
+        let host = target.host_mut().expect("it asked for the work");
+        (host.disk_work, host.turn) = (Some((position, work)), position);
+        self.push(at, Event::DiskDone { machine, life });
     }
 
-    fn write(&mut self, seat: usize, batch: Vec<(usize, Persist)>) -> DiskWork {
-        let facts: Vec<(usize, WriteFacts)> =
-            batch.iter().map(|(place, persist)| (*place, WriteFacts::of(persist))).collect();
-        let batch = batch.into_iter().map(|(place, persist)| (group_id(place), persist)).collect();
-        let len = self.group.oracle.images[seat].log.len();
-        let truncates =
-            facts.iter().any(|(place, facts)| *place == self.group.place && facts.truncates(len));
+    fn write(&mut self, machine: usize, batch: Vec<(usize, Persist)>) -> DiskWork {
+        let writes: Vec<(usize, WriteSummary)> = batch
+            .iter()
+            .map(|(position, persist)| (*position, WriteSummary::new(persist)))
+            .collect();
+        let batch =
+            batch.into_iter().map(|(position, persist)| (group_id(position), persist)).collect();
+        let len = self.group.oracle.images[machine].log.len();
+        let truncates = writes
+            .iter()
+            .any(|(position, summary)| *position == self.group.position && summary.truncates(len));
         let job = Phases::default().with_if(truncates, Phase::Truncating);
-        self.aim_before(seat, job);
-        let machine = &mut self.seats[seat];
-        let host = machine.host_mut().expect("it asked for the write");
+        self.inject_armed_into_job(machine, job);
+        let target = &mut self.machines[machine];
+        let host = target.host_mut().expect("it asked for the write");
         // As in production, the storage does what is due between two jobs; if that fails, the
         // receipts of this one may be lost with the process.
         let result = write(&mut host.storage, batch)
             .and_then(|written| host.storage.idle().map(|_| written));
         // Now the log names these: the ones it named before may go.
-        for (place, facts) in facts.iter().filter(|_| result.is_ok()) {
-            if let Some(snapshot) = facts.snapshot() {
-                host.snapshots.retain(group_id(*place), snapshot.id);
+        for (position, summary) in writes.iter().filter(|_| result.is_ok()) {
+            if let Some(snapshot) = summary.snapshot() {
+                host.snapshots.retain(group_id(*position), snapshot.id);
             }
         }
-        let begins = machine.disk.job_begins();
-        self.count_job(seat, job.with_if(begins, Phase::SegmentRoll));
-        DiskWork::Wrote { result, facts, begins }
+        let begins = target.disk.job_begins();
+        self.count_job(machine, job.with_if(begins, Phase::SegmentRoll));
+        DiskWork::Wrote { result, writes, begins }
     }
 
-    pub(super) fn disk_done(&mut self, seat: usize, life: u64) -> Check {
-        let machine = &mut self.seats[seat];
-        let (id, is_present) = (machine.id, machine.life == life);
-        let host = machine.host_mut().filter(|_| is_present);
-        let Some((place, work)) = host.and_then(|host| host.disk_work.take()) else {
+    pub(super) fn disk_done(&mut self, machine: usize, life: u64) -> Check {
+        let target = &mut self.machines[machine];
+        let (id, is_present) = (target.id, target.life == life);
+        let host = target.host_mut().filter(|_| is_present);
+        let Some((position, work)) = host.and_then(|host| host.disk_work.take()) else {
             return Ok(());
         };
-        self.focus(place);
+        self.focus(position);
         match work {
-            DiskWork::Snapshot(work) => self.snapshot_work_done(seat, work)?,
-            DiskWork::Wrote { result: Ok(written), facts, .. } => {
-                self.wrote(seat, written, &facts)?;
+            DiskWork::Snapshot(work) => self.snapshot_work_done(machine, work)?,
+            DiskWork::Wrote { result: Ok(written), writes, .. } => {
+                self.wrote(machine, written, &writes)?;
             }
             DiskWork::Loaded { load, result: Ok(entries) } => {
-                self.group.oracle.loaded(id, &entries)?;
-                self.with_raft(seat, |raft, now| {
+                self.group.oracle.check_loaded(id, &entries)?;
+                self.with_raft(machine, |raft, now| {
                     raft.handle_loaded(now, load.into_loaded(entries));
                 })?;
             }
-            DiskWork::Deleted { result: Ok(()), facts } => {
-                self.group.oracle.wrote(id, &facts)?;
-                self.replica_deleted(seat)?;
+            DiskWork::Deleted { result: Ok(()), summary } => {
+                self.group.oracle.check_write(id, &summary)?;
+                self.replica_deleted(machine)?;
             }
-            DiskWork::Wrote { result: Err(error), facts, .. } => {
-                for (place, facts) in facts {
-                    self.seats[seat].replicas[place].under_way.push(facts);
+            DiskWork::Wrote { result: Err(error), writes, .. } => {
+                for (position, summary) in writes {
+                    self.machines[machine].replicas[position].under_way.push(summary);
                 }
-                return self.halt(seat, &error.to_string());
+                return self.halt(machine, &error.to_string());
             }
-            DiskWork::Deleted { result: Err(error), facts } => {
-                self.seats[seat].under_way.push(facts);
-                return self.halt(seat, &error);
+            DiskWork::Deleted { result: Err(error), summary } => {
+                self.machines[machine].under_way.push(summary);
+                return self.halt(machine, &error);
             }
             DiskWork::Loaded { result: Err(error), .. } => {
-                return self.halt(seat, &error.to_string());
+                return self.halt(machine, &error.to_string());
             }
         }
-        self.touched(seat)?;
-        self.begin_disk_work(seat);
+        self.touched(machine)?;
+        self.begin_disk_work(machine);
         Ok(())
     }
 
     /// Writes are durable: the oracle records them, promises leave, receipts go in.
     fn wrote(
         &mut self,
-        seat: usize,
+        machine: usize,
         written: Vec<Written>,
-        facts: &[(usize, WriteFacts)],
+        writes: &[(usize, WriteSummary)],
     ) -> Check {
-        let (id, life, first) = (self.seats[seat].id, self.seats[seat].life, self.group.place);
-        let unsynced = self.seats[seat].disk.pending_log();
+        let (id, life, first) =
+            (self.machines[machine].id, self.machines[machine].life, self.group.position);
+        let unsynced = self.machines[machine].disk.pending_log();
         if unsynced > 0 {
             let text = format!("{id} has a receipt while {unsynced} pieces of its WAL are pending");
-            return Err(Failure::of("durability", id, text));
+            return Err(Failure::on_node("durability", id, text));
         }
-        for (place, facts) in facts {
-            self.focus(*place);
-            self.tell_write(seat, facts);
-            self.group.oracle.wrote(id, facts)?;
-            if let Some(process) = self.seats[seat].process_mut() {
+        for (position, summary) in writes {
+            self.focus(*position);
+            self.record_write(machine, summary);
+            self.group.oracle.check_write(id, summary)?;
+            if let Some(process) = self.machines[machine].process_mut() {
                 process.writes -= 1;
                 process.written_since.pop_front();
             }
         }
         for Written { group, persisted, promises } in written {
             self.focus((0..self.group_count()).find(|it| group_id(*it) == group).unwrap_or(first));
-            if !self.send(seat, promises)? || self.effect(seat) {
+            if !self.send(machine, promises)? || self.count_effect(machine) {
                 return Ok(());
             }
-            let now = self.seats[seat].clock.at(self.now);
-            let Some(process) = self.seats[seat].process_mut() else { continue };
+            let now = self.machines[machine].clock.at(self.now);
+            let Some(process) = self.machines[machine].process_mut() else { continue };
             process.raft.handle_persisted(now, persisted);
-            self.look(seat)?;
-            if self.seats[seat].life != life {
+            self.check_node(machine)?;
+            if self.machines[machine].life != life {
                 return Ok(());
             }
         }
-        let others: BTreeSet<usize> = facts.iter().map(|(place, _)| *place).collect();
-        for place in others.into_iter().filter(|place| *place != first) {
-            self.focus(place);
-            self.touched(seat)?;
+        let others: BTreeSet<usize> = writes.iter().map(|(position, _)| *position).collect();
+        for position in others.into_iter().filter(|position| *position != first) {
+            self.focus(position);
+            self.touched(machine)?;
         }
         self.focus(first);
         Ok(())
     }
 
     /// Records what a write changes on the disk, if anything.
-    fn tell_write(&mut self, seat: usize, facts: &WriteFacts) {
+    fn record_write(&mut self, machine: usize, summary: &WriteSummary) {
         if self.group.trace.is_none() && self.script.is_none() {
             return;
         }
-        let (node, image) = (self.seats[seat].id, &self.group.oracle.images[seat]);
-        let text = facts.describe(image, image.hard);
+        let (node, image) = (self.machines[machine].id, &self.group.oracle.images[machine]);
+        let text = summary.describe(image, image.hard);
         if !text.is_empty() {
-            self.narrate(seat, |_| format!("⇒ disk {text}"));
-            self.tell(|| What::Wrote { node, text });
+            self.narrate(machine, |_| format!("⇒ disk {text}"));
+            self.record(|| What::Wrote { node, text });
         }
     }
 }
@@ -262,17 +268,17 @@ impl World {
 /// Loads that may wait for a disk: one for each follower and one to apply.
 const LOADS_MAX: usize = 64;
 
-impl Seat {
+impl Machine {
     /// The writes of all groups that wait, each up to its next load: one batch, one sync.
     fn waiting_writes(&mut self) -> Vec<(usize, Persist)> {
         let mut batch = Vec::new();
-        for (place, replica) in self.replicas.iter_mut().enumerate() {
+        for (position, replica) in self.replicas.iter_mut().enumerate() {
             let Some(queue) = replica.process.as_mut().map(|it| &mut it.disk_queue) else {
                 continue;
             };
             while let Some(DiskJob::Write(_)) = queue.front() {
                 if let Some(DiskJob::Write(persist)) = queue.pop_front() {
-                    batch.push((place, persist));
+                    batch.push((position, persist));
                 }
             }
         }

@@ -4,77 +4,77 @@
 
 use raft_core::{Chunk, NodeId, SnapshotId, Ticket};
 
-use super::network::{Packet, place};
+use super::network::{Packet, machine_of};
 use crate::disk::Crash;
 
 /// What can happen next.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Arrive(Packet),
-    Timer { seat: usize, life: u64, at: u64 },
-    Pump { seat: usize, life: u64 },
-    DiskDone { seat: usize, life: u64 },
-    Applied { seat: usize, life: u64 },
-    Ready { seat: usize, life: u64 },
-    Stopped { seat: usize, life: u64 },
-    Start { seat: usize, life: u64 },
-    Resume { seat: usize },
-    Unreachable { seat: usize, life: u64, peer: NodeId },
+    Timer { machine: usize, life: u64, at: u64 },
+    Drive { machine: usize, life: u64 },
+    DiskDone { machine: usize, life: u64 },
+    Applied { machine: usize, life: u64 },
+    Ready { machine: usize, life: u64 },
+    Stopped { machine: usize, life: u64 },
+    Start { machine: usize, life: u64 },
+    Resume { machine: usize },
+    Unreachable { machine: usize, life: u64, peer: NodeId },
     Client { client: usize, at: u64 },
-    Ask { client: usize, ticket: Ticket, seat: usize },
+    Request { client: usize, ticket: Ticket, machine: usize },
     GiveUp { client: usize, operation: usize },
     SendKept { to: Option<NodeId> },
-    ChunkAsked(Ask),
-    ChunkHere { ask: Ask, chunk: Option<Chunk> },
-    ChunkLate { seat: usize, life: u64, fetch: u64, asked: u64 },
-    Strike,
+    ChunkRequested(ChunkRequest),
+    ChunkReceived { request: ChunkRequest, chunk: Option<Chunk> },
+    ChunkTimeout { machine: usize, life: u64, fetch: u64, asked: u64 },
+    DrawFault,
     Habit,
     Operate,
     Exchange(Exchange),
-    Mend(Remedy),
-    Checkup,
+    Repair(Repair),
+    CheckLiveness,
 }
 
 impl Event {
     /// The machine that has to run for it to happen.
-    pub(super) fn seat(&self) -> Option<usize> {
+    pub(super) fn machine(&self) -> Option<usize> {
         match self {
-            Self::Arrive(packet) => Some(place(packet.to)),
-            Self::ChunkAsked(ask) => Some(place(ask.at)),
-            Self::ChunkHere { ask, .. } => Some(ask.by),
-            Self::Timer { seat, .. }
-            | Self::ChunkLate { seat, .. }
-            | Self::Pump { seat, .. }
-            | Self::DiskDone { seat, .. }
-            | Self::Applied { seat, .. }
-            | Self::Ready { seat, .. }
-            | Self::Stopped { seat, .. }
-            | Self::Unreachable { seat, .. }
-            | Self::Ask { seat, .. } => Some(*seat),
+            Self::Arrive(packet) => Some(machine_of(packet.to)),
+            Self::ChunkRequested(request) => Some(machine_of(request.to)),
+            Self::ChunkReceived { request, .. } => Some(request.from),
+            Self::Timer { machine, .. }
+            | Self::ChunkTimeout { machine, .. }
+            | Self::Drive { machine, .. }
+            | Self::DiskDone { machine, .. }
+            | Self::Applied { machine, .. }
+            | Self::Ready { machine, .. }
+            | Self::Stopped { machine, .. }
+            | Self::Unreachable { machine, .. }
+            | Self::Request { machine, .. } => Some(*machine),
             Self::Start { .. }
             | Self::Resume { .. }
             | Self::Client { .. }
             | Self::GiveUp { .. }
             | Self::SendKept { .. }
-            | Self::Strike
+            | Self::DrawFault
             | Self::Habit
             | Self::Operate
             | Self::Exchange(_)
-            | Self::Mend(_)
-            | Self::Checkup => None,
+            | Self::Repair(_)
+            | Self::CheckLiveness => None,
         }
     }
 }
 
 /// A question for a chunk, or its answer.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
+pub(crate) struct ChunkRequest {
     /// The seat that fetches, in which life, and the number of the fetch there.
-    pub(crate) by: usize,
+    pub(crate) from: usize,
     pub(crate) life: u64,
     pub(crate) fetch: u64,
     /// The receiver of the request.
-    pub(crate) at: NodeId,
+    pub(crate) to: NodeId,
     pub(crate) id: SnapshotId,
     pub(crate) chunk: u32,
 }
@@ -83,7 +83,7 @@ pub(crate) struct Ask {
 /// added again under its old id.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exchange {
-    pub(super) seat: usize,
+    pub(super) machine: usize,
     pub(super) step: Step,
     /// Whether the member deletes only its replica, and comes back with the same disk.
     pub(super) keeps_disk: bool,
@@ -99,7 +99,7 @@ pub(super) enum Step {
 
 /// What ends a fault.
 #[derive(Clone, Debug)]
-pub(crate) enum Remedy {
+pub(crate) enum Repair {
     Links(Vec<(NodeId, NodeId)>),
     Clock(usize),
     Disk(usize),
@@ -109,7 +109,7 @@ pub(crate) enum Remedy {
     /// Not the end of a fault, but its second half: a process is killed while its disk is opened or
     /// closed.
     Power {
-        seat: usize,
+        machine: usize,
         life: u64,
         crash: Crash,
     },

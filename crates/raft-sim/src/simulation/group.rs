@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 
 use raft_core::{GroupId, NodeId, Ticket};
 
-use super::World;
+use super::Simulation;
 use super::clients::{Client, OldRead, Probe};
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
-use crate::checked_state_machine::Examiner;
+use crate::checked_state_machine::StateMachineChecker;
 use crate::history::History;
 use crate::oracle::{Check, ElectionRules, Oracle};
 use crate::trace::Trace;
@@ -22,10 +22,10 @@ use crate::trace::Trace;
 /// What a world has of one group, beside the replicas on its machines.
 pub(crate) struct Group {
     /// Its position among the groups of the world.
-    pub(crate) place: usize,
+    pub(crate) position: usize,
     pub(crate) oracle: Oracle,
     pub(crate) election_rules: ElectionRules,
-    pub(crate) examiner: Box<dyn Examiner>,
+    pub(crate) state_machine_checker: Box<dyn StateMachineChecker>,
     pub(crate) history: History,
     pub(crate) clients: Vec<Client>,
     /// Which operation a ticket is an attempt of.
@@ -45,16 +45,16 @@ pub(crate) struct Group {
 
 impl Group {
     pub(super) fn new(
-        place: usize,
+        position: usize,
         oracle: Oracle,
         election_rules: ElectionRules,
-        examiner: Box<dyn Examiner>,
+        state_machine_checker: Box<dyn StateMachineChecker>,
     ) -> Self {
         Self {
-            place,
+            position,
             oracle,
             election_rules,
-            examiner,
+            state_machine_checker,
             history: History::default(),
             clients: Vec::new(),
             attempts: BTreeMap::new(),
@@ -70,16 +70,16 @@ impl Group {
     }
 
     pub(crate) const fn id(&self) -> GroupId {
-        group_id(self.place)
+        group_id(self.position)
     }
 }
 
 /// The id of the group at a position. Ids have gaps, so that a storage cannot rely on their order.
-pub(crate) const fn group_id(place: usize) -> GroupId {
-    GroupId::new(3 * place as u64)
+pub(crate) const fn group_id(position: usize) -> GroupId {
+    GroupId::new(3 * position as u64)
 }
 
-impl World {
+impl Simulation {
     /// The number of groups.
     pub(crate) const fn group_count(&self) -> usize {
         self.other_groups.len() + 1
@@ -91,18 +91,18 @@ impl World {
     }
 
     /// Turns to another group.
-    pub(crate) fn focus(&mut self, place: usize) {
-        if let Some(other) = self.other_groups.iter_mut().find(|other| other.place == place) {
+    pub(crate) fn focus(&mut self, position: usize) {
+        if let Some(other) = self.other_groups.iter_mut().find(|other| other.position == position) {
             std::mem::swap(&mut self.group, other);
-            self.seats.iter_mut().for_each(|seat| seat.focus = place);
+            self.machines.iter_mut().for_each(|machine| machine.focus = position);
         }
     }
 
     /// Does something in each group. After a failure, its group stays in focus for the report.
     pub(crate) fn try_each_group(&mut self, mut act: impl FnMut(&mut Self) -> Check) -> Check {
-        let before = self.group.place;
-        for place in 0..self.group_count() {
-            self.focus(place);
+        let before = self.group.position;
+        for position in 0..self.group_count() {
+            self.focus(position);
             act(self)?;
         }
         self.focus(before);
@@ -111,8 +111,8 @@ impl World {
 
     /// The same for something that cannot fail.
     pub(crate) fn each_group(&mut self, mut act: impl FnMut(&mut Self)) {
-        _ = self.try_each_group(|world| {
-            act(world);
+        _ = self.try_each_group(|simulation| {
+            act(simulation);
             Ok(())
         });
     }

@@ -12,14 +12,14 @@ use raft_core::{Body, Message, Role, Trouble};
 use raft_core::{Founding, Identity, Incarnation, Member, Membership, NodeId, Peer};
 use raft_storage::{Storage as _, bootstrap_group};
 
-use super::World;
-use super::event::{Event, Remedy};
-use super::network::{Burst, place};
+use super::Simulation;
+use super::event::{Event, Repair};
+use super::network::{Burst, machine_of};
 use super::process::CLUSTER;
 use crate::choice::Site;
 use crate::coverage::Habit;
 use crate::disk::{Crash, SimDisk};
-use crate::oracle::{Check, Failure, Image, WriteFacts};
+use crate::oracle::{Check, Failure, Image, WriteSummary};
 use crate::trace::What;
 
 /// A report may be lost, but not as often as so many answers arrive.
@@ -30,7 +30,7 @@ pub(crate) struct DiskCopy {
     disk: SimDisk,
     incarnation: Option<Incarnation>,
     /// What the oracle of each group knew of the disk, and the writes that were under way.
-    groups: Vec<(Image, Vec<WriteFacts>)>,
+    groups: Vec<(Image, Vec<WriteSummary>)>,
 }
 
 /// The state from which a group is restored.
@@ -41,37 +41,37 @@ pub(crate) enum Backup {
     Other,
 }
 
-impl World {
+impl Simulation {
     /// Carries out a habit at a machine. `false` if that is not possible now.
-    pub(crate) fn follow_habit(&mut self, habit: Habit, seat: usize) -> Result<bool, Failure> {
-        if self.seats[seat].is_out
-            || self.seats.iter().any(|machine| machine.is_swapped)
-            || !self.may_lose_disk(seat)
+    pub(crate) fn follow_habit(&mut self, habit: Habit, machine: usize) -> Result<bool, Failure> {
+        if self.machines[machine].is_out
+            || self.machines.iter().any(|other| other.is_swapped)
+            || !self.may_lose_disk(machine)
         {
             return Ok(false);
         }
-        let phases = self.phases(seat);
+        let phases = self.phases(machine);
         let is_done = match habit {
-            Habit::WipeAny => self.with_others(seat, |world, seat| {
-                world.wipe_any(seat);
+            Habit::WipeAny => self.with_others(machine, |simulation, machine| {
+                simulation.wipe_any(machine);
                 Ok(())
             })?,
             Habit::SetBack => {
-                self.seats[seat].copy.is_some()
-                    && self.with_others(seat, |world, seat| {
-                        world.set_back(seat);
+                self.machines[machine].copy.is_some()
+                    && self.with_others(machine, |simulation, machine| {
+                        simulation.set_back(machine);
                         Ok(())
                     })?
             }
-            Habit::Restore => self.with_others(seat, Self::restore_some_backup)?,
-            Habit::Leave => self.leave(seat)?,
-            Habit::SlowCatchUp => self.catch_up_slowly(seat)?,
+            Habit::Restore => self.with_others(machine, Self::restore_some_backup)?,
+            Habit::Leave => self.leave(machine)?,
+            Habit::SlowCatchUp => self.catch_up_slowly(machine)?,
         };
         if is_done {
             self.coverage.hit_habit(habit, phases);
-            self.feed(0xab << 32 | (habit as u64) << 8 | seat as u64);
-            let nodes = vec![self.seats[seat].id];
-            self.tell(|| What::Fault { nodes, text: habit.to_string() });
+            self.add_to_hash(0xab << 32 | (habit as u64) << 8 | machine as u64);
+            let nodes = vec![self.machines[machine].id];
+            self.record(|| What::Fault { nodes, text: habit.to_string() });
         }
         Ok(is_done)
     }
@@ -79,13 +79,13 @@ impl World {
     /// Does something to a machine and, half of the time, to any number of others.
     fn with_others(
         &mut self,
-        seat: usize,
+        machine: usize,
         act: fn(&mut Self, usize) -> Check,
     ) -> Result<bool, Failure> {
-        act(self, seat)?;
+        act(self, machine)?;
         let share = *self.choices.pick(Site::Operator, &[0, 0, 400_000, 700_000]);
-        for other in (0..self.seats.len()).filter(|other| *other != seat) {
-            if self.choices.chance(Site::Operator, share) && !self.seats[other].is_out {
+        for other in (0..self.machines.len()).filter(|other| *other != machine) {
+            if self.choices.chance(Site::Operator, share) && !self.machines[other].is_out {
                 act(self, other)?;
             }
         }
@@ -93,32 +93,32 @@ impl World {
     }
 
     /// An empty disk replaces the old one, and the node starts with the flags that it had at first.
-    fn wipe_any(&mut self, seat: usize) {
-        self.wipe_disk(seat, self.seats[seat].id.get() > self.swarm.nodes);
+    fn wipe_any(&mut self, machine: usize) {
+        self.wipe_disk(machine, self.machines[machine].id.get() > self.parameters.nodes);
     }
 
     /// An empty disk replaces the old one. The node founds its groups or waits to be added.
-    pub(crate) fn wipe_disk(&mut self, seat: usize, joins: bool) {
-        self.end_if_version_0_1_cannot_tell(seat);
-        self.replace_disk(seat);
-        self.each_group(|world| world.seats[seat].joins = joins);
+    pub(crate) fn wipe_disk(&mut self, machine: usize, joins: bool) {
+        self.end_if_version_0_1_cannot_tell(machine);
+        self.replace_disk(machine);
+        self.each_group(|simulation| simulation.machines[machine].joins = joins);
     }
 
     /// Version 0.1 tells disks apart only once every member has recorded them, and promises nothing
     /// otherwise. The run of such a world ends here, with what was checked so far.
-    fn end_if_version_0_1_cannot_tell(&mut self, seat: usize) {
-        self.is_over |= !self.tells_disks_apart(seat);
+    fn end_if_version_0_1_cannot_tell(&mut self, machine: usize) {
+        self.is_over |= !self.tells_disks_apart(machine);
     }
 
     /// Whether all groups will notice that this machine has another disk.
-    pub(crate) fn tells_disks_apart(&self, seat: usize) -> bool {
-        let is_out = |node: NodeId| self.seats[place(node)].is_out;
-        let is_first = !self.seats.iter().any(|machine| machine.was_replaced);
-        self.swarm.checks_from_the_start()
+    pub(crate) fn tells_disks_apart(&self, machine: usize) -> bool {
+        let is_out = |node: NodeId| self.machines[machine_of(node)].is_out;
+        let is_first = !self.machines.iter().any(|other| other.was_replaced);
+        self.parameters.checks_from_the_start()
             || self.groups().all(|group| {
                 let has_history = group.oracle.membership().history().is_some();
                 (is_first || has_history)
-                    && group.oracle.is_known_everywhere(self.seats[seat].id, is_out)
+                    && group.oracle.is_known_everywhere(self.machines[machine].id, is_out)
             })
     }
 
@@ -127,116 +127,119 @@ impl World {
     /// Copies the disks of all machines, or of one, while they run.
     pub(crate) fn copy_disks(&mut self) {
         let all = self.choices.chance(Site::Operator, 600_000);
-        let one = self.choices.choose(Site::Operator, self.seats.len() as u64);
-        for seat in (0..self.seats.len()).filter(|seat| all || *seat as u64 == one) {
-            self.copy_disk(seat);
+        let one = self.choices.choose(Site::Operator, self.machines.len() as u64);
+        for machine in (0..self.machines.len()).filter(|machine| all || *machine as u64 == one) {
+            self.copy_disk(machine);
         }
     }
 
-    pub(crate) fn copy_disk(&mut self, seat: usize) {
-        let machine = &self.seats[seat];
-        if machine.is_swapped || !machine.is_initialized || self.atlas.is_damaged(machine.id) {
+    pub(crate) fn copy_disk(&mut self, machine: usize) {
+        let target = &self.machines[machine];
+        if target.is_swapped || !target.is_initialized || self.damage_rules.is_damaged(target.id) {
             return;
         }
-        let (disk, incarnation) = (machine.disk.fork(self.choices.clone()), machine.incarnation);
+        let (disk, incarnation) = (target.disk.fork(self.choices.clone()), target.incarnation);
         disk.crash(self.now, Crash::Power);
         let mut groups = Vec::new();
-        self.each_group(|world| {
-            let machine = &world.seats[seat];
-            let under_way = machine.under_way.iter().chain(machine.being_written()).cloned();
-            groups.push((world.group.oracle.images[seat].clone(), under_way.collect()));
+        self.each_group(|simulation| {
+            let target = &simulation.machines[machine];
+            let under_way = target.under_way.iter().chain(target.being_written()).cloned();
+            groups.push((simulation.group.oracle.images[machine].clone(), under_way.collect()));
         });
-        self.seats[seat].copy = Some(DiskCopy { disk, incarnation, groups });
+        self.machines[machine].copy = Some(DiskCopy { disk, incarnation, groups });
     }
 
     /// A machine goes back to the copy of its disk, if there is one.
-    pub(crate) fn set_back(&mut self, seat: usize) {
-        let Some(copy) = self.seats[seat].copy.take() else { return };
-        self.is_over |= !self.swarm.checks_from_the_start();
-        self.replace_disk(seat);
-        let machine = &mut self.seats[seat];
-        machine.disk.swap(&copy.disk.fork(self.choices.clone()));
-        (machine.incarnation, machine.is_initialized) = (copy.incarnation, true);
-        let node = machine.id;
-        self.each_group(|world| {
-            let (image, under_way) = copy.groups[world.group.place].clone();
-            world.group.oracle.goes_back(node, image);
-            world.seats[seat].under_way = under_way;
+    pub(crate) fn set_back(&mut self, machine: usize) {
+        let Some(copy) = self.machines[machine].copy.take() else { return };
+        self.is_over |= !self.parameters.checks_from_the_start();
+        self.replace_disk(machine);
+        let target = &mut self.machines[machine];
+        target.disk.swap(&copy.disk.fork(self.choices.clone()));
+        (target.incarnation, target.is_initialized) = (copy.incarnation, true);
+        let node = target.id;
+        self.each_group(|simulation| {
+            let (image, under_way) = copy.groups[simulation.group.position].clone();
+            simulation.group.oracle.goes_back(node, image);
+            simulation.machines[machine].under_way = under_way;
         });
-        self.seats[seat].copy = Some(copy);
+        self.machines[machine].copy = Some(copy);
     }
 
     // Backups.
 
     /// Some worlds begin from backups: the same on all initial members, or not.
     pub(super) fn restore_at_the_start(&mut self) -> Check {
-        if !self.swarm.habits.contains(&Habit::Restore) || !self.swarm.checks_from_the_start() {
+        if !self.parameters.habits.contains(&Habit::Restore)
+            || !self.parameters.checks_from_the_start()
+        {
             return Ok(());
         }
-        let founders = 0..usize::try_from(self.swarm.nodes).expect("a world has few nodes");
+        let founders =
+            0..usize::try_from(self.parameters.nodes).expect("a simulation has few nodes");
         if self.choices.chance(Site::Operator, 700_000) {
             return founders
                 .into_iter()
-                .try_for_each(|seat| self.restore_backup(seat, Backup::Blank));
+                .try_for_each(|machine| self.restore_backup(machine, Backup::Blank));
         }
         self.try_each_group(Self::fork)?;
-        for seat in founders {
+        for machine in founders {
             let backups = [Some(Backup::Blank), Some(Backup::Other), None];
             if let Some(backup) = *self.choices.pick(Site::Operator, &backups) {
-                self.restore_backup(seat, backup)?;
+                self.restore_backup(machine, backup)?;
             }
         }
         Ok(())
     }
 
-    fn restore_some_backup(&mut self, seat: usize) -> Check {
-        self.is_over |= !self.swarm.checks_from_the_start();
+    fn restore_some_backup(&mut self, machine: usize) -> Check {
+        self.is_over |= !self.parameters.checks_from_the_start();
         self.try_each_group(Self::fork)?;
-        self.replace_disk(seat);
-        if self.seats[seat].id.get() > self.swarm.nodes {
+        self.replace_disk(machine);
+        if self.machines[machine].id.get() > self.parameters.nodes {
             return Ok(());
         }
         self.restore_backup(
-            seat,
+            machine,
             *self.choices.pick(Site::Operator, &[Backup::Blank, Backup::Other]),
         )
     }
 
     /// Writes a backup to the empty disk of a machine, for each group.
-    fn restore_backup(&mut self, seat: usize, backup: Backup) -> Check {
-        let (node, disk) = (self.seats[seat].id, self.seats[seat].disk.clone());
+    fn restore_backup(&mut self, machine: usize, backup: Backup) -> Check {
+        let (node, disk) = (self.machines[machine].id, self.machines[machine].disk.clone());
         let failed = |error: String| {
-            Failure::of("recovery", node, format!("{node} cannot restore: {error}"))
+            Failure::on_node("recovery", node, format!("{node} cannot restore: {error}"))
         };
         disk.heal();
         disk.begin_job(self.now);
-        let mut machine = self.ingredients.machines.plain();
+        let mut state_machine = self.setup.state_machines.plain();
         if backup == Backup::Other {
-            let (command, _) = self.ingredients.workload.probe(0);
-            _ = machine.apply(raft_storage::FIRST, &command);
+            let (command, _) = self.setup.workload.probe(0);
+            _ = state_machine.apply(raft_storage::FIRST, &command);
         }
-        let founders = (1..=self.swarm.nodes).filter_map(NodeId::new);
+        let founders = (1..=self.parameters.nodes).filter_map(NodeId::new);
         let founders: BTreeMap<_, _> = founders.map(|id| (id, Member::default())).collect();
         let membership = Membership::bootstrap(founders);
-        let mut storage = self.open_storage(seat).map_err(|error| failed(error.to_string()))?;
-        let peer = Peer { node, incarnation: self.new_incarnation(seat) };
+        let mut storage = self.open_storage(machine).map_err(|error| failed(error.to_string()))?;
+        let peer = Peer { node, incarnation: self.new_incarnation(machine) };
         let initialized = storage.initialize(Identity { cluster: CLUSTER, peer });
         initialized.map_err(|error| failed(error.to_string()))?;
         let snapshots = storage.snapshots().map_err(|error| failed(error.to_string()))?;
-        self.try_each_group(|world| {
-            let id = world.group.id();
-            let written = bootstrap_group(&snapshots, id, &membership, &*machine);
+        self.try_each_group(|simulation| {
+            let id = simulation.group.id();
+            let written = bootstrap_group(&snapshots, id, &membership, &*state_machine);
             let (snapshot, write) = written.map_err(|error| failed(error.to_string()))?;
-            world.group.oracle.begins(node, peer.incarnation);
-            world.group.oracle.begins_from(&snapshot);
-            world.group.oracle.wrote(node, &WriteFacts::of(&write))?;
+            simulation.group.oracle.begins(node, peer.incarnation);
+            simulation.group.oracle.begins_from(&snapshot);
+            simulation.group.oracle.check_write(node, &WriteSummary::new(&write))?;
             storage.persist(&[(id, write)]).map_err(|error| failed(error.to_string()))
         })?;
         drop(storage);
         // The operator waits for the command, so no crash takes it back.
         disk.crash(disk.job_end(), Crash::Process);
         disk.begin_job(self.now);
-        self.seats[seat].incarnation = Some(peer.incarnation);
+        self.machines[machine].incarnation = Some(peer.incarnation);
         Ok(())
     }
 
@@ -244,54 +247,56 @@ impl World {
 
     /// A member is removed, deletes its replica and is added again. Now and then it deletes the
     /// replica without asking.
-    fn leave(&mut self, seat: usize) -> Result<bool, Failure> {
-        let may_force = self.seats[seat].process().is_some() && self.tells_disks_apart(seat);
+    fn leave(&mut self, machine: usize) -> Result<bool, Failure> {
+        let may_force =
+            self.machines[machine].process().is_some() && self.tells_disks_apart(machine);
         if may_force && self.choices.chance(Site::Operator, 300_000) {
-            self.delete_replica(seat);
+            self.delete_replica(machine);
             return Ok(true);
         }
-        self.exchange(self.seats[seat].id, true)
+        self.exchange(self.machines[machine].id, true)
     }
 
     /// A member is exchanged, and then hindered whenever it passes an old membership.
-    fn catch_up_slowly(&mut self, seat: usize) -> Result<bool, Failure> {
-        self.seats[seat].is_hindered = true;
+    fn catch_up_slowly(&mut self, machine: usize) -> Result<bool, Failure> {
+        self.machines[machine].is_hindered = true;
         let keeps_disk = self.choices.chance(Site::Operator, 500_000);
-        Ok(self.exchange(self.seats[seat].id, keeps_disk)? || self.burst(seat, Burst::Slow))
+        Ok(self.exchange(self.machines[machine].id, keeps_disk)?
+            || self.burst(machine, Burst::Slow))
     }
 
     /// A node has adopted a membership. If that is an old one, the node may be cut off for long,
     /// and restarted as soon as its disk has it.
-    pub(super) fn hinder(&mut self, seat: usize, membership: &Membership) {
+    pub(super) fn hinder(&mut self, machine: usize, membership: &Membership) {
         let is_old = membership.id().index < self.group.oracle.membership().last_change().index;
-        if !is_old || !self.seats[seat].is_hindered || self.group.liveness.is_some() {
+        if !is_old || !self.machines[machine].is_hindered || self.group.liveness.is_some() {
             return;
         }
         if self.choices.chance(Site::Operator, 500_000) {
             let until = self.now
-                + self.choices.between(Site::Operator, 2, 8) * self.swarm.election_max_ns();
-            self.isolate_until(seat, until);
+                + self.choices.between(Site::Operator, 2, 8) * self.parameters.election_max_ns();
+            self.isolate_until(machine, until);
         }
         if self.choices.chance(Site::Operator, 300_000) {
-            let (life, crash) = (self.seats[seat].life, Crash::Process);
+            let (life, crash) = (self.machines[machine].life, Crash::Process);
             self.push(
-                self.now + self.swarm.heartbeat_ns,
-                Event::Mend(Remedy::Power { seat, life, crash }),
+                self.now + self.parameters.heartbeat_ns,
+                Event::Repair(Repair::Power { machine, life, crash }),
             );
         }
     }
 
     /// Whether a fault or the operator replaces this disk. They seldom do where that ends the run.
-    pub(crate) fn may_lose_disk(&self, seat: usize) -> bool {
-        self.tells_disks_apart(seat) || self.choices.chance(Site::Operator, 20_000)
+    pub(crate) fn may_lose_disk(&self, machine: usize) -> bool {
+        self.tells_disks_apart(machine) || self.choices.chance(Site::Operator, 20_000)
     }
 
     // Forks.
 
     /// Finds the moment from which Raft cannot keep its promises, before the node acts on it.
-    pub(super) fn look_for_fork(&mut self, seat: usize) -> Check {
-        let (node, oracle) = (self.seats[seat].id, &self.group.oracle);
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+    pub(super) fn detect_fork(&mut self, machine: usize) -> Check {
+        let (node, oracle) = (self.machines[machine].id, &self.group.oracle);
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let state = process.raft.state();
         let (term, vote) = (state.current_term(), state.voted_for());
         let before = std::mem::replace(&mut process.ballot, (term, vote));
@@ -302,9 +307,9 @@ impl World {
             return Ok(());
         }
         if founds {
-            self.is_over |= !self.swarm.checks_from_the_start();
-            if self.swarm.founding == Some(Founding::Unanimous) && !self.is_over {
-                oracle.may_found_again(node)?;
+            self.is_over |= !self.parameters.checks_from_the_start();
+            if self.parameters.founding == Some(Founding::Unanimous) && !self.is_over {
+                oracle.check_founding(node)?;
             }
             return self.fork();
         }
@@ -313,7 +318,7 @@ impl World {
         let knows = process.raft.troubles().contains(&Trouble::SetBack { node });
         if votes && knows {
             let text = format!("{node} knows that its disk went back, and votes in term {term}");
-            return Err(Failure::of("identity", node, text));
+            return Err(Failure::on_node("identity", node, text));
         }
         let votes_blindly = votes && (term <= past.term || state.log().last() < past.last);
         let follows_blindly = state.leader().is_some() && term < past.term && !knows;
@@ -323,14 +328,14 @@ impl World {
 
     /// A leader hears from a follower that has lost what it acknowledged. That follower has to find
     /// out, or it would keep its vote and never catch up.
-    pub(super) fn notices_going_back(&mut self, seat: usize, message: &Message) -> Check {
+    pub(super) fn check_set_back_is_noticed(&mut self, machine: usize, message: &Message) -> Check {
         let node = message.from.node;
         if !matches!(message.body, Body::AppendEntriesResponse(_))
             || self.group.oracle.forgotten_by(node).is_none()
         {
             return Ok(());
         }
-        let both = self.seats[seat].process().zip(self.seats[place(node)].process());
+        let both = self.machines[machine].process().zip(self.machines[machine_of(node)].process());
         let is_unaware = both.is_some_and(|(leader, follower)| {
             let (status, last) = (leader.raft.status(), follower.raft.state().log().last().index);
             let acknowledged =
@@ -343,10 +348,10 @@ impl World {
         }
         let (since, answers) = self.group.unaware.entry(node).or_insert((self.now, 0));
         *answers += 1;
-        if *answers < UNAWARE_ANSWERS_MAX || self.now - *since < 2 * self.swarm.election_ns {
+        if *answers < UNAWARE_ANSWERS_MAX || self.now - *since < 2 * self.parameters.election_ns {
             return Ok(());
         }
-        Err(Failure::of(
+        Err(Failure::on_node(
             "one history",
             node,
             format!(
@@ -358,9 +363,9 @@ impl World {
     /// From now on only the checks hold that need no single history. What clients saw so far is
     /// judged first.
     fn fork(&mut self) -> Check {
-        self.judge_clients()?;
+        self.check_clients()?;
         if !std::mem::replace(&mut self.group.oracle.is_forked, true) {
-            self.tell(|| What::Part {
+            self.record(|| What::Part {
                 text: "a disk forgot: writes may be lost, but not silently".into(),
             });
         }
@@ -369,7 +374,8 @@ impl World {
 
     /// A replica that the leader's log contradicts, while one of the two does not say so.
     pub(super) fn unreported_fork(&self) -> Option<String> {
-        let running = || self.seats.iter().filter_map(|seat| Some((seat, seat.process()?)));
+        let running =
+            || self.machines.iter().filter_map(|machine| Some((machine, machine.process()?)));
         let leaders = running().filter(|(_, it)| matches!(it.raft.state().role(), Role::Leader(_)));
         let mut pairs = leaders.flat_map(|leader| running().map(move |other| (leader, other)));
         pairs.find_map(|((leader, leading), (other, following))| {

@@ -10,13 +10,13 @@ use raft_core::{
     EntryId, Founding, Membership, NodeId, ProgressMode, Promotion, RaftState, Role, Term,
 };
 
-use super::World;
+use super::Simulation;
 use super::clients::{Client, Probe};
 use super::event::Event;
-use super::network::place;
+use super::network::machine_of;
 use crate::choice::Site;
 use crate::disk::Crash;
-use crate::faults::damage_rules::{Atlas, Disk};
+use crate::faults::damage_rules::{DamageRules, Disk};
 use crate::history::Kind;
 use crate::oracle::members::{is_quorum, recorded};
 use crate::oracle::{Check, Failure};
@@ -49,8 +49,9 @@ struct Needs {
 
 impl Needs {
     fn is_met_by(&self, machines: &[usize]) -> bool {
-        let works =
-            |node: NodeId| machines.contains(&place(node)) && self.able.contains(&place(node));
+        let works = |node: NodeId| {
+            machines.contains(&machine_of(node)) && self.able.contains(&machine_of(node))
+        };
         self.possible.iter().all(|membership| is_quorum(membership, works))
             && (1..=self.founders).filter_map(NodeId::new).all(works)
     }
@@ -97,37 +98,40 @@ fn promoted<'a>(
     is_other.then(|| Membership::from_parts(id, members, voters, BTreeSet::new()))?
 }
 
-impl World {
+impl Simulation {
     pub(super) fn begin_liveness(&mut self) {
         let mut needs = Vec::new();
-        self.each_group(|world| needs.push(world.needs()));
+        self.each_group(|simulation| needs.push(simulation.needs()));
         let core = self.draw_core(&needs);
-        self.heal_world();
+        self.heal_all();
         let mut bystanders = Vec::new();
-        for seat in 0..self.seats.len() {
+        for machine in 0..self.machines.len() {
             if core.is_empty() {
-                self.start_over(seat);
-            } else if core.contains(&seat) {
-                self.wake_up(seat);
-                bystanders.push(seat);
-            } else if self.freeze(seat) == Frozen::Bystander {
-                bystanders.push(seat);
+                self.start_over(machine);
+            } else if core.contains(&machine) {
+                self.wake_up(machine);
+                bystanders.push(machine);
+            } else if self.freeze(machine) == Frozen::Bystander {
+                bystanders.push(machine);
             }
         }
-        let idle = 4 * self.swarm.idle_heartbeat_ns().unwrap_or_default();
-        let bound = TIMEOUTS * self.election_max_ns() + idle + self.swarm.patience_ns + GRACE_NS;
-        self.each_group(|world| {
-            let able = needs[world.group.place].as_ref().map_or(&[][..], |needs| &needs.able);
+        let idle = 4 * self.parameters.idle_heartbeat_ns().unwrap_or_default();
+        let bound =
+            TIMEOUTS * self.election_max_ns() + idle + self.parameters.patience_ns + GRACE_NS;
+        self.each_group(|simulation| {
+            let able =
+                needs[simulation.group.position].as_ref().map_or(&[][..], |needs| &needs.able);
             let (own, others) =
                 bystanders.iter().partition(|it| core.contains(it) && able.contains(it));
             let (own, bystanders): (Vec<usize>, _) = (own, others);
-            let ids: Vec<NodeId> = own.iter().map(|seat| world.seats[*seat].id).collect();
-            world.tell(|| What::Part {
+            let ids: Vec<NodeId> =
+                own.iter().map(|machine| simulation.machines[*machine].id).collect();
+            simulation.record(|| What::Part {
                 text: format!("liveness: {ids:?} must serve and come to rest"),
             });
             let (since, deadline, is_started_over) =
-                (world.now, world.now + bound, core.is_empty());
-            world.group.liveness = Some(Liveness {
+                (simulation.now, simulation.now + bound, core.is_empty());
+            simulation.group.liveness = Some(Liveness {
                 core: own,
                 since,
                 deadline,
@@ -135,35 +139,37 @@ impl World {
                 bystanders,
                 is_started_over,
             });
-            world.push(world.now + world.swarm.election_ns, Event::Checkup);
+            simulation
+                .push(simulation.now + simulation.parameters.election_ns, Event::CheckLiveness);
         });
     }
 
     /// What the group in focus needs in order to work; `None` if too few of its disks count.
     fn needs(&self) -> Option<Needs> {
         let (oracle, possible) = (&self.group.oracle, self.possible());
-        let is_new = !oracle.has_been_led() && self.swarm.founding.is_some();
+        let is_new = !oracle.has_been_led() && self.parameters.founding.is_some();
         let counts = |disk: &&Disk<'_>| {
-            let (seat, image) = (place(disk.node), &oracle.images[place(disk.node)]);
+            let (machine, image) = (machine_of(disk.node), &oracle.images[machine_of(disk.node)]);
             let is_member = possible.iter().any(|it| it.members().contains_key(&disk.node));
             // A replica that began empty votes only once its log has reached its floor. Where disks
             // are recorded, the group must not need it before.
             let is_admitted = !image.log.is_empty() && image.last() >= image.floor
-                || !self.seats[seat].joins
-                    && (is_new || self.founding_of(seat).is_none() && !self.swarm.upgrades);
+                || !self.machines[machine].joins
+                    && (is_new || self.founding_of(machine).is_none() && !self.parameters.upgrades);
             let is_counted = |it: &Membership| {
-                self.atlas.counts(it, disk)
+                self.damage_rules.counts(it, disk)
                     && (is_admitted || recorded(it, disk.node).is_some() || !it.is_voter(disk.node))
             };
             is_member && possible.iter().all(is_counted) && !oracle.is_recovering(disk.node)
         };
         let disks = self.disks_of(&self.group);
-        let able: Vec<usize> = disks.iter().filter(counts).map(|disk| place(disk.node)).collect();
+        let able: Vec<usize> =
+            disks.iter().filter(counts).map(|disk| machine_of(disk.node)).collect();
         // A member cannot know that a silent one is empty, or that what it once held is gone.
-        let must_ask_all = self.swarm.founding == Some(Founding::Unanimous)
-            || self.swarm.upgrades
+        let must_ask_all = self.parameters.founding == Some(Founding::Unanimous)
+            || self.parameters.upgrades
             || oracle.has_lost_a_disk();
-        let founders = if is_new && must_ask_all { self.swarm.nodes } else { 0 };
+        let founders = if is_new && must_ask_all { self.parameters.nodes } else { 0 };
         let needs = Needs { able, possible, founders };
         (!oracle.is_forked && needs.is_met_by(&needs.able)).then_some(needs)
     }
@@ -172,10 +178,10 @@ impl World {
     /// forked, so that each side can find out.
     fn draw_core(&self, needs: &[Option<Needs>]) -> Vec<usize> {
         if self.groups().any(|group| group.oracle.is_forked) {
-            return (0..self.seats.len()).collect();
+            return (0..self.machines.len()).collect();
         }
-        let is_able = |seat: &usize| needs.iter().flatten().any(|it| it.able.contains(seat));
-        let mut core: Vec<usize> = (0..self.seats.len()).filter(is_able).collect();
+        let is_able = |machine: &usize| needs.iter().flatten().any(|it| it.able.contains(machine));
+        let mut core: Vec<usize> = (0..self.machines.len()).filter(is_able).collect();
         let spare = self.choices.choose(Site::Core, core.len().max(1) as u64);
         for _ in 0..spare {
             let out = self.choices.choose(Site::Core, core.len() as u64);
@@ -194,10 +200,10 @@ impl World {
     fn possible(&self) -> Vec<Membership> {
         let mut possible = self.group.oracle.possible();
         let newest = self.group.oracle.membership().id();
-        let held = self.seats.iter().filter_map(|seat| seat.process());
+        let held = self.machines.iter().filter_map(|machine| machine.process());
         let held = held.flat_map(|process| process.raft.state().log().memberships());
-        let under_way = self.seats.iter().flat_map(|seat| &seat.under_way);
-        let held = held.chain(under_way.flat_map(|facts| &facts.memberships));
+        let under_way = self.machines.iter().flat_map(|machine| &machine.under_way);
+        let held = held.chain(under_way.flat_map(|summary| &summary.memberships));
         for membership in held.filter(|held| held.id().index > newest.index) {
             if !possible.contains(membership) {
                 possible.push(membership.clone());
@@ -221,57 +227,58 @@ impl World {
         let core = self.group.liveness.as_ref().map(|liveness| liveness.core.clone());
         let group = self.group.oracle.membership().members();
         let mut members = core.unwrap_or_default();
-        members.retain(|seat| group.contains_key(&self.seats[*seat].id));
+        members.retain(|machine| group.contains_key(&self.machines[*machine].id));
         members
     }
 
     /// The longest election timeout that any node may draw.
     fn election_max_ns(&self) -> u64 {
-        self.adaptive_ns.unwrap_or_else(|| self.swarm.election_max_ns())
+        self.adaptive_ns.unwrap_or_else(|| self.parameters.election_max_ns())
     }
 
-    fn heal_world(&mut self) {
+    fn heal_all(&mut self) {
         self.nemesis.stop();
         self.network.heal(self.now);
-        for seat in 0..self.seats.len() {
-            self.seats[seat].disk.heal();
-            self.each_group(|world| world.avoid_leading(seat, false));
-            self.seats[seat].effects_left = None;
-            self.seats[seat].clock.set_rate(self.now, crate::simulation::clock::TRUE_RATE);
+        for machine in 0..self.machines.len() {
+            self.machines[machine].disk.heal();
+            self.each_group(|simulation| simulation.avoid_leading(machine, false));
+            self.machines[machine].effects_left = None;
+            self.machines[machine].clock.set_rate(self.now, crate::simulation::clock::TRUE_RATE);
         }
         self.unswap();
     }
 
-    fn wake_up(&mut self, seat: usize) {
+    fn wake_up(&mut self, machine: usize) {
         // A paused machine resumes; its backlog is part of the recovery.
-        self.push(self.now, Event::Resume { seat });
-        let machine = &mut self.seats[seat];
-        machine.is_out = false;
-        let life = machine.life;
-        self.clock_changed(seat);
-        self.push(self.now, Event::Start { seat, life });
+        self.push(self.now, Event::Resume { machine });
+        let target = &mut self.machines[machine];
+        target.is_out = false;
+        let life = target.life;
+        self.clock_changed(machine);
+        self.push(self.now, Event::Start { machine, life });
     }
 
     /// Without a core every machine is started again: a damaged disk must be whole or refuse.
-    fn start_over(&mut self, seat: usize) {
-        if !self.seats[seat].is_down() {
-            self.crash(seat, Crash::Power, "is started again");
+    fn start_over(&mut self, machine: usize) {
+        if !self.machines[machine].is_down() {
+            self.crash(machine, Crash::Power, "is started again");
         }
-        if !self.seats[seat].is_out {
-            self.wake_up(seat);
+        if !self.machines[machine].is_out {
+            self.wake_up(machine);
         }
     }
 
-    fn freeze(&mut self, seat: usize) -> Frozen {
+    fn freeze(&mut self, machine: usize) -> Frozen {
         use Frozen::{Bystander, CutOff, Dead, Deaf, Mute};
-        let id = self.seats[seat].id;
+        let id = self.machines[machine].id;
         // A node that lost entries has to get them back from the core.
-        let is_patient = self.atlas.is_damaged(id) && self.choices.chance(Site::Core, 500_000);
+        let needs_repair =
+            self.damage_rules.is_damaged(id) && self.choices.chance(Site::Core, 500_000);
         let how = *self.choices.pick(Site::Core, &[Dead, CutOff, Deaf, Mute, Bystander]);
-        let how = if is_patient { Bystander } else { how };
+        let how = if needs_repair { Bystander } else { how };
         let text = format!("{id} stays as it is: {how:?}");
-        self.tell(|| What::Fault { nodes: vec![id], text });
-        let others: Vec<NodeId> = self.seats.iter().map(|seat| seat.id).collect();
+        self.record(|| What::Fault { nodes: vec![id], text });
+        let others: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         for other in others.into_iter().filter(|other| *other != id) {
             if matches!(how, CutOff | Mute) {
                 self.network.cut(id, other);
@@ -281,43 +288,43 @@ impl World {
             }
         }
         if how == Dead {
-            self.seats[seat].is_out = true;
-            if !self.seats[seat].is_down() {
-                self.crash(seat, Crash::Power, "dies for good");
+            self.machines[machine].is_out = true;
+            if !self.machines[machine].is_down() {
+                self.crash(machine, Crash::Power, "dies for good");
             }
         } else {
-            self.wake_up(seat);
+            self.wake_up(machine);
         }
-        let machine = &mut self.seats[seat];
-        machine.is_out |= self.atlas.is_damaged(id) && machine.is_down();
+        let target = &mut self.machines[machine];
+        target.is_out |= self.damage_rules.is_damaged(id) && target.is_down();
         how
     }
 
     /// The seat of a leader in the core.
     pub(super) fn core_leader(&self) -> Option<usize> {
-        let leads = |seat: &&usize| {
-            let state = self.seats[**seat].process().map(|process| process.raft.state());
+        let leads = |machine: &&usize| {
+            let state = self.machines[**machine].process().map(|process| process.raft.state());
             state.is_some_and(|state| matches!(state.role(), Role::Leader(_)))
         };
         let liveness = self.group.liveness.as_ref()?;
         let leaders = liveness.core.iter().filter(leads);
-        leaders.max_by_key(|seat| self.term(**seat)).copied()
+        leaders.max_by_key(|machine| self.term(**machine)).copied()
     }
 
-    fn term(&self, seat: usize) -> Term {
-        let process = self.seats[seat].process();
+    fn term(&self, machine: usize) -> Term {
+        let process = self.machines[machine].process();
         process.map_or(Term::ZERO, |process| process.raft.state().current_term())
     }
 
     /// Looks whether the core is at rest.
-    pub(super) fn checkup(&mut self) -> Check {
+    pub(super) fn check_liveness(&mut self) -> Check {
         let Some(liveness) = &self.group.liveness else { return Ok(()) };
         let (deadline, since) = (liveness.deadline, liveness.since);
         if self.group.oracle.is_forked {
-            return self.checkup_after_fork(since, deadline);
+            return self.check_after_fork(since, deadline);
         }
         if liveness.core.is_empty() {
-            return self.silence(since, liveness.is_started_over);
+            return self.check_without_core(since, liveness.is_started_over);
         }
         let unmet = self.unmet();
         let Some(unmet) = unmet else {
@@ -325,15 +332,15 @@ impl World {
             return Ok(());
         };
         if self.now > deadline {
-            return self.not_live(&unmet);
+            return self.fail_liveness(&unmet);
         }
-        self.push(self.now + self.swarm.election_ns / 2, Event::Checkup);
+        self.push(self.now + self.parameters.election_ns / 2, Event::CheckLiveness);
         Ok(())
     }
 
     /// After a fork no service is demanded, but a leader that lacks committed entries and the
     /// replica that has them must both say so.
-    fn checkup_after_fork(&mut self, since: u64, deadline: u64) -> Check {
+    fn check_after_fork(&mut self, since: u64, deadline: u64) -> Check {
         let unreported = self.unreported_fork();
         if let Some(text) = unreported.as_ref().filter(|_| self.now > deadline && self.all_run()) {
             return Err(Failure::new("one history", text.clone()));
@@ -341,7 +348,7 @@ impl World {
         let is_settled = self.now > since + 8 * self.election_max_ns() && unreported.is_none();
         self.group.is_finished = is_settled || self.now > deadline;
         if !self.group.is_finished {
-            self.push(self.now + self.swarm.election_ns, Event::Checkup);
+            self.push(self.now + self.parameters.election_ns, Event::CheckLiveness);
         }
         Ok(())
     }
@@ -349,15 +356,15 @@ impl World {
     /// Whether no machine was frozen. A group may fork only after the others were.
     fn all_run(&self) -> bool {
         let running = |it: &Liveness| {
-            it.is_started_over || it.core.len() + it.bystanders.len() == self.seats.len()
+            it.is_started_over || it.core.len() + it.bystanders.len() == self.machines.len()
         };
         self.group.liveness.as_ref().is_some_and(running)
     }
 
     /// Too few undamaged disks: no service is demanded. A halted node must name what it is missing,
     /// and while too few nodes take part nothing may be committed.
-    fn silence(&mut self, since: u64, is_started_over: bool) -> Check {
-        let half = 10 * self.election_max_ns() + self.swarm.patience_ns;
+    fn check_without_core(&mut self, since: u64, is_started_over: bool) -> Check {
+        let half = 10 * self.election_max_ns() + self.parameters.patience_ns;
         let committed = self.group.oracle.committed();
         if self.now >= since + half
             && let Some(liveness) = &mut self.group.liveness
@@ -365,22 +372,27 @@ impl World {
             liveness.quiet.get_or_insert(committed);
         }
         if self.now < since + 2 * half {
-            self.push(self.now + self.swarm.election_ns, Event::Checkup);
+            self.push(self.now + self.parameters.election_ns, Event::CheckLiveness);
             return Ok(());
         }
-        let mute = self.seats.iter().find(|seat| {
-            let says = seat.halted.as_ref().is_some_and(|text| !text.is_empty());
-            is_started_over && seat.is_down() && self.atlas.is_damaged(seat.id) && !says
+        let mute = self.machines.iter().find(|machine| {
+            let says = machine.halted.as_ref().is_some_and(|text| !text.is_empty());
+            is_started_over
+                && machine.is_down()
+                && self.damage_rules.is_damaged(machine.id)
+                && !says
         });
-        if let Some(seat) = mute {
-            let text = format!("{} halted without naming what it is missing", seat.id);
-            return Err(Failure::of("damage", seat.id, text));
+        if let Some(machine) = mute {
+            let text = format!("{} halted without naming what it is missing", machine.id);
+            return Err(Failure::on_node("damage", machine.id, text));
         }
         let disks = self.disks_of(&self.group);
         let newest = self.group.oracle.membership();
         let takes_part = |node: NodeId| {
-            let counts = |disk: &&Disk<'_>| disk.node == node && self.atlas.counts(newest, disk);
-            self.seats[place(node)].process().is_some() && disks.iter().any(|disk| counts(&disk))
+            let counts =
+                |disk: &&Disk<'_>| disk.node == node && self.damage_rules.counts(newest, disk);
+            self.machines[machine_of(node)].process().is_some()
+                && disks.iter().any(|disk| counts(&disk))
         };
         let quiet = self.group.liveness.as_ref().and_then(|liveness| liveness.quiet);
         if is_started_over
@@ -396,20 +408,21 @@ impl World {
 
     /// What the core still lacks; `None` if it is at rest, having served.
     fn unmet(&mut self) -> Option<String> {
-        self.skip_who_left();
-        if !self.clients_rest() {
+        self.skip_removed_members();
+        if !self.are_clients_idle() {
             return Some("an operation has not ended".into());
         }
         let core = self.members();
-        let down = core.iter().find(|seat| self.seats[**seat].process().is_none());
-        if let Some(seat) = down {
-            return Some(format!("{} is not up", self.seats[*seat].id));
+        let down = core.iter().find(|machine| self.machines[**machine].process().is_none());
+        if let Some(machine) = down {
+            return Some(format!("{} is not up", self.machines[*machine].id));
         }
         if self.core_leader().is_none() && !self.is_led(&core) {
             return Some("no leader".into());
         }
         let Some(probe) = &self.group.probe else {
-            let asks = core.iter().flat_map(|seat| [(*seat, Kind::Write), (*seat, Kind::Read)]);
+            let asks =
+                core.iter().flat_map(|machine| [(*machine, Kind::Write), (*machine, Kind::Read)]);
             let script: VecDeque<(usize, Kind)> = asks.collect();
             let client = self.group.clients.len();
             self.group.clients.push(Client::default());
@@ -417,8 +430,8 @@ impl World {
             self.wake(client, self.now);
             return Some("new operations".into());
         };
-        if let Some((seat, kind)) = probe.script.front() {
-            return Some(format!("a new {kind:?} at {}", self.seats[*seat].id));
+        if let Some((machine, kind)) = probe.script.front() {
+            return Some(format!("a new {kind:?} at {}", self.machines[*machine].id));
         }
         self.unsettled(&core)
             .or_else(|| self.unrest(&core))
@@ -432,13 +445,13 @@ impl World {
         let group = self.group.oracle.membership();
         let liveness = self.group.liveness.as_ref()?;
         let around = liveness.bystanders.iter().chain(&liveness.core);
-        let mut missing = around.filter_map(|seat| {
-            let machine = &self.seats[*seat];
-            let known = recorded(group, machine.id);
-            let is_heard = group.members().contains_key(&machine.id)
-                && (known.is_none() || known == machine.incarnation);
-            let hole = machine.process()?.raft.state().log().holes().first()?;
-            is_heard.then(|| format!("{} still misses {}", machine.id, hole.id))
+        let mut missing = around.filter_map(|machine| {
+            let target = &self.machines[*machine];
+            let known = recorded(group, target.id);
+            let is_heard = group.members().contains_key(&target.id)
+                && (known.is_none() || known == target.incarnation);
+            let entry = target.process()?.raft.state().log().holes().first()?;
+            is_heard.then(|| format!("{} still misses {}", target.id, entry.id))
         });
         missing.next()
     }
@@ -446,17 +459,18 @@ impl World {
     /// A removed replica that runs and knows a member of the core finds out that it was removed.
     fn unaware_of_removal(&self, core: &[usize]) -> Option<String> {
         let liveness =
-            self.group.liveness.as_ref().filter(|_| self.swarm.checks_from_the_start())?;
+            self.group.liveness.as_ref().filter(|_| self.parameters.checks_from_the_start())?;
         let group = self.group.oracle.membership();
-        liveness.bystanders.iter().find_map(|seat| {
-            let (node, raft) = (self.seats[*seat].id, &self.seats[*seat].process()?.raft);
+        liveness.bystanders.iter().find_map(|machine| {
+            let (node, raft) =
+                (self.machines[*machine].id, &self.machines[*machine].process()?.raft);
             let own = raft.state().membership();
             let is_unaware = own.members().contains_key(&node)
                 && !group.members().contains_key(&node)
                 && own.id() != EntryId::ZERO
                 && own.id() < group.id()
                 && raft.state().log().holes().is_empty()
-                && core.iter().any(|peer| own.members().contains_key(&self.seats[*peer].id))
+                && core.iter().any(|peer| own.members().contains_key(&self.machines[*peer].id))
                 && raft.state().has_voice()
                 && !raft.is_removed();
             is_unaware.then(|| format!("{node} does not find out that it was removed"))
@@ -464,11 +478,11 @@ impl World {
     }
 
     /// The last client skips nodes that were removed in the meantime.
-    fn skip_who_left(&mut self) {
+    fn skip_removed_members(&mut self) {
         let members = self.members();
         let Some(probe) = &mut self.group.probe else { return };
         let (client, before) = (probe.client, probe.script.len());
-        probe.script.retain(|(seat, _)| members.contains(seat));
+        probe.script.retain(|(machine, _)| members.contains(machine));
         if probe.script.len() < before {
             self.abandon(client);
         }
@@ -480,7 +494,7 @@ impl World {
         if group.is_joint() {
             return Some(format!("the group is still between two memberships: {group}"));
         }
-        let works = |node: NodeId| core.contains(&place(node));
+        let works = |node: NodeId| core.contains(&machine_of(node));
         let waits = group.promotions().iter().find(|(learner, promotion)| {
             let aim = promoted(group, [(*learner, *promotion)]);
             works(**learner) && aim.is_some_and(|aim| is_quorum(&aim, works))
@@ -490,43 +504,43 @@ impl World {
 
     /// Whether all follow one leader, which may be outside the core.
     fn is_led(&self, core: &[usize]) -> bool {
-        let leader = |seat: &usize| self.seats[*seat].process()?.raft.state().leader();
+        let leader = |machine: &usize| self.machines[*machine].process()?.raft.state().leader();
         let first = core.first().and_then(leader);
-        first.is_some() && core.iter().all(|seat| leader(seat) == first)
+        first.is_some() && core.iter().all(|machine| leader(machine) == first)
     }
 
     /// What is not equal or not empty among the nodes of the core.
     fn unrest(&self, core: &[usize]) -> Option<String> {
         let mut ends = Vec::new();
-        for seat in core {
-            let machine = &self.seats[*seat];
-            let process = machine.process()?;
+        for machine in core {
+            let target = &self.machines[*machine];
+            let process = target.process()?;
             let state = process.raft.state();
             let last = state.log().last();
             let marks = (state.commit_index(), state.last_applied(), state.log().durable());
             if marks != (last.index, last.index, last.index) {
-                return Some(format!("{} is at {marks:?}, its log ends at {last}", machine.id));
+                return Some(format!("{} is at {marks:?}, its log ends at {last}", target.id));
             }
             let covered = log_covered(state);
-            let every = self.swarm.snapshots.entries;
+            let every = self.parameters.snapshots.entries;
             if every > 0 && last.index.get() / every > covered / every {
-                let id = machine.id;
+                let id = target.id;
                 return Some(format!("a snapshot of {id} is due, the newest covers {covered}"));
             }
             if let Err(broken) = state.log().verify() {
-                return Some(format!("{} holds a broken log: {broken}", machine.id));
+                return Some(format!("{} holds a broken log: {broken}", target.id));
             }
             if process.is_capturing || process.fetch.is_some() {
-                return Some(format!("a snapshot is under way on {}", machine.id));
+                return Some(format!("a snapshot is under way on {}", target.id));
             }
             if process.raft.waiting_proposals() > 0 {
-                return Some(format!("proposals wait on {}", machine.id));
+                return Some(format!("proposals wait on {}", target.id));
             }
             if let Some(ticket) = process.queries.keys().next() {
-                return Some(format!("read t{ticket} never came back on {}", machine.id));
+                return Some(format!("read t{ticket} never came back on {}", target.id));
             }
             if let Some(ticket) = process.open.difference(&process.forgotten).next() {
-                return Some(format!("t{ticket} never came back on {}", machine.id));
+                return Some(format!("t{ticket} never came back on {}", target.id));
             }
             ends.push((last, state.current_term(), process.applier.digest()));
         }
@@ -534,8 +548,8 @@ impl World {
             return Some(format!("ends, terms and states differ: {ends:x?}"));
         }
         let leader = self.core_leader()?;
-        let status = self.seats[leader].process()?.raft.status();
-        let inside = |node: &NodeId| core.contains(&place(*node));
+        let status = self.machines[leader].process()?.raft.status();
+        let inside = |node: &NodeId| core.contains(&machine_of(*node));
         status.progress.iter().filter(|(node, _)| inside(node)).find_map(|(node, progress)| {
             let behind = progress.match_index != status.last.index;
             (behind || progress.inflight_bytes > 0 || progress.mode != ProgressMode::Replicate)
@@ -544,21 +558,21 @@ impl World {
     }
 
     /// The time is up: a bug. Worse, if a committed entry is on no disk of the core.
-    fn not_live(&mut self, unmet: &str) -> Check {
+    fn fail_liveness(&mut self, unmet: &str) -> Check {
         let Some(liveness) = &self.group.liveness else { return Ok(()) };
         let canonical = self.group.oracle.canonical_terms();
-        let logs = liveness
-            .core
-            .iter()
-            .map(|seat| (self.seats[*seat].id, &self.group.oracle.images[*seat].log[..]));
+        let logs = liveness.core.iter().map(|machine| {
+            (self.machines[*machine].id, &self.group.oracle.images[*machine].log[..])
+        });
         let logs: Vec<(NodeId, &[Term])> = logs.collect();
         // A core is a quorum of undamaged disks, and whatever is committed was durable on a quorum.
-        if let Some(index) = Atlas::missing(canonical, &logs) {
+        if let Some(index) = DamageRules::missing(canonical, &logs) {
             let text = format!("the committed entry {index} is on no disk of the core");
             return Err(Failure::new("durability", text));
         }
-        let ids: Vec<NodeId> = liveness.core.iter().map(|seat| self.seats[*seat].id).collect();
-        let progress = self.core_leader().and_then(|seat| self.seats[seat].process());
+        let ids: Vec<NodeId> =
+            liveness.core.iter().map(|machine| self.machines[*machine].id).collect();
+        let progress = self.core_leader().and_then(|machine| self.machines[machine].process());
         let progress = progress.map(|process| process.raft.status().progress);
         let text = format!(
             "{ids:?} work, and {TIMEOUTS} of the longest election timeouts were not enough: \

@@ -16,14 +16,14 @@ use raft_core::{
 use raft_storage::{Applier, FileStorage, Receiver, SnapshotManager, StorageError, Written};
 
 use super::clock::NodeClock;
-use super::event::{Ask, Event};
+use super::event::{ChunkRequest, Event};
 use super::habits::DiskCopy;
 use crate::disk::{Crash, SimDisk};
-use crate::oracle::WriteFacts;
+use crate::oracle::WriteSummary;
 
 /// A machine.
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(crate) struct Seat {
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub(crate) struct Machine {
     pub(crate) id: NodeId,
     pub(crate) disk: SimDisk,
     pub(crate) clock: NodeClock,
@@ -66,19 +66,19 @@ pub(crate) struct Seat {
 pub(crate) struct Replica {
     pub(crate) process: Option<Box<Process>>,
     /// Writes that were under way when a process ended, until the disk is read again.
-    pub(crate) under_way: Vec<WriteFacts>,
+    pub(crate) under_way: Vec<WriteSummary>,
     /// A blank disk of it waits to be added, instead of beginning with the first members.
     pub(crate) joins: bool,
     /// A leadership transfer was requested and has not happened yet.
     pub(crate) is_transferring: bool,
     /// The commit index as last reported.
-    pub(crate) told_commit: Index,
+    pub(crate) traced_commit: Index,
     /// When it last ceased to lead.
     pub(crate) led_until: Option<u64>,
     pub(crate) role: RoleName,
 }
 
-impl Deref for Seat {
+impl Deref for Machine {
     type Target = Replica;
 
     fn deref(&self) -> &Replica {
@@ -86,7 +86,7 @@ impl Deref for Seat {
     }
 }
 
-impl DerefMut for Seat {
+impl DerefMut for Machine {
     fn deref_mut(&mut self) -> &mut Replica {
         &mut self.replicas[self.focus]
     }
@@ -124,7 +124,7 @@ pub(crate) struct Host {
 }
 
 /// A node with what pumps it: the host's part of production, without its threads.
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Process {
     pub(crate) raft: RaftNode,
     /// Its term and vote when the oracle last looked.
@@ -144,7 +144,7 @@ pub(crate) struct Process {
     pub(crate) is_applying: bool,
     /// When the timer event that counts will come.
     pub(crate) timer: Option<u64>,
-    pub(crate) is_pump_due: bool,
+    pub(crate) is_drive_due: bool,
     pub(crate) leading: Leading,
     /// When the first thing happened to it that its lanes do not show yet.
     pub(crate) touched_at: Time,
@@ -180,7 +180,7 @@ pub(crate) enum SnapshotJob {
     Receive(Fetch),
     Accept(Chunk),
     Finish,
-    Serve(Ask),
+    Serve(ChunkRequest),
 }
 
 /// What was done about a snapshot.
@@ -189,7 +189,7 @@ pub(crate) enum SnapshotWork {
     Opened(Box<Result<Receiver, SnapshotError>>, Fetch),
     Accepted(bool),
     Fetched(Option<Box<Fetched>>),
-    Served(Result<Chunk, SnapshotError>, Ask),
+    Served(Result<Chunk, SnapshotError>, ChunkRequest),
 }
 
 /// A snapshot on its way to a machine.
@@ -205,13 +205,13 @@ pub(crate) struct Fetching {
 pub(crate) enum DiskWork {
     Wrote {
         result: Result<Vec<Written>, StorageError>,
-        facts: Vec<(usize, WriteFacts)>,
+        writes: Vec<(usize, WriteSummary)>,
         begins: bool,
     },
     /// A replica was deleted.
     Deleted {
         result: Result<(), String>,
-        facts: WriteFacts,
+        summary: WriteSummary,
     },
     Loaded {
         load: Load,
@@ -228,14 +228,14 @@ pub(crate) enum ApplicationJob {
     Read { index: Index, ticket: Ticket, query: Bytes },
 }
 
-impl Seat {
+impl Machine {
     pub(crate) fn new(id: NodeId, disk: SimDisk, groups: usize, joins: bool) -> Self {
         let replica = |_| Replica {
             process: None,
             under_way: Vec::new(),
             joins,
             is_transferring: false,
-            told_commit: Index::ZERO,
+            traced_commit: Index::ZERO,
             led_until: None,
             role: RoleName::Follower,
         };
@@ -286,13 +286,15 @@ impl Seat {
     }
 
     /// The writes of the group in focus that the disk is busy with.
-    pub(crate) fn being_written(&self) -> Vec<&WriteFacts> {
+    pub(crate) fn being_written(&self) -> Vec<&WriteSummary> {
         match self.host().and_then(|host| host.disk_work.as_ref()) {
-            Some((_, DiskWork::Wrote { facts, .. })) => {
-                let own = facts.iter().filter(|(group, _)| *group == self.focus);
-                own.map(|(_, facts)| facts).collect()
+            Some((_, DiskWork::Wrote { writes, .. })) => {
+                let own = writes.iter().filter(|(group, _)| *group == self.focus);
+                own.map(|(_, summary)| summary).collect()
             }
-            Some((group, DiskWork::Deleted { facts, .. })) if *group == self.focus => vec![facts],
+            Some((group, DiskWork::Deleted { summary, .. })) if *group == self.focus => {
+                vec![summary]
+            }
             Some(_) | None => Vec::new(),
         }
     }

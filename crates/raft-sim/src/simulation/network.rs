@@ -126,7 +126,7 @@ impl Network {
     }
 
     fn link(&mut self, from: NodeId, to: NodeId) -> &mut Link {
-        let at = place(from) * self.nodes + place(to);
+        let at = machine_of(from) * self.nodes + machine_of(to);
         &mut self.links[at]
     }
 
@@ -328,6 +328,6 @@ fn damage(packet: &Packet, choices: &Choices) -> Packet {
 }
 
 /// Nodes are numbered from one.
-pub(crate) fn place(node: NodeId) -> usize {
-    usize::try_from(node.get() - 1).expect("a world has few nodes")
+pub(crate) fn machine_of(node: NodeId) -> usize {
+    usize::try_from(node.get() - 1).expect("a simulation has few nodes")
 }

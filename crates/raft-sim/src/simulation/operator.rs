@@ -14,9 +14,9 @@ use raft_core::{
 };
 use raft_storage::Answer;
 
-use super::World;
+use super::Simulation;
 use super::event::{Event, Exchange, Step};
-use super::network::place;
+use super::network::machine_of;
 use crate::choice::Site;
 use crate::coverage::Fault;
 use crate::oracle::{Check, Failure};
@@ -48,10 +48,10 @@ enum Act {
     Snapshot,
 }
 
-impl World {
-    pub(super) fn open_operator(&mut self) {
-        if self.swarm.operator_ns > 0 {
-            let at = self.some_time(self.swarm.operator_ns);
+impl Simulation {
+    pub(super) fn start_operator(&mut self) {
+        if self.parameters.operator_ns > 0 {
+            let at = self.random_time(self.parameters.operator_ns);
             self.push(at, Event::Operate);
         }
     }
@@ -61,7 +61,7 @@ impl World {
         if self.group.liveness.is_some() {
             return Ok(());
         }
-        let at = self.some_time(self.swarm.operator_ns);
+        let at = self.random_time(self.parameters.operator_ns);
         self.push(at, Event::Operate);
         let acts = [
             Act::Change,
@@ -74,92 +74,92 @@ impl World {
             Act::Snapshot,
         ];
         let act = *self.choices.pick(Site::Operator, &acts);
-        let seat = self.asked_by_operator();
+        let machine = self.operator_target();
         match act {
-            Act::Change => self.change(seat),
-            Act::Transfer => self.hand_over(seat).map(|_| ()),
+            Act::Change => self.change(machine),
+            Act::Transfer => self.hand_over(machine).map(|_| ()),
             Act::Boot => {
                 self.boot();
                 Ok(())
             }
-            Act::Replace => self.readmit(seat),
-            Act::Exchange => self.begin_exchange(seat),
+            Act::Replace => self.readmit(machine),
+            Act::Exchange => self.begin_exchange(machine),
             // Nodes with idle groups also drop what they usually keep behind a snapshot.
-            Act::Snapshot if self.swarm.idle_heartbeat_ns().is_some() => {
-                self.with_raft(seat, RaftNode::compact)
+            Act::Snapshot if self.parameters.idle_heartbeat_ns().is_some() => {
+                self.with_raft(machine, RaftNode::compact)
             }
-            Act::Snapshot => self.with_raft(seat, |raft, now| {
+            Act::Snapshot => self.with_raft(machine, |raft, now| {
                 raft.capture(now);
             }),
         }
     }
 
     /// Mostly the leader.
-    fn asked_by_operator(&self) -> usize {
-        let leads = |seat: &usize| {
-            let process = self.seats[*seat].process();
+    fn operator_target(&self) -> usize {
+        let leads = |machine: &usize| {
+            let process = self.machines[*machine].process();
             process.is_some_and(|process| matches!(process.raft.state().role(), Role::Leader(_)))
         };
-        let any = self.choices.choose(Site::Operator, self.seats.len() as u64);
+        let any = self.choices.choose(Site::Operator, self.machines.len() as u64);
         let any = usize::try_from(any).expect("a small number");
-        let leaders = (0..self.seats.len()).filter(leads);
-        let newest = leaders.max_by_key(|seat| {
-            self.seats[*seat].process().map(|process| process.raft.state().current_term())
+        let leaders = (0..self.machines.len()).filter(leads);
+        let newest = leaders.max_by_key(|machine| {
+            self.machines[*machine].process().map(|process| process.raft.state().current_term())
         });
         newest.filter(|_| !self.choices.chance(Site::Operator, 200_000)).unwrap_or(any)
     }
 
     /// A machine outside the group is switched on, before or after it is added.
     fn boot(&mut self) {
-        let spare = (0..self.seats.len()).filter(|seat| self.seats[*seat].joins);
-        let spare: Vec<usize> = spare.filter(|seat| self.seats[*seat].is_down()).collect();
+        let spare = (0..self.machines.len()).filter(|machine| self.machines[*machine].joins);
+        let spare: Vec<usize> = spare.filter(|machine| self.machines[*machine].is_down()).collect();
         if !spare.is_empty() {
-            let seat = *self.choices.pick(Site::Operator, &spare);
-            self.start_later(seat);
+            let machine = *self.choices.pick(Site::Operator, &spare);
+            self.start_later(machine);
         }
     }
 
     // Changes.
 
     /// Asks a node for a change of the membership that it shows.
-    fn change(&mut self, seat: usize) -> Check {
-        let Some(process) = self.seats[seat].process() else { return Ok(()) };
+    fn change(&mut self, machine: usize) -> Check {
+        let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let present = process.raft.state().membership().clone();
         if present.is_empty() {
             return Ok(());
         }
         let count = *self.choices.pick(Site::Operator, &[1, 1, 1, 2, 2, 3]);
         let changes: Vec<Change> = (0..count).filter_map(|_| self.draw_change(&present)).collect();
-        self.ask_for(seat, &present, changes)
+        self.ask_for(machine, &present, changes)
     }
 
     /// The same, as a fault that was aimed at this node.
-    pub(crate) fn change_at(&mut self, seat: usize) -> Result<bool, Failure> {
+    pub(crate) fn change_at(&mut self, machine: usize) -> Result<bool, Failure> {
         let before = self.group.requested_changes.last().map(|requested| requested.ticket);
-        self.change(seat)?;
+        self.change(machine)?;
         Ok(self.group.requested_changes.last().map(|requested| requested.ticket) != before)
     }
 
     /// Takes a wiped member back, with the disk that it has now.
-    fn readmit(&mut self, seat: usize) -> Check {
-        let Some(process) = self.seats[seat].process() else { return Ok(()) };
+    fn readmit(&mut self, machine: usize) -> Check {
+        let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let present = process.raft.state().membership().clone();
-        let strangers = present.members().iter().filter_map(|(node, member)| {
-            let incarnation = self.seats.get(place(*node))?.incarnation?;
+        let readmissions = present.members().iter().filter_map(|(node, member)| {
+            let incarnation = self.machines.get(machine_of(*node))?.incarnation?;
             let is_other = member.incarnation.is_some_and(|recorded| recorded != incarnation);
             is_other.then_some(Change::Readmit { node: *node, incarnation })
         });
-        let strangers: Vec<Change> = strangers.collect();
-        if strangers.is_empty() {
-            return self.change(seat);
+        let readmissions: Vec<Change> = readmissions.collect();
+        if readmissions.is_empty() {
+            return self.change(machine);
         }
-        let change = self.choices.pick(Site::Operator, &strangers).clone();
-        self.ask_for(seat, &present, vec![change])
+        let change = self.choices.pick(Site::Operator, &readmissions).clone();
+        self.ask_for(machine, &present, vec![change])
     }
 
     /// Removes a member, to add it again with another disk.
-    fn begin_exchange(&mut self, seat: usize) -> Check {
-        let Some(process) = self.seats[seat].process() else { return Ok(()) };
+    fn begin_exchange(&mut self, machine: usize) -> Check {
+        let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let present = process.raft.state().membership().clone();
         let members: Vec<NodeId> = present.members().keys().copied().collect();
         if members.is_empty() {
@@ -167,15 +167,16 @@ impl World {
         }
         // A disk has the replicas of all groups, so only one of them is exchanged there.
         let node = *self.choices.pick(Site::Operator, &members);
-        if self.exchange(node, self.group_count() > 1)? { Ok(()) } else { self.change(seat) }
+        if self.exchange(node, self.group_count() > 1)? { Ok(()) } else { self.change(machine) }
     }
 
     /// Asks to remove a member, and plans to add it again: with another disk, or as another replica
     /// on the same one. `false` if the request is refused.
     pub(super) fn exchange(&mut self, node: NodeId, keeps_disk: bool) -> Result<bool, Failure> {
-        let (asked, seat) = (self.asked_by_operator(), place(node));
-        let is_there = !self.seats[seat].is_out && !self.seats[seat].is_swapped;
-        let process = self.seats[asked].process().filter(|_| is_there && self.may_lose_disk(seat));
+        let (asked, machine) = (self.operator_target(), machine_of(node));
+        let is_there = !self.machines[machine].is_out && !self.machines[machine].is_swapped;
+        let process =
+            self.machines[asked].process().filter(|_| is_there && self.may_lose_disk(machine));
         let Some(present) = process.map(|it| it.raft.state().membership().clone()) else {
             return Ok(false);
         };
@@ -185,7 +186,7 @@ impl World {
             self.group.requested_changes.last().is_some_and(|it| it.ticket.get() > before);
         if is_begun {
             self.exchange_soon(Exchange {
-                seat,
+                machine,
                 step: Step::Wipe,
                 keeps_disk,
                 tries: EXCHANGE_TRIES,
@@ -202,8 +203,8 @@ impl World {
     }
 
     /// The next step of an exchange, as soon as the one before has come about.
-    pub(super) fn go_on_exchanging(&mut self, exchange: Exchange) -> Check {
-        let node = self.seats[exchange.seat].id;
+    pub(super) fn continue_exchange(&mut self, exchange: Exchange) -> Check {
+        let node = self.machines[exchange.machine].id;
         let is_member = |group: &Membership| group.members().contains_key(&node);
         if self.group.liveness.is_some() {
             return Ok(());
@@ -212,20 +213,20 @@ impl World {
             let mut next = exchange;
             if self.group.oracle.possible().iter().all(|group| !is_member(group)) {
                 if exchange.keeps_disk {
-                    self.delete_replica(exchange.seat);
-                } else if !self.seats[exchange.seat].is_swapped {
+                    self.delete_replica(exchange.machine);
+                } else if !self.machines[exchange.machine].is_swapped {
                     // Some start the empty disk with the flags that the machine always had.
-                    let joins = node.get() > self.swarm.nodes
+                    let joins = node.get() > self.parameters.nodes
                         || self.choices.chance(Site::Members, 700_000);
-                    self.wipe_disk(exchange.seat, joins);
+                    self.wipe_disk(exchange.machine, joins);
                 }
                 next = Exchange { step: Step::Add, tries: EXCHANGE_TRIES, ..exchange };
             }
             self.exchange_soon(next);
             return Ok(());
         }
-        let asked = self.asked_by_operator();
-        let Some(process) = self.seats[asked].process() else {
+        let asked = self.operator_target();
+        let Some(process) = self.machines[asked].process() else {
             self.exchange_soon(exchange);
             return Ok(());
         };
@@ -239,7 +240,7 @@ impl World {
         Ok(())
     }
 
-    fn ask_for(&mut self, seat: usize, present: &Membership, changes: Vec<Change>) -> Check {
+    fn ask_for(&mut self, machine: usize, present: &Membership, changes: Vec<Change>) -> Check {
         if changes.is_empty() {
             return Ok(());
         }
@@ -252,18 +253,18 @@ impl World {
         }
         self.tickets += 1;
         let ticket = Ticket::new(self.tickets);
-        let phases = self.phases(seat);
-        if self.seats[seat].process().is_none() {
+        let phases = self.phases(machine);
+        if self.machines[machine].process().is_none() {
             return Ok(());
         }
-        let outcome = self.change_members(seat, &request, ticket);
-        let node = self.seats[seat].id;
+        let outcome = self.change_members(machine, &request, ticket);
+        let node = self.machines[machine].id;
         let text = match &outcome {
             Ok(id) => format!("is asked for {:?}: t{ticket}, entry {id}", request.changes),
             Err(error) => format!("is asked for {:?}: {error}", request.changes),
         };
-        self.feed(0x0c << 32 | u64::from(outcome.is_ok()));
-        self.tell(|| What::Client { node, text });
+        self.add_to_hash(0x0c << 32 | u64::from(outcome.is_ok()));
+        self.record(|| What::Client { node, text });
         if outcome.is_ok() {
             self.coverage.hit(Fault::Change, phases);
             if self.group.requested_changes.len() == REQUESTED_CHANGES_MAX {
@@ -274,18 +275,18 @@ impl World {
                 .push(RequestedChange { ticket, changes: request.changes.clone() });
             self.add_machines(&request.changes);
         }
-        self.touched(seat)
+        self.touched(machine)
     }
 
     /// Requests a membership change at a running node.
     pub(crate) fn change_members(
         &mut self,
-        seat: usize,
+        machine: usize,
         request: &ChangeRequest,
         ticket: Ticket,
     ) -> Result<EntryId, ChangeError> {
-        let now = self.seats[seat].clock.at(self.now);
-        let process = self.seats[seat].process_mut().expect("it listens");
+        let now = self.machines[machine].clock.at(self.now);
+        let process = self.machines[machine].process_mut().expect("it listens");
         let id = process.raft.change_membership(now, request, ticket)?;
         process.open.insert(ticket);
         self.group.oracle.adds(id, &request.changes);
@@ -296,9 +297,9 @@ impl World {
     fn add_machines(&mut self, changes: &[Change]) {
         for change in changes {
             let Change::AddLearner { node, .. } = change else { continue };
-            let seat = place(*node);
-            if self.seats[seat].is_down() && !self.seats[seat].is_out {
-                self.start_later(seat);
+            let machine = machine_of(*node);
+            if self.machines[machine].is_down() && !self.machines[machine].is_out {
+                self.start_later(machine);
             }
         }
     }
@@ -307,11 +308,12 @@ impl World {
         let members: Vec<NodeId> = present.members().keys().copied().collect();
         let voters: Vec<NodeId> = present.voters().iter().copied().collect();
         let learners: Vec<NodeId> = present.learners().collect();
-        let fits = |seat: &&crate::simulation::machine::Seat| {
-            let is_free = !present.members().contains_key(&seat.id) && !seat.is_out;
-            is_free && !self.atlas.is_damaged(seat.id)
+        let fits = |machine: &&crate::simulation::machine::Machine| {
+            let is_free = !present.members().contains_key(&machine.id) && !machine.is_out;
+            is_free && !self.damage_rules.is_damaged(machine.id)
         };
-        let free: Vec<NodeId> = self.seats.iter().filter(fits).map(|seat| seat.id).collect();
+        let free: Vec<NodeId> =
+            self.machines.iter().filter(fits).map(|machine| machine.id).collect();
         let pick = |nodes: &[NodeId]| {
             (!nodes.is_empty()).then(|| *self.choices.pick(Site::Operator, nodes))
         };
@@ -336,46 +338,46 @@ impl World {
 
     /// Requests a leadership transfer: to the best successor, or to any node, even one that is down
     /// or not a voter.
-    pub(crate) fn hand_over(&mut self, seat: usize) -> Result<bool, Failure> {
-        let ids: Vec<NodeId> = self.seats.iter().map(|seat| seat.id).collect();
+    pub(crate) fn hand_over(&mut self, machine: usize) -> Result<bool, Failure> {
+        let ids: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         let to = self
             .choices
             .chance(Site::Operator, 600_000)
             .then(|| *self.choices.pick(Site::Operator, &ids));
-        let phases = self.phases(seat);
-        if self.seats[seat].process().is_none() {
+        let phases = self.phases(machine);
+        if self.machines[machine].process().is_none() {
             return Ok(false);
         }
-        let begun = self.transfer(seat, to)?;
-        let node = self.seats[seat].id;
-        self.feed(0x0d << 32 | u64::from(begun.is_ok()));
+        let begun = self.transfer(machine, to)?;
+        let node = self.machines[machine].id;
+        self.add_to_hash(0x0d << 32 | u64::from(begun.is_ok()));
         let text = match &begun {
             Ok(to) => format!("is asked to hand over, and does to {to}"),
             Err(error) => format!("is asked to hand over to {to:?}: {error}"),
         };
-        self.tell(|| What::Client { node, text });
+        self.record(|| What::Client { node, text });
         if begun.is_ok() {
             self.coverage.hit(Fault::Transfer, phases);
         }
-        self.touched(seat)?;
+        self.touched(machine)?;
         Ok(begun.is_ok())
     }
 
     /// Requests a leadership transfer at a running node.
     pub(crate) fn transfer(
         &mut self,
-        seat: usize,
+        machine: usize,
         to: Option<NodeId>,
     ) -> Result<Result<NodeId, TransferError>, Failure> {
-        let (node, now) = (self.seats[seat].id, self.seats[seat].clock.at(self.now));
-        let process = self.seats[seat].process_mut().expect("it listens");
+        let (node, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));
+        let process = self.machines[machine].process_mut().expect("it listens");
         let begun = process.raft.transfer_leadership(now, to);
         if let Ok(to) = begun {
             if !process.raft.state().membership().voters().contains(&to) {
                 let text = format!("{node} transfers leadership to {to}, which has no vote");
-                return Err(Failure::of("membership", node, text));
+                return Err(Failure::on_node("membership", node, text));
             }
-            self.seats[seat].is_transferring = true;
+            self.machines[machine].is_transferring = true;
         }
         Ok(begun)
     }
@@ -419,6 +421,6 @@ impl World {
             "{node} reports {:?} as done, but the membership is {committed}",
             requested.changes
         );
-        Err(Failure::of("membership change", node, text))
+        Err(Failure::on_node("membership change", node, text))
     }
 }

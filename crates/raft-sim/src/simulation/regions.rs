@@ -10,10 +10,10 @@
 
 use raft_core::{Founding, NodeId, Role};
 
-use super::World;
+use super::Simulation;
 use super::network::NetworkProfile;
 use crate::choice::Site;
-use crate::faults::parameters::Drawn;
+use crate::faults::parameters::Parameters;
 use crate::oracle::{Check, Failure};
 
 /// Nodes of these worlds.
@@ -33,9 +33,9 @@ const LOSS_MAX: u64 = 10_000;
 
 const MILLIS: u64 = 1_000_000;
 
-impl Drawn {
+impl Parameters {
     /// The same world, with nothing in it that may cost a leader its office.
-    pub(crate) fn calmed(mut self) -> Self {
+    pub(crate) fn without_disturbance(mut self) -> Self {
         let profile = self.network;
         self.network = NetworkProfile {
             loss: profile.loss.min(LOSS_MAX),
@@ -48,18 +48,18 @@ impl Drawn {
     }
 }
 
-impl World {
+impl Simulation {
     /// Every way from one region to another has its own length; some do not exist.
     pub(super) fn draw_regions(&mut self) {
-        if !self.ingredients.fixed.is_regional {
+        if !self.setup.fixed.is_regional {
             return;
         }
         let is_bridge = self.choices.chance(Site::Swarm, 500_000);
         // The strict rule waits, as it must, for initial members that can never be reached.
-        if is_bridge && self.swarm.founding == Some(Founding::Unanimous) {
-            self.swarm.founding = Some(Founding::Majority);
+        if is_bridge && self.parameters.founding == Some(Founding::Unanimous) {
+            self.parameters.founding = Some(Founding::Majority);
         }
-        let far = self.swarm.heartbeat_ns * 2 / 5;
+        let far = self.parameters.heartbeat_ns * 2 / 5;
         let mut ways = [[0; 3]; 3];
         for (from, way) in ways.iter_mut().enumerate() {
             for (to, nanos) in way.iter_mut().enumerate().filter(|(to, _)| *to != from) {
@@ -82,16 +82,16 @@ impl World {
 
     /// When a leader has to be found, all nodes having started.
     fn settled_ns(&self) -> u64 {
-        2 * self.swarm.fault_ns + SETTLED * self.swarm.election_max_ns()
+        2 * self.parameters.fault_ns + SETTLED * self.parameters.election_max_ns()
     }
 
     /// A node has begun to lead.
-    pub(super) fn leads_in_its_region(&mut self, node: NodeId) -> Check {
-        if !self.ingredients.fixed.is_regional || self.now < self.settled_ns() {
+    pub(super) fn check_stable_leader(&mut self, node: NodeId) -> Check {
+        if !self.setup.fixed.is_regional || self.now < self.settled_ns() {
             return Ok(());
         }
         let text = format!("{node} begins to lead, and nothing has happened to the leader before");
-        Err(Failure::of("one stable leader (thesis §9.6)", node, text))
+        Err(Failure::on_node("one stable leader (thesis §9.6)", node, text))
     }
 
     /// There are no faults to end: a leader existed for the time it took to find it, and commits
@@ -101,7 +101,7 @@ impl World {
             return Ok(());
         }
         self.group.is_finished = true;
-        let mut processes = self.seats.iter().filter_map(|seat| seat.process());
+        let mut processes = self.machines.iter().filter_map(|machine| machine.process());
         let leads = processes.any(|process| {
             let state = process.raft.state();
             // The no-op and the record of the disks are not all.

@@ -11,20 +11,20 @@ use bytes::Bytes;
 use raft_core::{Payload, SessionError, SessionTag};
 use raft_storage::Answer;
 
-use super::World;
+use super::Simulation;
 use crate::choice::Site;
 use crate::history::Kind;
 
 const MILLIS: u64 = 1_000_000;
 
-impl World {
+impl Simulation {
     fn has_sessions(&self, client: usize) -> bool {
-        self.swarm.sessions.is_some() && !self.is_probe(client)
+        self.parameters.sessions.is_some() && !self.is_probe(client)
     }
 
     /// What a client proposes for its write.
     pub(super) fn payload(&mut self, client: usize) -> Payload {
-        let limits = self.swarm.sessions.filter(|_| self.has_sessions(client));
+        let limits = self.parameters.sessions.filter(|_| self.has_sessions(client));
         let client = &mut self.group.clients[client];
         let Some(current) = &mut client.current else { return Payload::no_op() };
         let command = current.input.clone();
@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Some do not wait for the end of an attempt before the next.
-    pub(super) fn grow_impatient(&mut self, client: usize) {
+    pub(super) fn maybe_retry_early(&mut self, client: usize) {
         let is_safe = self.group.clients[client].current.as_ref().is_some_and(|c| c.tag.is_some());
         if is_safe && self.choices.chance(Site::Session, 200_000) {
             let at = self.now + self.choices.spread(Site::Session, MILLIS, 2_000 * MILLIS);
@@ -52,12 +52,12 @@ impl World {
     }
 
     /// The outcome of an attempt is unknown: with a session the client may try again.
-    pub(super) fn doubt(&mut self, client: usize) {
+    pub(super) fn on_unknown_outcome(&mut self, client: usize) {
         let has_sessions = self.has_sessions(client);
         match &mut self.group.clients[client].current {
             Some(current) if has_sessions => {
                 // A session may be wished for twice: the first is silent until it makes room.
-                current.is_doubtful |= current.tag.is_some();
+                current.may_have_applied |= current.tag.is_some();
                 self.try_again(client);
             }
             current => {
@@ -77,7 +77,7 @@ impl World {
                 asker.session = Some((answer.id.index, 0));
             }
             Ok(bytes) => return Some(bytes.clone()),
-            Err(SessionError::Expired) if !current.is_doubtful => {
+            Err(SessionError::Expired) if !current.may_have_applied => {
                 (asker.session, current.tag) = (None, None);
             }
             Err(error) => {

@@ -11,29 +11,29 @@ use raft_core::{
     Capture, Chunk, ChunkSink, ChunkStore, Fetch, Restore, SnapshotError, SnapshotSource,
 };
 
-use super::World;
-use super::event::{Ask, Event};
+use super::Simulation;
+use super::event::{ChunkRequest, Event};
 use super::machine::{DiskJob, DiskWork, Fetching, SnapshotJob, SnapshotWork};
-use super::network::place;
+use super::network::machine_of;
 use crate::oracle::{Check, Failure};
-use crate::script::Lane;
+use crate::script::JobKind;
 
-impl World {
+impl Simulation {
     /// A snapshot that was offered is to be fetched.
-    pub(super) fn pull_fetch(&mut self, seat: usize) -> bool {
-        let Some(process) = self.seats[seat].process_mut() else { return false };
+    pub(super) fn pull_fetch(&mut self, machine: usize) -> bool {
+        let Some(process) = self.machines[machine].process_mut() else { return false };
         let Some(fetch) = process.raft.take_fetch() else { return false };
         let (last, from) = (fetch.snapshot().last_included, fetch.from());
         process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Receive(fetch)));
-        self.narrate(seat, |_| format!("fetches the snapshot of {last} from {from}"));
-        self.begin_disk_work(seat);
+        self.narrate(machine, |_| format!("fetches the snapshot of {last} from {from}"));
+        self.begin_disk_work(machine);
         true
     }
 
     /// A job of the disk for snapshots. Its result is delivered when its time has come.
-    pub(super) fn work_on_snapshot(&mut self, seat: usize, job: SnapshotJob) -> DiskWork {
-        let (node, group) = (self.seats[seat].id, self.group.id());
-        let process = self.seats[seat].process_mut().expect("it asked for the work");
+    pub(super) fn work_on_snapshot(&mut self, machine: usize, job: SnapshotJob) -> DiskWork {
+        let (node, group) = (self.machines[machine].id, self.group.id());
+        let process = self.machines[machine].process_mut().expect("it asked for the work");
         let manager = Arc::clone(&process.snapshots);
         DiskWork::Snapshot(match job {
             SnapshotJob::Build(capture, mut source) => {
@@ -64,155 +64,161 @@ impl World {
                 });
                 SnapshotWork::Fetched(fetched.map(Box::new))
             }
-            SnapshotJob::Serve(ask) => {
-                SnapshotWork::Served(manager.chunk(group, ask.id, ask.chunk), ask)
+            SnapshotJob::Serve(request) => {
+                SnapshotWork::Served(manager.chunk(group, request.id, request.chunk), request)
             }
         })
     }
 
-    pub(crate) fn snapshot_work_done(&mut self, seat: usize, work: SnapshotWork) -> Check {
+    pub(crate) fn snapshot_work_done(&mut self, machine: usize, work: SnapshotWork) -> Check {
         match work {
             SnapshotWork::Captured(captured) => {
-                if let Some(process) = self.seats[seat].process_mut() {
+                if let Some(process) = self.machines[machine].process_mut() {
                     process.is_capturing = false;
                 }
-                self.with_raft(seat, |raft, now| raft.handle_captured(now, *captured))
+                self.with_raft(machine, |raft, now| raft.handle_captured(now, *captured))
             }
             SnapshotWork::Opened(opened, fetch) => {
-                let Ok(receiver) = *opened else { return self.fetch_fails(seat, fetch) };
+                let Ok(receiver) = *opened else { return self.fetch_fails(machine, fetch) };
                 self.tickets += 1;
                 let number = self.tickets;
-                let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+                let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
                 process.fetch = Some(Fetching { number, asked: 0, fetch, receiver });
-                self.ask_for_chunk(seat);
+                self.ask_for_chunk(machine);
                 Ok(())
             }
             SnapshotWork::Accepted(true) => {
-                self.ask_for_chunk(seat);
+                self.ask_for_chunk(machine);
                 Ok(())
             }
-            SnapshotWork::Accepted(false) => self.fetch_breaks(seat),
+            SnapshotWork::Accepted(false) => self.fetch_breaks(machine),
             SnapshotWork::Fetched(Some(fetched)) => {
-                self.with_raft(seat, |raft, now| raft.handle_fetched(now, *fetched))
+                self.with_raft(machine, |raft, now| raft.handle_fetched(now, *fetched))
             }
             SnapshotWork::Fetched(None) => Ok(()),
-            SnapshotWork::Served(chunk, ask) => {
-                self.answer_chunk(chunk.ok(), ask);
+            SnapshotWork::Served(chunk, request) => {
+                self.answer_chunk(chunk.ok(), request);
                 Ok(())
             }
         }
     }
 
     /// Asks for the first chunk that is missing, or publishes what is whole.
-    fn ask_for_chunk(&mut self, seat: usize) {
-        let (by, life, from) = (seat, self.seats[seat].life, self.seats[seat].id);
-        let Some(process) = self.seats[seat].process_mut() else { return };
+    fn ask_for_chunk(&mut self, machine: usize) {
+        let (life, from) = (self.machines[machine].life, self.machines[machine].id);
+        let Some(process) = self.machines[machine].process_mut() else { return };
         let Some(fetching) = &mut process.fetch else { return };
-        let (at, id) = (fetching.fetch.from(), fetching.fetch.snapshot().id);
+        let (peer, id) = (fetching.fetch.from(), fetching.fetch.snapshot().id);
         let Some(chunk) = fetching.receiver.wanted() else {
             let last = fetching.fetch.snapshot().last_included;
             process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Finish));
-            self.narrate(seat, |_| format!("has fetched the snapshot of {last} from {at}"));
-            self.begin_disk_work(seat);
+            self.narrate(machine, |_| format!("has fetched the snapshot of {last} from {peer}"));
+            self.begin_disk_work(machine);
             return;
         };
         fetching.asked += 1;
         let (fetch, asked) = (fetching.number, fetching.asked);
-        let ask = Ask { by, life, fetch, at, id, chunk };
-        if let Some(arrives) = self.network.travel(self.now, (from, at), &self.choices) {
-            self.push(arrives, Event::ChunkAsked(ask));
+        let request = ChunkRequest { from: machine, life, fetch, to: peer, id, chunk };
+        if let Some(arrives) = self.network.travel(self.now, (from, peer), &self.choices) {
+            self.push(arrives, Event::ChunkRequested(request));
         }
-        let until = self.now + 2 * self.swarm.election_max_ns();
-        self.push(until, Event::ChunkLate { seat, life, fetch, asked });
+        let until = self.now + 2 * self.parameters.election_max_ns();
+        self.push(until, Event::ChunkTimeout { machine, life, fetch, asked });
     }
 
     /// A peer receives a request for a chunk: its disk reads it.
-    pub(super) fn chunk_asked(&mut self, ask: Ask) {
-        let seat = place(ask.at);
-        if let Some(process) = self.seats[seat].process_mut() {
-            process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Serve(ask)));
-            self.begin_disk_work(seat);
+    pub(super) fn on_chunk_request(&mut self, request: ChunkRequest) {
+        let machine = machine_of(request.to);
+        if let Some(process) = self.machines[machine].process_mut() {
+            process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Serve(request)));
+            self.begin_disk_work(machine);
         }
     }
 
-    fn answer_chunk(&mut self, chunk: Option<Chunk>, ask: Ask) {
-        let to = self.seats[ask.by].id;
-        if let Some(arrives) = self.network.travel(self.now, (ask.at, to), &self.choices) {
-            self.push(arrives, Event::ChunkHere { ask, chunk });
+    fn answer_chunk(&mut self, chunk: Option<Chunk>, request: ChunkRequest) {
+        let to = self.machines[request.from].id;
+        if let Some(arrives) = self.network.travel(self.now, (request.to, to), &self.choices) {
+            self.push(arrives, Event::ChunkReceived { request, chunk });
         }
     }
 
     /// A chunk arrives, or the answer that there is none.
-    pub(super) fn chunk_here(&mut self, ask: &Ask, chunk: Option<Chunk>) -> Check {
-        let seat = ask.by;
-        if self.seats[seat].life != ask.life {
+    pub(super) fn on_chunk(&mut self, request: &ChunkRequest, chunk: Option<Chunk>) -> Check {
+        let machine = request.from;
+        if self.machines[machine].life != request.life {
             return Ok(());
         }
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
-        if process.fetch.as_ref().is_none_or(|fetching| fetching.number != ask.fetch) {
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
+        if process.fetch.as_ref().is_none_or(|fetching| fetching.number != request.fetch) {
             return Ok(());
         }
-        let Some(chunk) = chunk else { return self.fetch_breaks(seat) };
+        let Some(chunk) = chunk else { return self.fetch_breaks(machine) };
         process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Accept(chunk)));
-        self.begin_disk_work(seat);
+        self.begin_disk_work(machine);
         Ok(())
     }
 
     /// A request was not answered in time: the connection is closed.
-    pub(super) fn chunk_late(&mut self, seat: usize, life: u64, fetch: u64, asked: u64) -> Check {
-        if self.seats[seat].life != life {
+    pub(super) fn on_chunk_timeout(
+        &mut self,
+        machine: usize,
+        life: u64,
+        fetch: u64,
+        asked: u64,
+    ) -> Check {
+        if self.machines[machine].life != life {
             return Ok(());
         }
-        let fetching = self.seats[seat].process().and_then(|process| process.fetch.as_ref());
+        let fetching = self.machines[machine].process().and_then(|process| process.fetch.as_ref());
         let is_late = fetching.is_some_and(|now| (now.number, now.asked) == (fetch, asked));
-        if is_late { self.fetch_breaks(seat) } else { Ok(()) }
+        if is_late { self.fetch_breaks(machine) } else { Ok(()) }
     }
 
     /// What was fetched so far is thrown away, if anything was.
-    pub(crate) fn fetch_breaks(&mut self, seat: usize) -> Check {
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+    pub(crate) fn fetch_breaks(&mut self, machine: usize) -> Check {
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let Some(Fetching { fetch, .. }) = process.fetch.take() else { return Ok(()) };
-        self.fetch_fails(seat, fetch)
+        self.fetch_fails(machine, fetch)
     }
 
-    pub(crate) fn fetch_fails(&mut self, seat: usize, fetch: Fetch) -> Check {
+    pub(crate) fn fetch_fails(&mut self, machine: usize, fetch: Fetch) -> Check {
         let (last, from) = (fetch.snapshot().last_included, fetch.from());
-        self.narrate(seat, |_| format!("cannot fetch the snapshot of {last} from {from}"));
-        self.with_raft(seat, |raft, now| raft.handle_fetched(now, fetch.into_failed()))
+        self.narrate(machine, |_| format!("cannot fetch the snapshot of {last} from {from}"));
+        self.with_raft(machine, |raft, now| raft.handle_fetched(now, fetch.into_failed()))
     }
 
     // The application lane.
 
     /// Freezes the state machine; the disk writes what it was.
-    pub(super) fn capture(&mut self, seat: usize, capture: Capture) -> Check {
-        let id = self.seats[seat].id;
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+    pub(super) fn capture(&mut self, machine: usize, capture: Capture) -> Check {
+        let id = self.machines[machine].id;
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let source = process
             .applier
             .capture(&capture)
-            .map_err(|halt| Failure::of("state machine", id, halt.to_string()))?;
+            .map_err(|halt| Failure::on_node("state machine", id, halt.to_string()))?;
         process.is_capturing = true;
         let last = capture.last_included();
         process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Build(capture, source)));
-        if self.is_held(seat, Lane::Capture) {
-            self.narrate(seat, |_| format!("begins a snapshot of {last}"));
+        if self.is_held(machine, JobKind::Capture) {
+            self.narrate(machine, |_| format!("begins a snapshot of {last}"));
         }
-        self.begin_disk_work(seat);
+        self.begin_disk_work(machine);
         // In a script a snapshot is there before anything else is applied, unless it is held.
-        let life = self.seats[seat].life;
-        if self.script.is_some() { self.disk_done(seat, life) } else { Ok(()) }
+        let life = self.machines[machine].life;
+        if self.script.is_some() { self.disk_done(machine, life) } else { Ok(()) }
     }
 
     /// The state machine becomes what an installed snapshot holds.
     pub(super) fn restore(
         &mut self,
-        seat: usize,
+        machine: usize,
         restore: Restore,
         source: Result<Box<dyn SnapshotSource>, SnapshotError>,
     ) -> Check {
-        let node = self.seats[seat].id;
-        let now = self.seats[seat].clock.at(self.now);
-        let Some(process) = self.seats[seat].process_mut() else { return Ok(()) };
+        let node = self.machines[machine].id;
+        let now = self.machines[machine].clock.at(self.now);
+        let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let last = restore.snapshot().last_included;
         let restored = source.map_err(|error| error.to_string()).and_then(|mut source| {
             let restored = process.applier.restore(restore, &mut *source);
@@ -220,30 +226,30 @@ impl World {
         });
         let (applied, answers) = match restored {
             Ok(restored) => restored,
-            Err(text) => return self.snapshot_unread(seat, &text),
+            Err(text) => return self.on_unreadable_snapshot(machine, &text),
         };
         process.raft.handle_applied(now, applied);
         let (covered, digest) = (last.index, process.applier.digest());
-        self.narrate(seat, |_| format!("becomes the snapshot of {last}"));
+        self.narrate(machine, |_| format!("becomes the snapshot of {last}"));
         self.group.oracle.restores(node, covered);
         if let Some(digest) = digest {
-            self.group.oracle.restored_state(node, covered, digest)?;
+            self.group.oracle.check_restored_state(node, covered, digest)?;
         }
         for answer in answers {
-            self.answer(seat, &answer)?;
+            self.answer(machine, &answer)?;
         }
         Ok(())
     }
 
     /// A snapshot cannot be restored: a failed disk is named with the place, any other error is one
     /// of the state machine.
-    pub(super) fn snapshot_unread(&mut self, seat: usize, text: &str) -> Check {
+    pub(super) fn on_unreadable_snapshot(&mut self, machine: usize, text: &str) -> Check {
         if text.contains('/') {
-            return self.halt(seat, text);
+            return self.halt(machine, text);
         }
-        let (node, cause) = (self.seats[seat].id, text.split_once(": malformed"));
+        let (node, cause) = (self.machines[machine].id, text.split_once(": malformed"));
         let cause = cause.map_or(text, |(before, _)| &text[before.len() + 2..]);
         let text = format!("on {node} a snapshot was taken that cannot be restored: {cause}");
-        Err(Failure::of("snapshots", node, text))
+        Err(Failure::on_node("snapshots", node, text))
     }
 }

@@ -10,7 +10,7 @@ use raft_sim::disk::{Crash, DiskProfile, SimDisk};
 use raft_storage::disk::Environment;
 use raft_storage::{FileOptions, FileStorage, Storage, StorageError};
 
-use super::workload::{State, Step, Workload, Write, identity, look};
+use super::workload::{State, Step, Workload, Write, identity, read_state};
 
 /// Every call takes so long, and a sync twice that: no two changes happen at one moment.
 pub(crate) const CALL_NS: u64 = 1_000;
@@ -69,13 +69,13 @@ pub(crate) struct Allowed {
 }
 
 /// A workload with its model.
-pub(crate) struct Judge {
+pub(crate) struct Checker {
     pub(crate) workload: Workload,
     pub(crate) writes: Vec<Write>,
     pub(crate) states: Vec<State>,
 }
 
-impl Judge {
+impl Checker {
     pub(crate) fn new(workload: Workload) -> Self {
         let (writes, states) = (workload.writes(), workload.states());
         Self { workload, writes, states }
@@ -88,26 +88,26 @@ impl Judge {
         disk: &SimDisk,
         life: u64,
         allowed: &Allowed,
-        story: &dyn Fn() -> String,
+        context: &dyn Fn() -> String,
     ) -> (FileStorage, usize) {
         let name = self.workload.name;
         let mut storage = open(disk, &self.workload, life)
-            .unwrap_or_else(|error| panic!("{name}: does not open: {error}; {}", story()));
+            .unwrap_or_else(|error| panic!("{name}: does not open: {error}; {}", context()));
         match storage.identity() {
-            Some(found) => assert_eq!(found, identity(), "{name}: owner; {}", story()),
-            None => assert!(!allowed.owned, "{name}: the owner is gone; {}", story()),
+            Some(found) => assert_eq!(found, identity(), "{name}: owner; {}", context()),
+            None => assert!(!allowed.owned, "{name}: the owner is gone; {}", context()),
         }
-        let found = look(&mut storage);
+        let found = read_state(&mut storage);
         let mut possible = allowed.writes.clone().rev();
         let writes = possible.find(|writes| self.states[*writes] == found).unwrap_or_else(|| {
             let there = self.states.iter().position(|state| *state == found);
-            panic!("{name}: {there:?} writes, expected {:?}; {}", allowed.writes, story())
+            panic!("{name}: {there:?} writes, expected {:?}; {}", allowed.writes, context())
         });
         (storage, writes)
     }
 
     /// Carries on with the writes that are missing, call by call.
-    pub(crate) fn go_on(&self, storage: &mut FileStorage, mut done: usize) {
+    pub(crate) fn write_rest(&self, storage: &mut FileStorage, mut done: usize) {
         storage.initialize(identity()).unwrap();
         let mut before = 0;
         for step in &self.workload.steps {
@@ -137,16 +137,16 @@ impl Judge {
         disk: &SimDisk,
         life: u64,
         allowed: &Allowed,
-        story: &dyn Fn() -> String,
+        context: &dyn Fn() -> String,
     ) {
-        let (mut storage, done) = self.open(disk, life, allowed, story);
-        self.go_on(&mut storage, done);
-        assert_eq!(&look(&mut storage), self.states.last().unwrap(), "{}", story());
+        let (mut storage, done) = self.open(disk, life, allowed, context);
+        self.write_rest(&mut storage, done);
+        assert_eq!(&read_state(&mut storage), self.states.last().unwrap(), "{}", context());
         let cut = lose_all_pending(disk);
         drop(storage);
         let all = Allowed { writes: self.writes.len()..=self.writes.len(), owned: true };
-        let (_, _) = self.open(&cut, life + 100, &all, &|| format!("{}, power loss", story()));
-        let (_, _) = self.open(disk, life + 100, &all, &|| format!("{}, clean stop", story()));
+        let (_, _) = self.open(&cut, life + 100, &all, &|| format!("{}, power loss", context()));
+        let (_, _) = self.open(disk, life + 100, &all, &|| format!("{}, clean stop", context()));
     }
 
     /// What was believed, and a first write after it, are there even if the power fails next.
@@ -155,22 +155,22 @@ impl Judge {
         disk: &SimDisk,
         life: u64,
         allowed: &Allowed,
-        story: &dyn Fn() -> String,
+        context: &dyn Fn() -> String,
     ) {
-        let (mut storage, done) = self.open(disk, life, allowed, story);
+        let (mut storage, done) = self.open(disk, life, allowed, context);
         let owned = storage.identity().is_some();
         let believed = Allowed { writes: done..=done, owned };
-        let told = || format!("{}, believed, power loss", story());
-        let (_, _) = self.open(&lose_all_pending(disk), life + 100, &believed, &told);
+        let later_context = || format!("{}, believed, power loss", context());
+        let (_, _) = self.open(&lose_all_pending(disk), life + 100, &believed, &later_context);
         storage.initialize(identity()).unwrap();
-        let told = || format!("{}, owned, power loss", story());
+        let later_context = || format!("{}, owned, power loss", context());
         let believed = Allowed { writes: done..=done, owned: true };
-        let (_, _) = self.open(&lose_all_pending(disk), life + 100, &believed, &told);
+        let (_, _) = self.open(&lose_all_pending(disk), life + 100, &believed, &later_context);
         if done < self.writes.len() {
             self.persist(&mut storage, done..done + 1).unwrap();
-            let told = || format!("{}, written, power loss", story());
+            let later_context = || format!("{}, written, power loss", context());
             let more = Allowed { writes: done + 1..=done + 1, owned: true };
-            let (_, _) = self.open(&lose_all_pending(disk), life + 100, &more, &told);
+            let (_, _) = self.open(&lose_all_pending(disk), life + 100, &more, &later_context);
         }
     }
 }
@@ -206,24 +206,24 @@ pub(crate) fn moments(disk: &SimDisk, given: &[u64]) -> Vec<u64> {
 }
 
 /// Runs the workload without faults and shows each step when it is done.
-pub(crate) fn each_step(judge: &Judge, disk: &SimDisk, mut visit: impl FnMut(&Done<'_>)) {
+pub(crate) fn each_step(checker: &Checker, disk: &SimDisk, mut visit: impl FnMut(&Done<'_>)) {
     let mut storage: Option<FileStorage> = None;
     let (mut life, mut written, mut owned) = (0, 0, false);
-    for (number, step) in judge.workload.steps.iter().enumerate() {
+    for (number, step) in checker.workload.steps.iter().enumerate() {
         let began = disk.job_end();
         disk.begin_job(began);
         let before = (written, owned);
         match (step, storage.as_mut()) {
             (Step::Open, _) => {
                 life += 1;
-                storage = Some(open(disk, &judge.workload, life).unwrap());
+                storage = Some(open(disk, &checker.workload, life).unwrap());
             }
             (Step::Initialize, Some(storage)) => {
                 storage.initialize(identity()).unwrap();
                 owned = true;
             }
             (Step::Persist(call), Some(storage)) => {
-                judge.persist(storage, written..written + call.len()).unwrap();
+                checker.persist(storage, written..written + call.len()).unwrap();
                 written += call.len();
             }
             (Step::Idle, Some(storage)) => drop(storage.idle().unwrap()),

@@ -6,27 +6,30 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
 use raft_storage::{FileStorage, Storage, StorageError};
 
-use super::checker::{Allowed, Judge, kill, open, profile};
+use super::checker::{Allowed, Checker, kill, open, profile};
 use super::enumerate::{Effort, each_outcome};
 use super::workload::{Step, all, identity};
 
 /// Runs the workload up to the first error. What the disk may hold then; `None` if there was none.
-pub(crate) fn run_until_error(judge: &Judge, disk: &SimDisk) -> Option<(Allowed, StorageError)> {
+pub(crate) fn run_until_error(
+    checker: &Checker,
+    disk: &SimDisk,
+) -> Option<(Allowed, StorageError)> {
     let mut storage: Option<FileStorage> = None;
     let (mut life, mut written, mut owned) = (0, 0, false);
-    for step in &judge.workload.steps {
+    for step in &checker.workload.steps {
         let before = written;
         let result = match (step, storage.as_mut()) {
             (Step::Open, _) => {
                 life += 1;
-                open(disk, &judge.workload, life).map(|opened| storage = Some(opened))
+                open(disk, &checker.workload, life).map(|opened| storage = Some(opened))
             }
             (Step::Initialize, Some(storage)) => storage.initialize(identity()),
             (Step::Persist(call), Some(storage)) => {
                 written += call.len();
-                let done = judge.persist(storage, before..written);
+                let done = checker.persist(storage, before..written);
                 if let Err(error) = &done {
-                    let again = judge.persist(storage, before..written).unwrap_err();
+                    let again = checker.persist(storage, before..written).unwrap_err();
                     assert_eq!(format!("{error:?}"), format!("{again:?}"), "an error is final");
                 }
                 done
@@ -53,37 +56,37 @@ pub(crate) fn run_until_error(judge: &Judge, disk: &SimDisk) -> Option<(Allowed,
 
 /// After a fault: the next process starts once the cause is gone, with the system or without having
 /// restarted, and the power may fail at once.
-fn recovers(judge: &Judge, disk: &SimDisk, allowed: &Allowed, story: &dyn Fn() -> String) {
+fn recovers(checker: &Checker, disk: &SimDisk, allowed: &Allowed, context: &dyn Fn() -> String) {
     disk.begin_job(disk.job_end());
     let effort = Effort { ways: 4, sample: 2 };
     each_outcome(disk, (disk.job_end(), Crash::Power), effort, |disk| {
-        let (_, _) = judge.open(disk, 50, allowed, &|| format!("{}, power loss", story()));
+        let (_, _) = checker.open(disk, 50, allowed, &|| format!("{}, power loss", context()));
     });
     kill(disk);
     disk.heal();
-    judge.holds_what_it_believes(&disk.fork(Choices::random(1)), 50, allowed, story);
-    judge.finish(disk, 50, allowed, story);
+    checker.holds_what_it_believes(&disk.fork(Choices::random(1)), 50, allowed, context);
+    checker.finish(disk, 50, allowed, context);
 }
 
 /// Arms the fault for the first such call, the second and so on, as long as it strikes. Says how
 /// often it did.
-fn strike_each(judge: &Judge, profile: DiskProfile, (fault, seed): (CallFault, u64)) -> u64 {
+fn fail_each_call(checker: &Checker, profile: DiskProfile, (fault, seed): (CallFault, u64)) -> u64 {
     for after in 0.. {
         let disk = SimDisk::new(profile, Choices::random(seed << 32 | after));
         disk.fail(fault, after);
-        let Some((allowed, error)) = run_until_error(judge, &disk) else {
+        let Some((allowed, error)) = run_until_error(checker, &disk) else {
             if disk.counts().failed == 0 {
                 return after;
             }
             // A storage that is dropped cannot report that closing failed.
-            let all = Allowed { writes: judge.writes.len()..=judge.writes.len(), owned: true };
-            recovers(judge, &disk, &all, &|| format!("{fault:?} {after} fails, unnoticed"));
+            let all = Allowed { writes: checker.writes.len()..=checker.writes.len(), owned: true };
+            recovers(checker, &disk, &all, &|| format!("{fault:?} {after} fails, unnoticed"));
             continue;
         };
         let shows_old = profile.failed_sync_shows_old;
-        let story = || format!("{fault:?} {after} fails ({shows_old}, seed {seed}): {error}");
-        assert!(matches!(error, StorageError::Io { .. }), "{}", story());
-        recovers(judge, &disk, &allowed, &story);
+        let context = || format!("{fault:?} {after} fails ({shows_old}, seed {seed}): {error}");
+        assert!(matches!(error, StorageError::Io { .. }), "{}", context());
+        recovers(checker, &disk, &allowed, &context);
     }
     unreachable!("every workload ends");
 }
@@ -97,13 +100,13 @@ fn one_error_of_the_disk_is_the_end_and_loses_nothing() {
     let others =
         [CallFault::Write, CallFault::Open, CallFault::Read].map(|call| (call, (false, 4)));
     for (fault, (failed_sync_shows_old, seed)) in synced.into_iter().chain(others) {
-        let mut strikes = 0;
+        let mut failures = 0;
         for workload in all() {
-            let judge = Judge::new(workload);
-            let disk = DiskProfile { failed_sync_shows_old, ..profile(&judge.workload, 4096) };
-            strikes += strike_each(&judge, disk, (fault, seed));
+            let checker = Checker::new(workload);
+            let disk = DiskProfile { failed_sync_shows_old, ..profile(&checker.workload, 4096) };
+            failures += fail_each_call(&checker, disk, (fault, seed));
         }
-        assert!(strikes > 20, "{fault:?} strikes {strikes} times");
+        assert!(failures > 20, "{fault:?} strikes {failures} times");
     }
 }
 
@@ -112,20 +115,20 @@ fn one_error_of_the_disk_is_the_end_and_loses_nothing() {
 #[test]
 fn a_full_disk_is_named() {
     for workload in all() {
-        let judge = Judge::new(workload);
+        let checker = Checker::new(workload);
         let mut refusals = 0;
         for pages in 0.. {
-            let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(pages));
+            let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(pages));
             disk.set_room(Some(pages * 4096));
-            let Some((allowed, error)) = run_until_error(&judge, &disk) else { break };
-            let story = || format!("{pages} pages: {error}");
-            assert!(matches!(error, StorageError::Full { .. }), "{}", story());
+            let Some((allowed, error)) = run_until_error(&checker, &disk) else { break };
+            let context = || format!("{pages} pages: {error}");
+            assert!(matches!(error, StorageError::Full { .. }), "{}", context());
             let remedy = ": the disk is full; free some room and start again";
             assert!(error.to_string().ends_with(remedy), "{error}");
             refusals += 1;
             kill(&disk);
-            let (_, _) = judge.open(&disk.fork(Choices::random(1)), 40, &allowed, &story);
-            recovers(&judge, &disk, &allowed, &story);
+            let (_, _) = checker.open(&disk.fork(Choices::random(1)), 40, &allowed, &context);
+            recovers(&checker, &disk, &allowed, &context);
         }
         assert!(refusals > 5, "{refusals} refusals");
     }

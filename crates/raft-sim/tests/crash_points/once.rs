@@ -6,7 +6,7 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
 use raft_storage::Storage as _;
 
-use super::checker::{Judge, each_step, profile};
+use super::checker::{Checker, each_step, profile};
 use super::enumerate::{Effort, each_outcome};
 use super::workload::{all, recycling};
 
@@ -17,17 +17,17 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
     let effort = Effort { ways: 300, sample: 20 };
     let (mut points, mut disks, mut complete) = (0, 0, 0);
     for workload in all() {
-        let judge = Judge::new(workload);
-        let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(1));
+        let checker = Checker::new(workload);
+        let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         disk.set_tears(2048);
-        each_step(&judge, &disk, |done| {
+        each_step(&checker, &disk, |done| {
             for at in &done.moments {
                 for crash in [Crash::Process, Crash::Power] {
-                    let story = || format!("step {}, {crash:?} at {at}", done.step);
+                    let context = || format!("step {}, {crash:?} at {at}", done.step);
                     points += 1;
                     complete += u64::from(each_outcome(done.disk, (*at, crash), effort, |disk| {
                         disks += 1;
-                        judge.finish(disk, 50, done.allowed(*at), &story);
+                        checker.finish(disk, 50, done.allowed(*at), &context);
                     }));
                 }
             }
@@ -44,14 +44,14 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
 fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
     let effort = Effort { ways: 0, sample: 4 };
     for (seed, workload) in (1..).zip(all()) {
-        let judge = Judge::new(workload);
-        let disk = SimDisk::new(profile(&judge.workload, 512), Choices::random(seed));
+        let checker = Checker::new(workload);
+        let disk = SimDisk::new(profile(&checker.workload, 512), Choices::random(seed));
         disk.set_short(true);
-        each_step(&judge, &disk, |done| {
+        each_step(&checker, &disk, |done| {
             for at in &done.moments {
-                let story = || format!("seed {seed}, step {}, power loss at {at}", done.step);
+                let context = || format!("seed {seed}, step {}, power loss at {at}", done.step);
                 each_outcome(done.disk, (*at, Crash::Power), effort, |disk| {
-                    judge.finish(disk, 50, done.allowed(*at), &story);
+                    checker.finish(disk, 50, done.allowed(*at), &context);
                 });
             }
         });
@@ -64,15 +64,15 @@ fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
 fn a_power_failure_at_any_call_of_recycling_loses_nothing() {
     let effort = Effort { ways: 0, sample: 4 };
     for rests in [true, false] {
-        let judge = Judge::new(recycling(rests));
-        let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(1));
+        let checker = Checker::new(recycling(rests));
+        let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         let mut recycled = 0;
-        each_step(&judge, &disk, |done| {
+        each_step(&checker, &disk, |done| {
             recycled = done.storage.map_or(0, |storage| storage.stats().segments_recycled);
             for at in &done.moments {
-                let story = || format!("step {}, power loss at {at}", done.step);
+                let context = || format!("step {}, power loss at {at}", done.step);
                 each_outcome(done.disk, (*at, Crash::Power), effort, |disk| {
-                    judge.finish(disk, 50, done.allowed(*at), &story);
+                    checker.finish(disk, 50, done.allowed(*at), &context);
                 });
             }
         });

@@ -8,9 +8,9 @@ use raft_sim::disk::{CallFault, Crash, DamageKind, DiskProfile, SimDisk};
 use raft_storage::Storage;
 use raft_storage::disk::{Disk as _, OpenMode};
 
-use super::checker::{Allowed, Judge, kill, lose_all_pending, moments, open, profile};
+use super::checker::{Allowed, Checker, kill, lose_all_pending, moments, open, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::workload::{GROUPS, Workload, identity, look, named};
+use super::workload::{GROUPS, Workload, identity, named, read_state};
 
 /// A blank disk.
 fn blank(workload: &Workload) -> SimDisk {
@@ -22,22 +22,22 @@ fn blank(workload: &Workload) -> SimDisk {
 /// The name is still there, because recovery made it durable.
 #[test]
 fn a_name_of_super_that_is_only_in_memory_is_made_durable() {
-    let judge = Judge::new(named("log"));
-    let disk = blank(&judge.workload);
-    let mut storage = open(&disk, &judge.workload, 1).unwrap();
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
     disk.begin_job(disk.job_end());
     storage.initialize(identity()).unwrap();
     let mut owned = 0;
     for at in disk.job_changes() {
         let disk = disk.fork(Choices::random(1));
         disk.crash(at, Crash::Process);
-        let mut storage = open(&disk, &judge.workload, 2).unwrap();
+        let mut storage = open(&disk, &checker.workload, 2).unwrap();
         owned += u64::from(storage.identity().is_some());
         storage.initialize(identity()).unwrap();
-        judge.persist(&mut storage, 0..1).unwrap();
+        checker.persist(&mut storage, 0..1).unwrap();
         let disk = lose_all_pending(&disk);
         let one = Allowed { writes: 1..=1, owned: true };
-        let (_, _) = judge.open(&disk, 3, &one, &|| format!("killed at {at}"));
+        let (_, _) = checker.open(&disk, 3, &one, &|| format!("killed at {at}"));
     }
     assert!(owned >= 2, "after the rename, and after the sync of the directory");
 }
@@ -47,10 +47,10 @@ fn a_name_of_super_that_is_only_in_memory_is_made_durable() {
 /// directory is found again.
 #[test]
 fn directories_are_durable_before_super_is() {
-    let judge = Judge::new(named("log"));
-    let disk = blank(&judge.workload);
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
     disk.begin_job(0);
-    let mut storage = open(&disk, &judge.workload, 1).unwrap();
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
     storage.initialize(identity()).unwrap();
     let mut owners = [0, 0];
     for at in moments(&disk, &[0, disk.job_end()]) {
@@ -58,8 +58,8 @@ fn directories_are_durable_before_super_is() {
             each_outcome(&disk, (at, Crash::Power), Effort { ways: 5_000, sample: 50 }, |after| {
                 let sure = at == disk.job_end();
                 let allowed = Allowed { writes: 0..=0, owned: sure };
-                let story = || format!("power loss at {at}");
-                let (storage, _) = judge.open(after, 2, &allowed, &story);
+                let context = || format!("power loss at {at}");
+                let (storage, _) = checker.open(after, 2, &allowed, &context);
                 owners[usize::from(storage.identity().is_some())] += 1;
             });
         assert!(all || at < disk.job_end(), "nothing is pending at the end");
@@ -71,27 +71,27 @@ fn directories_are_durable_before_super_is() {
 /// The next update begins with the other two, and the power fails. One copy is valid anyway.
 #[test]
 fn an_update_of_super_never_tears_all_four_copies() {
-    let judge = Judge::new(named("log"));
-    let disk = blank(&judge.workload);
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
     disk.set_tears(4096);
-    let mut storage = open(&disk, &judge.workload, 1).unwrap();
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
     storage.initialize(identity()).unwrap();
-    judge.persist(&mut storage, 0..2).unwrap();
+    checker.persist(&mut storage, 0..2).unwrap();
     disk.begin_job(disk.job_end());
     storage.close().unwrap();
     let done = Allowed { writes: 2..=2, owned: true };
     for at in disk.job_changes() {
         let disk = disk.fork(Choices::random(1));
         disk.crash(at, Crash::Process);
-        let mut storage = open(&disk, &judge.workload, 2).unwrap();
+        let mut storage = open(&disk, &checker.workload, 2).unwrap();
         disk.begin_job(disk.job_end());
-        judge.persist(&mut storage, 2..3).unwrap();
+        checker.persist(&mut storage, 2..3).unwrap();
         for then in disk.job_changes() {
             let more = Allowed { writes: 2..=3, ..done.clone() };
-            let story = || format!("killed at {at}, power loss at {then}");
+            let context = || format!("killed at {at}, power loss at {then}");
             let effort = Effort { ways: 40, sample: 10 };
             each_outcome(&disk, (then, Crash::Power), effort, |disk| {
-                let (_, _) = judge.open(disk, 3, &more, &story);
+                let (_, _) = checker.open(disk, 3, &more, &context);
             });
         }
     }
@@ -101,25 +101,25 @@ fn an_update_of_super_never_tears_all_four_copies() {
 /// writes those two first, so that another power loss does not hit the good ones.
 #[test]
 fn an_update_after_a_torn_one_leaves_the_good_copies_for_last() {
-    let judge = Judge::new(named("log"));
-    let disk = blank(&judge.workload);
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
     disk.set_tears(4096);
-    let mut storage = open(&disk, &judge.workload, 1).unwrap();
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
     storage.initialize(identity()).unwrap();
-    judge.persist(&mut storage, 0..2).unwrap();
+    checker.persist(&mut storage, 0..2).unwrap();
     disk.begin_job(disk.job_end());
     storage.close().unwrap();
     let effort = Effort { ways: 20, sample: 5 };
     for at in disk.job_changes() {
         each_outcome(&disk, (at, Crash::Power), effort, |disk| {
-            let mut storage = open(disk, &judge.workload, 2).unwrap();
+            let mut storage = open(disk, &checker.workload, 2).unwrap();
             disk.begin_job(disk.job_end());
-            judge.persist(&mut storage, 2..3).unwrap();
+            checker.persist(&mut storage, 2..3).unwrap();
             for then in disk.job_changes() {
                 let more = Allowed { writes: 2..=3, owned: true };
-                let story = || format!("power loss at {at} and {then}");
+                let context = || format!("power loss at {at} and {then}");
                 each_outcome(disk, (then, Crash::Power), effort, |disk| {
-                    let (_, _) = judge.open(disk, 3, &more, &story);
+                    let (_, _) = checker.open(disk, 3, &more, &context);
                 });
             }
         });
@@ -131,23 +131,23 @@ fn an_update_after_a_torn_one_leaves_the_good_copies_for_last() {
 /// acknowledged, and the next process starts.
 #[test]
 fn a_failed_sync_of_several_batches_is_a_torn_tail() {
-    let judge = Judge::new(named("batches"));
+    let checker = Checker::new(named("batches"));
     let mut outcomes = [0; 5];
     for seed in 0..200 {
-        let disk = DiskProfile { failed_sync_shows_old: true, ..profile(&judge.workload, 4096) };
+        let disk = DiskProfile { failed_sync_shows_old: true, ..profile(&checker.workload, 4096) };
         let disk = SimDisk::new(disk, Choices::random(seed));
-        let mut storage = open(&disk, &judge.workload, 1).unwrap();
+        let mut storage = open(&disk, &checker.workload, 1).unwrap();
         storage.initialize(identity()).unwrap();
-        judge.persist(&mut storage, 0..1).unwrap();
+        checker.persist(&mut storage, 0..1).unwrap();
         disk.fail(CallFault::Sync, 0);
-        judge.persist(&mut storage, 1..4).unwrap_err();
+        checker.persist(&mut storage, 1..4).unwrap_err();
         assert_eq!(storage.stats().batches, 5, "a Checkpoint, one batch, and three with one sync");
         drop(storage);
         kill(&disk);
         let tried = Allowed { writes: 1..=4, owned: true };
-        let (mut storage, done) = judge.open(&disk, 2, &tried, &|| format!("seed {seed}"));
+        let (mut storage, done) = checker.open(&disk, 2, &tried, &|| format!("seed {seed}"));
         outcomes[done] += 1;
-        judge.go_on(&mut storage, done);
+        checker.write_rest(&mut storage, done);
     }
     assert!(outcomes[1..].iter().all(|count| *count > 0), "all happened: {outcomes:?}");
 }
@@ -156,15 +156,15 @@ fn a_failed_sync_of_several_batches_is_a_torn_tail() {
 /// before, or back, and surely back once that was said.
 #[test]
 fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
-    let judge = Judge::new(named("log"));
-    let disk = blank(&judge.workload);
-    let mut storage = open(&disk, &judge.workload, 1).unwrap();
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
     storage.initialize(identity()).unwrap();
-    for write in 0..judge.writes.len() {
-        judge.persist(&mut storage, write..write + 1).unwrap();
+    for write in 0..checker.writes.len() {
+        checker.persist(&mut storage, write..write + 1).unwrap();
     }
     kill(&disk);
-    let whole = judge.states.last().unwrap();
+    let whole = checker.states.last().unwrap();
     let entry = whole[0].tail[0].clone();
     let path = Path::new("/srv/node/wal/00-0000000000000001.wal");
     let file = disk.handle().open(path, OpenMode::Read).unwrap();
@@ -174,8 +174,8 @@ fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
     let at = bytes.windows(payload.len()).position(|found| found == payload).unwrap();
     assert!(disk.damage_at(DamageKind::BitRot, path, at));
 
-    let mut storage = open(&disk, &judge.workload, 2).unwrap();
-    let damaged = look(&mut storage);
+    let mut storage = open(&disk, &checker.workload, 2).unwrap();
+    let damaged = read_state(&mut storage);
     assert_eq!(damaged[0].holes.iter().map(|hole| hole.id).collect::<Vec<_>>(), [entry.id]);
     let copy = Persist::unnumbered(damaged[0].hard_state, None, vec![]).with_copies(vec![entry]);
     disk.begin_job(disk.job_end());
@@ -183,7 +183,7 @@ fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
     let (end, mut outcomes) = (disk.job_end(), [0, 0]);
     for at in moments(&disk, &[end]) {
         each_outcome(&disk, (at, Crash::Power), Effort { ways: 300, sample: 20 }, |disk| {
-            let found = look(&mut open(disk, &judge.workload, 3).unwrap());
+            let found = read_state(&mut open(disk, &checker.workload, 3).unwrap());
             let is_back = &found == whole;
             assert!(is_back || (found == damaged && at < end), "power loss at {at}: {found:?}");
             outcomes[usize::from(is_back)] += 1;

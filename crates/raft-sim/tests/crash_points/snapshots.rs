@@ -37,10 +37,10 @@ fn manager(disk: &SimDisk) -> Arc<SnapshotManager> {
 
 /// Builds the first snapshot of a blank disk, of a state of so many bytes.
 fn build(disk: &SimDisk, bytes: usize) -> (SnapshotMeta, SnapshotManager) {
-    let mut machine = InMemoryStateMachine::new();
-    machine.apply(EntryId::ZERO, &[b"key\0", &vec![7; bytes][..]].concat()).unwrap();
+    let mut state_machine = InMemoryStateMachine::new();
+    state_machine.apply(EntryId::ZERO, &[b"key\0", &vec![7; bytes][..]].concat()).unwrap();
     let mut storage = open(disk, &named("log"), 1).unwrap();
-    let meta = bootstrap(&mut storage, identity(), &membership(), &machine).unwrap();
+    let meta = bootstrap(&mut storage, identity(), &membership(), &state_machine).unwrap();
     (meta, storage.snapshots().unwrap())
 }
 
@@ -71,11 +71,11 @@ impl Offered {
         receiver.finish()
     }
 
-    fn must_be_whole(&self, manager: &Arc<SnapshotManager>, story: &str) {
-        assert_eq!(manager.list_of(GROUP), std::slice::from_ref(&self.meta), "{story}");
+    fn must_be_whole(&self, manager: &Arc<SnapshotManager>, context: &str) {
+        assert_eq!(manager.list_of(GROUP), std::slice::from_ref(&self.meta), "{context}");
         let read = manager.open_source(GROUP, self.meta.id).unwrap().read_all().unwrap();
         let data = self.all[1..].iter().map(|chunk| &chunk.bytes[..]).collect::<Vec<_>>().concat();
-        assert!(read == data, "{story}: other data");
+        assert!(read == data, "{context}: other data");
     }
 
     /// Whenever the process dies or the power fails in the present job: the snapshot is here whole
@@ -87,17 +87,17 @@ impl Offered {
         for at in points {
             for crash in [Crash::Process, Crash::Power] {
                 let effort = Effort { ways: 0, sample: 3 };
-                let story = format!("{crash:?} at {at}");
+                let context = format!("{crash:?} at {at}");
                 each_outcome(disk, (at, crash), effort, |disk| {
                     let manager = manager(disk);
                     if at == disk.job_end() || !manager.list_of(GROUP).is_empty() {
-                        self.must_be_whole(&manager, &story);
+                        self.must_be_whole(&manager, &context);
                     }
                     self.fetch(&manager).unwrap();
-                    self.must_be_whole(&manager, &story);
+                    self.must_be_whole(&manager, &context);
                     let paths = disk.files().into_iter().map(|(path, _)| path);
                     let files = paths.filter(|path| path.starts_with("/srv/node/snapshots/"));
-                    assert_eq!(files.count(), 3, "{story}: the directory, data and manifest");
+                    assert_eq!(files.count(), 3, "{context}: the directory, data and manifest");
                 });
             }
         }

@@ -12,10 +12,10 @@ use raft_sim::disk::{CallFault, Crash, SimDisk};
 use raft_storage::disk::Environment;
 use raft_storage::{Alignment, FileOptions, FileStorage, Storage, StorageError, SyncMode};
 
-use super::checker::{Judge, each_step, kill, lose_all_pending, open_in, profile};
+use super::checker::{Checker, each_step, kill, lose_all_pending, open_in, profile};
 use super::enumerate::{Effort, each_outcome};
 use super::workload::{
-    GROUPS, Workload, all, append, compact, id, identity, look, membership, named, small,
+    GROUPS, Workload, all, append, compact, id, identity, membership, named, read_state, small,
 };
 
 /// Both modes that acknowledge what is not synced.
@@ -62,14 +62,14 @@ fn vote(storage: &mut FileStorage) -> Result<(), StorageError> {
 fn the_end_of_a_process_costs_nothing() {
     for workload in all() {
         for options in late(workload.options) {
-            let judge = Judge::new(Workload { options, ..workload.clone() });
-            let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(1));
-            each_step(&judge, &disk, |done| {
+            let checker = Checker::new(Workload { options, ..workload.clone() });
+            let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
+            each_step(&checker, &disk, |done| {
                 for at in &done.moments {
-                    let story = || format!("step {}, killed at {at}", done.step);
+                    let context = || format!("step {}, killed at {at}", done.step);
                     let effort = Effort { ways: 2, sample: 0 };
                     each_outcome(done.disk, (*at, Crash::Process), effort, |disk| {
-                        let (_, _) = judge.open(disk, 50, done.allowed(*at), &story);
+                        let (_, _) = checker.open(disk, 50, done.allowed(*at), &context);
                     });
                 }
             });
@@ -108,29 +108,29 @@ fn after_a_power_failure_it_does_not_open() {
 /// A clean stop syncs, so a machine may be restarted then.
 #[test]
 fn a_clean_stop_makes_everything_durable() {
-    let judge = Judge::new(named("log"));
+    let checker = Checker::new(named("log"));
     for options in late(full()) {
         let (disk, mut storage) = fresh(options);
-        judge.persist(&mut storage, 0..judge.writes.len()).unwrap();
+        checker.persist(&mut storage, 0..checker.writes.len()).unwrap();
         storage.close().unwrap();
         let mut storage = open(&lose_all_pending(&disk), options, 8).unwrap();
-        assert_eq!(&look(&mut storage), judge.states.last().unwrap());
+        assert_eq!(&read_state(&mut storage), checker.states.last().unwrap());
     }
 }
 
 /// After a change to `full` and a write everything is durable, including earlier writes.
 #[test]
 fn a_change_to_full_makes_the_past_durable() {
-    let judge = Judge::new(named("log"));
+    let checker = Checker::new(named("log"));
     for options in late(full()) {
-        for before in 1..judge.writes.len() {
+        for before in 1..checker.writes.len() {
             let (disk, mut storage) = fresh(options);
-            judge.persist(&mut storage, 0..before).unwrap();
+            checker.persist(&mut storage, 0..before).unwrap();
             kill(&disk);
             let mut storage = open(&disk, full(), 7).unwrap();
-            judge.persist(&mut storage, before..before + 1).unwrap();
+            checker.persist(&mut storage, before..before + 1).unwrap();
             let mut storage = open(&lose_all_pending(&disk), full(), 8).unwrap();
-            assert_eq!(look(&mut storage), judge.states[before + 1]);
+            assert_eq!(read_state(&mut storage), checker.states[before + 1]);
         }
     }
 }

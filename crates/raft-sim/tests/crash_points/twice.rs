@@ -11,7 +11,7 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
 use raft_storage::Storage;
 
-use super::checker::{Allowed, Judge, each_step, moments, profile};
+use super::checker::{Allowed, Checker, each_step, moments, profile};
 use super::enumerate::{Effort, each_outcome, is_all};
 use super::workload::{Step, identity, named};
 
@@ -20,19 +20,19 @@ use super::workload::{Step, identity, named};
 #[test]
 fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
     for name in ["log", "batches", "rolls", "lives, close together"] {
-        let judge = Judge::new(named(name));
-        let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(1));
+        let checker = Checker::new(named(name));
+        let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         disk.set_tears(4096);
         let mut seen = BTreeSet::new();
-        each_step(&judge, &disk, |done| {
+        each_step(&checker, &disk, |done| {
             for at in &done.moments {
                 for (crash, ways) in [(Crash::Process, 2), (Crash::Power, 0)] {
                     let effort = Effort { ways, sample: 1 };
                     let allowed = done.allowed(*at);
-                    let story = || format!("step {}, {crash:?} at {at}", done.step);
+                    let context = || format!("step {}, {crash:?} at {at}", done.step);
                     each_outcome(done.disk, (*at, crash), effort, |disk| {
                         if seen.insert((disk.digest(), format!("{allowed:?}"))) {
-                            second_life(&judge, disk, (allowed, seen.len()), &story);
+                            second_life(&checker, disk, (allowed, seen.len()), &context);
                         }
                     });
                 }
@@ -46,14 +46,14 @@ fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
 #[test]
 fn what_a_dead_process_left_in_memory_is_made_durable_first() {
     for name in ["log", "batches", "rolls", "lives", "snapshots"] {
-        let judge = Judge::new(named(name));
-        let disk = SimDisk::new(profile(&judge.workload, 4096), Choices::random(1));
+        let checker = Checker::new(named(name));
+        let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         let effort = Effort { ways: 2, sample: 0 };
-        each_step(&judge, &disk, |done| {
+        each_step(&checker, &disk, |done| {
             for at in &done.moments {
-                let story = || format!("step {}, killed at {at}", done.step);
+                let context = || format!("step {}, killed at {at}", done.step);
                 each_outcome(done.disk, (*at, Crash::Process), effort, |disk| {
-                    judge.holds_what_it_believes(disk, 50, done.allowed(*at), &story);
+                    checker.holds_what_it_believes(disk, 50, done.allowed(*at), &context);
                 });
             }
         });
@@ -63,20 +63,20 @@ fn what_a_dead_process_left_in_memory_is_made_durable_first() {
 /// Recovers, writes once, and lets the power fail at the calls of both: at every fourth, another
 /// one for each `turn`, unless all are wanted.
 fn second_life(
-    judge: &Judge,
+    checker: &Checker,
     disk: &SimDisk,
     (allowed, turn): (&Allowed, usize),
     first: &dyn Fn() -> String,
 ) {
     let began = disk.job_end();
     disk.begin_job(began);
-    let (mut storage, done) = judge.open(disk, 50, allowed, first);
+    let (mut storage, done) = checker.open(disk, 50, allowed, first);
     let opened = disk.job_end();
     let believed = Allowed { writes: done..=done, owned: storage.identity().is_some() };
     storage.initialize(identity()).unwrap();
     let owned = disk.job_end();
-    let end = end_of_call(judge, done);
-    judge.persist(&mut storage, done..end).unwrap();
+    let end = end_of_call(checker, done);
+    checker.persist(&mut storage, done..end).unwrap();
     let written = disk.job_end();
     let (from, step) = if is_all() { (0, 1) } else { (turn % 4, 4) };
     for at in moments(disk, &[began, opened, owned, written]).into_iter().skip(from).step_by(step) {
@@ -86,22 +86,22 @@ fn second_life(
             _ if at < written => Allowed { writes: done..=end, owned: true },
             _ => Allowed { writes: end..=end, owned: true },
         };
-        let story = || format!("{}, again at {at}", first());
+        let context = || format!("{}, again at {at}", first());
         let effort = Effort { ways: 4, sample: 1 };
         each_outcome(disk, (at, Crash::Power), effort, |disk| {
-            let (_, _) = judge.open(disk, 60, &allowed, &story);
+            let (_, _) = checker.open(disk, 60, &allowed, &context);
         });
         let effort = Effort { ways: 0, sample: 1 };
         each_outcome(disk, (at, Crash::Process), effort, |disk| {
-            judge.finish(disk, 60, &allowed, &story);
+            checker.finish(disk, 60, &allowed, &context);
         });
     }
 }
 
 /// Where the call ends that the next write belongs to.
-fn end_of_call(judge: &Judge, done: usize) -> usize {
+fn end_of_call(checker: &Checker, done: usize) -> usize {
     let mut end = 0;
-    for step in &judge.workload.steps {
+    for step in &checker.workload.steps {
         if let Step::Persist(call) = step {
             end += call.len();
             if end > done {

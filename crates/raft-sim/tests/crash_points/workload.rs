@@ -70,17 +70,17 @@ impl Workload {
     pub(crate) fn states(&self) -> Vec<State> {
         let mut model = MemoryStorage::new();
         model.initialize(identity()).unwrap();
-        let mut states = vec![look(&mut model)];
+        let mut states = vec![read_state(&mut model)];
         for write in self.writes() {
             model.persist(&[write.persist()]).unwrap();
-            states.push(look(&mut model));
+            states.push(read_state(&mut model));
         }
         states
     }
 }
 
 /// What a storage gives back.
-pub(crate) fn look(storage: &mut impl Storage) -> State {
+pub(crate) fn read_state(storage: &mut impl Storage) -> State {
     GROUPS.map(|group| storage.restore(group).unwrap())
 }
 

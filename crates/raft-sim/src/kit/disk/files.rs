@@ -6,12 +6,12 @@ use std::io;
 
 use raft_storage::disk::OpenMode;
 
-use super::super::{Verdict, broken, ensure};
-use super::fixture::{Stage, pattern, same};
+use super::super::{RuleResult, broken, ensure};
+use super::fixture::{Fixture, pattern, same};
 
 /// Whatever is written, wherever, over whatever: it is what is read, and nothing else changed.
-pub(super) fn what_was_written_is_read_at_any_offset(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn what_was_written_is_read_at_any_offset(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     let mut model: Vec<u8> = Vec::new();
     let places = [(0, 1), (1, 4096), (511, 2), (4095, 2), (3, 20_000), (8192, 4096), (20_003, 5)];
     for (mark, (at, len)) in (0..).zip(places) {
@@ -29,10 +29,10 @@ pub(super) fn what_was_written_is_read_at_any_offset(stage: &mut Stage<'_>) -> V
 }
 
 /// What one handle writes, another reads at once, opened before or after.
-pub(super) fn handles_of_a_file_see_the_same(stage: &mut Stage<'_>) -> Verdict {
-    let mut one = stage.create("file")?;
-    let mut two = stage.open("file", OpenMode::ReadWrite)?;
-    let reader = stage.open("file", OpenMode::Read)?;
+pub(super) fn handles_of_a_file_see_the_same(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut one = fixture.create("file")?;
+    let mut two = fixture.open("file", OpenMode::ReadWrite)?;
+    let reader = fixture.open("file", OpenMode::Read)?;
     one.write(0, &pattern(1, 5000))?;
     two.must_hold(0, &pattern(1, 5000), "another handle")?;
     two.write(100, &pattern(2, 6000))?;
@@ -43,13 +43,13 @@ pub(super) fn handles_of_a_file_see_the_same(stage: &mut Stage<'_>) -> Verdict {
         let len = handle.len()?;
         ensure(len == 9000, || format!("{who} finds {len} bytes of 9000"))?;
     }
-    let late = stage.open("file", OpenMode::Read)?;
+    let late = fixture.open("file", OpenMode::Read)?;
     late.must_hold(100, &pattern(2, 6000), "a later handle")
 }
 
 /// Reading at or beyond the end returns zero bytes, not an error.
-pub(super) fn reads_beyond_the_end_give_zero(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn reads_beyond_the_end_give_zero(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     for len in [0, 1, 4096, 5000] {
         file.write(0, &pattern(1, len))?;
         for beyond in [0, 1, 4096, 1 << 30] {
@@ -67,8 +67,8 @@ pub(super) fn reads_beyond_the_end_give_zero(stage: &mut Stage<'_>) -> Verdict {
 }
 
 /// A call may process a part of its bytes; never none, never more.
-pub(super) fn reads_and_writes_make_progress(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn reads_and_writes_make_progress(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     for round in 0..ROUNDS {
         let bytes = pattern(1, 1 + round * 37);
         file.write(round as u64, &bytes)?;
@@ -87,8 +87,8 @@ pub(super) fn reads_and_writes_make_progress(stage: &mut Stage<'_>) -> Verdict {
 }
 
 /// What was jumped over is zeros.
-pub(super) fn holes_read_as_zeros(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn holes_read_as_zeros(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     file.write(0, &pattern(1, 10))?;
     for at in [100, 5000, 70_000] {
         let before = usize::try_from(file.len()?).expect("small");
@@ -100,20 +100,20 @@ pub(super) fn holes_read_as_zeros(stage: &mut Stage<'_>) -> Verdict {
 }
 
 /// A created file is empty, whatever had its name.
-pub(super) fn create_empties_what_had_the_name(stage: &mut Stage<'_>) -> Verdict {
-    stage.create("file")?.write(0, &pattern(1, 6000))?;
-    let mut again = stage.create("file")?;
+pub(super) fn create_empties_what_had_the_name(fixture: &mut Fixture<'_>) -> RuleResult {
+    fixture.create("file")?.write(0, &pattern(1, 6000))?;
+    let mut again = fixture.create("file")?;
     let len = again.len()?;
     ensure(len == 0, || format!("a created file has {len} bytes"))?;
     again.write(10, &pattern(2, 10))?;
     let expected: Vec<u8> = [vec![0; 10], pattern(2, 10)].concat();
-    let found = stage.content("file")?.unwrap_or_default();
+    let found = fixture.content("file")?.unwrap_or_default();
     same(&found, &expected, "a created file that something was written to")
 }
 
 /// Nothing is opened, renamed or removed that is not there, and nothing comes to be by that.
-pub(super) fn a_missing_file_is_not_found(stage: &mut Stage<'_>) -> Verdict {
-    let (disk, path, other) = (stage.disk(), stage.path("missing"), stage.path("other"));
+pub(super) fn a_missing_file_is_not_found(fixture: &mut Fixture<'_>) -> RuleResult {
+    let (disk, path, other) = (fixture.disk(), fixture.path("missing"), fixture.path("other"));
     let asked = [
         ("opened for reading", disk.open(&path, OpenMode::Read).map(drop)),
         ("opened for writing", disk.open(&path, OpenMode::ReadWrite).map(drop)),
@@ -126,13 +126,13 @@ pub(super) fn a_missing_file_is_not_found(stage: &mut Stage<'_>) -> Verdict {
             format!("a missing file that is {what} is not found, said is {result:?}")
         })?;
     }
-    let listed = stage.list(&stage.root)?;
+    let listed = fixture.list(&fixture.root)?;
     ensure(listed.is_empty(), || format!("there are files now: {listed:?}"))
 }
 
 /// A file becomes as long as requested, its new end is zeros, and it never becomes shorter.
-pub(super) fn allocated_room_is_zeros_and_never_less(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn allocated_room_is_zeros_and_never_less(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     file.write(0, &pattern(1, 100))?;
     for (asked, expected) in [(50, 100), (100, 100), (9000, 9000), (8000, 9000), (200_000, 200_000)]
     {
@@ -147,8 +147,8 @@ pub(super) fn allocated_room_is_zeros_and_never_less(stage: &mut Stage<'_>) -> V
 }
 
 /// To read from the medium gives the same, synced or not.
-pub(super) fn dropping_the_cache_changes_nothing(stage: &mut Stage<'_>) -> Verdict {
-    let mut file = stage.create("file")?;
+pub(super) fn dropping_the_cache_changes_nothing(fixture: &mut Fixture<'_>) -> RuleResult {
+    let mut file = fixture.create("file")?;
     file.write(0, &pattern(1, 9000))?;
     file.sync()?;
     file.write(5000, &pattern(2, 9000))?;

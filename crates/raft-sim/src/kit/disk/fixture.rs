@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use raft_storage::disk::{Disk, DiskFile, OpenMode};
 
-use super::super::{Finding, Verdict, broken, ensure};
+use super::super::{Finding, RuleResult, broken, ensure};
 use super::DiskSubject;
 
 /// A disk under examination.
-pub(super) struct Stage<'a> {
+pub(super) struct Fixture<'a> {
     pub(super) subject: &'a mut dyn DiskSubject,
     pub(super) root: PathBuf,
     disk: Option<Arc<dyn Disk>>,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Fixture<'a> {
     pub(super) fn new(subject: &'a mut dyn DiskSubject) -> Self {
         let (disk, root) = subject.blank();
         Self { subject, root, disk: Some(disk) }
@@ -37,7 +37,7 @@ impl<'a> Stage<'a> {
         self.root.join(name)
     }
 
-    pub(super) fn lose_power(&mut self) -> Verdict {
+    pub(super) fn lose_power(&mut self) -> RuleResult {
         let disk = self.disk.take().expect("a power loss gives a disk back");
         self.disk = Some(self.subject.power_loss(disk)?);
         Ok(())
@@ -77,17 +77,17 @@ impl<'a> Stage<'a> {
         Ok(file)
     }
 
-    pub(super) fn sync_root(&self) -> Verdict {
+    pub(super) fn sync_root(&self) -> RuleResult {
         let synced = self.disk().sync_directory(&self.root);
         synced.map_err(|error| broken(format_args!("cannot sync the directory: {error}")))
     }
 
-    pub(super) fn rename(&self, from: &str, to: &str) -> Verdict {
+    pub(super) fn rename(&self, from: &str, to: &str) -> RuleResult {
         let renamed = self.disk().rename(&self.path(from), &self.path(to));
         renamed.map_err(|error| broken(format_args!("cannot rename {from} to {to}: {error}")))
     }
 
-    pub(super) fn remove(&self, name: &str) -> Verdict {
+    pub(super) fn remove(&self, name: &str) -> RuleResult {
         let removed = self.disk().remove(&self.path(name));
         removed.map_err(|error| broken(format_args!("cannot remove {name}: {error}")))
     }
@@ -106,7 +106,7 @@ pub(super) struct Handle {
 
 impl Handle {
     /// Writes all of it, in as many pieces as the disk likes.
-    pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> Verdict {
+    pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> RuleResult {
         self.try_write(offset, bytes)?
             .map_err(|error| broken(format_args!("cannot write to {}: {error}", self.name)))
     }
@@ -173,25 +173,25 @@ impl Handle {
         self.file.bytes().map_err(|error| broken(format_args!("cannot measure a file: {error}")))
     }
 
-    pub(super) fn sync(&mut self) -> Verdict {
+    pub(super) fn sync(&mut self) -> RuleResult {
         let synced = self.file.sync_data();
         synced.map_err(|error| broken(format_args!("cannot sync {}: {error}", self.name)))
     }
 
-    pub(super) fn allocate(&mut self, bytes: u64) -> Verdict {
+    pub(super) fn allocate(&mut self, bytes: u64) -> RuleResult {
         let allocated = self.file.allocate_zeroed(bytes);
         allocated.map_err(|error| broken(format_args!("cannot allocate {bytes} bytes: {error}")))
     }
 
     /// The file must hold these bytes here.
-    pub(super) fn must_hold(&self, offset: u64, expected: &[u8], when: &str) -> Verdict {
+    pub(super) fn must_hold(&self, offset: u64, expected: &[u8], when: &str) -> RuleResult {
         let found = self.read(offset, expected.len())?;
         same(&found, expected, format_args!("{when}, {} from {offset} on", self.name))
     }
 }
 
 /// Two contents must be the same.
-pub(super) fn same(found: &[u8], expected: &[u8], what: impl std::fmt::Display) -> Verdict {
+pub(super) fn same(found: &[u8], expected: &[u8], what: impl std::fmt::Display) -> RuleResult {
     let differs = found.iter().zip(expected).position(|(found, expected)| found != expected);
     if let Some(at) = differs {
         let (found, expected) = (found[at], expected[at]);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use raft_storage::disk::{Disk, RealDisk};
 
-use super::{DiskSubject, LAWS, Lacks, Simulated, check};
+use super::{DiskSubject, Lacks, RULES, Simulated, check};
 use crate::disk::DiskProfile;
 
 /// The disk of the operating system, in directories of its own.
@@ -45,7 +45,7 @@ const NO_QUOTA: &str = "the free space of a real disk is shared";
 /// The simulated disk keeps every law, whatever its blocks, with reads and writes in part or whole,
 /// and in all its ways to fail a sync.
 #[test]
-fn the_simulated_disk_keeps_every_law() {
+fn the_simulated_disk_keeps_every_rule() {
     for (block_bytes, short, failed_sync_shows_old) in
         [(4096, true, false), (512, true, true), (4096, false, true), (512, false, false)]
     {
@@ -57,7 +57,7 @@ fn the_simulated_disk_keeps_every_law() {
             ..DiskProfile::default()
         };
         let report = check(&mut Simulated::plain(profile));
-        assert_eq!(report.kept.len(), LAWS.len(), "{report}");
+        assert_eq!(report.kept.len(), RULES.len(), "{report}");
     }
 }
 
@@ -72,7 +72,7 @@ fn garbage_in_torn_blocks_is_said_and_breaks_nothing_else() {
 
 /// The real disk keeps every law that can be tested without a power switch.
 #[test]
-fn the_real_disk_keeps_every_law_it_can_be_asked() {
+fn the_real_disk_keeps_every_rule_that_can_be_tested() {
     let report = check(&mut Real(Vec::new()));
     assert_eq!(report.kept.len(), 16, "{report}");
     let rooms = report.not_run.iter().filter(|(_, reason)| *reason == NO_QUOTA).count();

@@ -3,15 +3,15 @@
 //! All of them check the same crashes: a story runs once, then its disk is reset to a moment, in
 //! many ways. Read next: `fault.rs`.
 
-use super::super::{Finding, Verdict, broken};
-use super::fixture::{Life, Stage, TICK, live, writes_in};
-use super::scenario::Story;
-use super::stored_state::Facts;
+use super::super::{Finding, RuleResult, broken};
+use super::fixture::{Fixture, Run, TICK, run_scenario, writes_in};
+use super::scenario::Scenario;
+use super::stored_state::StoredState;
 use crate::choice::Choices;
 use crate::disk::{Crash, SimDisk};
 
 /// A crash, and what was found after it.
-pub(super) struct Landing {
+pub(super) struct CrashResult {
     /// Which crash it was, for people.
     name: String,
     /// How many writes were acknowledged before it.
@@ -23,57 +23,61 @@ pub(super) struct Landing {
 struct Found {
     /// How many writes are there; an error is what is there instead.
     writes: Result<usize, String>,
-    facts: Facts,
+    stored: StoredState,
     /// What one more process finds.
-    again: Result<Facts, String>,
+    again: Result<StoredState, String>,
     /// What is found after one more power loss.
-    later: Result<Facts, String>,
+    later: Result<StoredState, String>,
     /// The result of another write.
-    going_on: Result<(), String>,
+    next_write: Result<(), String>,
 }
 
 /// Recovery opens the disk after a crash: a torn write is not damage, and no reason to refuse.
-pub(super) fn a_torn_tail_is_not_taken_for_damage(stage: &mut Stage<'_>) -> Verdict {
-    each(stage, |landing| landing.opened.as_ref().map(|_| ()).map_err(Clone::clone))
+pub(super) fn a_torn_tail_is_not_taken_for_damage(fixture: &mut Fixture<'_>) -> RuleResult {
+    each(fixture, |crashed| crashed.opened.as_ref().map(|_| ()).map_err(Clone::clone))
 }
 
 /// What there was a receipt for is there.
-pub(super) fn what_was_acknowledged_survives(stage: &mut Stage<'_>) -> Verdict {
-    each_found(stage, |landing, found| {
-        let (there, told) = (found.writes.as_ref().ok(), landing.acknowledged);
-        match there.filter(|there| **there < told) {
+pub(super) fn what_was_acknowledged_survives(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_found(fixture, |crashed, found| {
+        let (there, acknowledged) = (found.writes.as_ref().ok(), crashed.acknowledged);
+        match there.filter(|there| **there < acknowledged) {
             None => Ok(()),
-            Some(there) => Err(format!("{told} writes were acknowledged, {there} are there")),
+            Some(there) => {
+                Err(format!("{acknowledged} writes were acknowledged, {there} are there"))
+            }
         }
     })
 }
 
 /// The writes of a batch are there up to one of them, each with all its parts, and none after it.
-pub(super) fn a_write_is_whole_or_not_at_all_and_in_order(stage: &mut Stage<'_>) -> Verdict {
-    each_found(stage, |_, found| found.writes.clone().map(|_| ()))
+pub(super) fn a_write_is_whole_or_not_at_all_and_in_order(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_found(fixture, |_, found| found.writes.clone().map(|_| ()))
 }
 
 /// Opening a disk does not change its content.
-pub(super) fn opening_again_changes_nothing(stage: &mut Stage<'_>) -> Verdict {
-    each_found(stage, |_, found| same(found, &found.again, "opened again"))
+pub(super) fn opening_again_changes_nothing(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_found(fixture, |_, found| same(found, &found.again, "opened again"))
 }
 
 /// Writes that a killed process left unsynced and the next one found in memory: restoring them
 /// makes them durable first.
-pub(super) fn what_was_restored_survives_the_next_power_loss(stage: &mut Stage<'_>) -> Verdict {
-    each_found(stage, |_, found| same(found, &found.later, "after one more power loss"))
+pub(super) fn what_was_restored_survives_the_next_power_loss(
+    fixture: &mut Fixture<'_>,
+) -> RuleResult {
+    each_found(fixture, |_, found| same(found, &found.later, "after one more power loss"))
 }
 
 /// A recovered storage takes writes, and those survive a power loss too.
-pub(super) fn a_recovered_storage_goes_on(stage: &mut Stage<'_>) -> Verdict {
-    each_found(stage, |_, found| found.going_on.clone())
+pub(super) fn a_recovered_storage_goes_on(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_found(fixture, |_, found| found.next_write.clone())
 }
 
-fn same(found: &Found, other: &Result<Facts, String>, when: &str) -> Result<(), String> {
+fn same(found: &Found, other: &Result<StoredState, String>, when: &str) -> Result<(), String> {
     match other {
-        Ok(facts) if *facts == found.facts => Ok(()),
-        Ok(facts) => {
-            let (before, after) = (found.facts.describe(), facts.describe());
+        Ok(stored) if *stored == found.stored => Ok(()),
+        Ok(stored) => {
+            let (before, after) = (found.stored.describe(), stored.describe());
             Err(format!("found was {before}; {when}: {after}"))
         }
         Err(error) => Err(format!("{when}: {error}")),
@@ -81,76 +85,79 @@ fn same(found: &Found, other: &Result<Facts, String>, when: &str) -> Result<(), 
 }
 
 fn each_found(
-    stage: &mut Stage<'_>,
-    judge: impl Fn(&Landing, &Found) -> Result<(), String>,
-) -> Verdict {
+    fixture: &mut Fixture<'_>,
+    check: impl Fn(&CrashResult, &Found) -> Result<(), String>,
+) -> RuleResult {
     // What cannot be opened is another law's business.
-    each(stage, |landing| landing.opened.as_ref().map_or(Ok(()), |found| judge(landing, found)))
+    each(fixture, |crashed| crashed.opened.as_ref().map_or(Ok(()), |found| check(crashed, found)))
 }
 
-fn each(stage: &mut Stage<'_>, judge: impl Fn(&Landing) -> Result<(), String>) -> Verdict {
-    for number in 0..=STORIES {
-        if stage.landings.len() == number {
-            let landings = landings(stage, number as u64)?;
-            stage.landings.push(landings);
+fn each(
+    fixture: &mut Fixture<'_>,
+    check: impl Fn(&CrashResult) -> Result<(), String>,
+) -> RuleResult {
+    for number in 0..=SCENARIOS {
+        if fixture.crashes.len() == number {
+            let crashes = crashes(fixture, number as u64)?;
+            fixture.crashes.push(crashes);
         }
-        for landing in &stage.landings[number] {
-            judge(landing).map_err(|how| broken(format_args!("{}: {how}", landing.name)))?;
+        for crashed in &fixture.crashes[number] {
+            check(crashed).map_err(|how| broken(format_args!("{}: {how}", crashed.name)))?;
         }
     }
     Ok(())
 }
 
 /// The crashes of a random story, or of the small one, which is the last.
-fn landings(stage: &mut Stage<'_>, number: u64) -> Result<Vec<Landing>, Finding> {
-    let mut landings = Vec::new();
-    if number < STORIES as u64 {
-        let past = Past::new(stage, Story::random(number, CALLS), number)?;
-        for at in past.moments() {
+fn crashes(fixture: &mut Fixture<'_>, number: u64) -> Result<Vec<CrashResult>, Finding> {
+    let mut crashes = Vec::new();
+    if number < SCENARIOS as u64 {
+        let finished = FinishedScenario::new(fixture, Scenario::random(number, CALLS), number)?;
+        for at in finished.moments() {
             let crash = if (at / TICK).is_multiple_of(4) { Crash::Process } else { Crash::Power };
             for bytes in TEARS {
-                past.disk.set_tears(bytes);
+                finished.disk.set_tears(bytes);
                 let choices = Choices::random(number << 48 | (bytes as u64) << 32 | at);
                 let name =
                     format!("story {number}, {crash:?} crash after {at} ns, tears of {bytes}");
-                landings.push(past.crash(stage, choices, (at, crash), name));
+                crashes.push(finished.crash(fixture, choices, (at, crash), name));
             }
         }
-        return Ok(landings);
+        return Ok(crashes);
     }
-    let past = Past::new(stage, Story::small(), number)?;
-    past.disk.set_tears(TEAR_BYTES);
-    for at in past.moments() {
+    let finished = FinishedScenario::new(fixture, Scenario::small(), number)?;
+    finished.disk.set_tears(TEAR_BYTES);
+    for at in finished.moments() {
         let mut next = Some(Choices::exhaustive(DEPTH));
         for way in 0.. {
             let Some(choices) = next.take() else { break };
             let name = format!("the small story, power loss {way} after {at} ns");
-            landings.push(past.crash(stage, choices.clone(), (at, Crash::Power), name));
+            crashes.push(finished.crash(fixture, choices.clone(), (at, Crash::Power), name));
             next = choices.advance();
         }
     }
-    Ok(landings)
+    Ok(crashes)
 }
 
 /// A finished story, on a disk that can be reset to any moment of it.
-struct Past {
-    story: Story,
+struct FinishedScenario {
+    scenario: Scenario,
     disk: SimDisk,
-    life: Life,
+    run: Run,
     began: u64,
 }
 
-impl Past {
-    fn new(stage: &mut Stage<'_>, story: Story, seed: u64) -> Result<Self, Finding> {
+impl FinishedScenario {
+    fn new(fixture: &mut Fixture<'_>, scenario: Scenario, seed: u64) -> Result<Self, Finding> {
         let block_bytes = if seed.is_multiple_of(2) { 512 } else { 4096 };
-        let (disk, mut storage) = stage.owned(block_bytes, seed)?;
+        let (disk, mut storage) = fixture.owned(block_bytes, seed)?;
         disk.begin_job(disk.job_end());
         let began = disk.job_end();
-        let life = live(&disk, storage.as_mut(), &story);
+        let run = run_scenario(&disk, storage.as_mut(), &scenario);
         // Before the storage is dropped, which may write.
         let frozen = disk.fork(Choices::replay(&[]));
-        match &life.error {
-            None => Ok(Self { story, disk: frozen, life, began }),
+        match &run.error {
+            None => Ok(Self { scenario, disk: frozen, run, began }),
             Some(error) => Err(broken(format_args!("a story without faults ends with {error}"))),
         }
     }
@@ -164,38 +171,50 @@ impl Past {
     /// What comes after a crash at this moment.
     fn crash(
         &self,
-        stage: &mut Stage<'_>,
+        fixture: &mut Fixture<'_>,
         choices: Choices,
         (at, crash): (u64, Crash),
         name: String,
-    ) -> Landing {
+    ) -> CrashResult {
         let disk = self.disk.fork(choices);
         disk.crash(at, crash);
-        let acknowledged = self.life.acknowledged_at(at);
-        let opened = stage.look(&disk).map(|facts| self.look_on(stage, &disk, facts, at));
-        Landing { name, acknowledged, opened }
+        let acknowledged = self.run.acknowledged_at(at);
+        let opened =
+            fixture.read_back(&disk).map(|stored| self.examine(fixture, &disk, stored, at));
+        CrashResult { name, acknowledged, opened }
     }
 
     /// Checks a second time, in two ways, and continues in the third.
-    fn look_on(&self, stage: &mut Stage<'_>, disk: &SimDisk, facts: Facts, seed: u64) -> Found {
-        let writes = writes_in(&facts, &self.story);
-        let again = stage.look(&disk.fork(Choices::random(seed)));
+    fn examine(
+        &self,
+        fixture: &mut Fixture<'_>,
+        disk: &SimDisk,
+        stored: StoredState,
+        seed: u64,
+    ) -> Found {
+        let writes = writes_in(&stored, &self.scenario);
+        let again = fixture.read_back(&disk.fork(Choices::random(seed)));
         let dark = disk.fork(Choices::random(seed));
         dark.crash(dark.job_end(), Crash::Power);
-        let later = stage.look(&dark);
-        let going_on = writes.clone().and_then(|writes| self.go_on(stage, &dark, writes));
-        Found { writes, facts, again, later, going_on }
+        let later = fixture.read_back(&dark);
+        let next_write = writes.clone().and_then(|writes| self.write_next(fixture, &dark, writes));
+        Found { writes, stored, again, later, next_write }
     }
 
     /// Runs the rest of the story from this write on, each write in a call of its own.
-    fn go_on(&self, stage: &mut Stage<'_>, disk: &SimDisk, writes: usize) -> Result<(), String> {
-        let Some(next) = self.story.calls.iter().flatten().nth(writes) else { return Ok(()) };
-        let mut storage = stage.open(disk)?;
+    fn write_next(
+        &self,
+        fixture: &mut Fixture<'_>,
+        disk: &SimDisk,
+        writes: usize,
+    ) -> Result<(), String> {
+        let Some(next) = self.scenario.calls.iter().flatten().nth(writes) else { return Ok(()) };
+        let mut storage = fixture.open(disk)?;
         let written = storage.persist(&[next.persist()]);
         written.map_err(|error| format!("cannot write on: {error}"))?;
         disk.crash(disk.job_end(), Crash::Power);
         drop(storage);
-        let found = writes_in(&stage.look(disk)?, &self.story)?;
+        let found = writes_in(&fixture.read_back(disk)?, &self.scenario)?;
         if found > writes {
             Ok(())
         } else {
@@ -205,7 +224,7 @@ impl Past {
 }
 
 /// Number of random stories. A few, because every moment of each is tried.
-const STORIES: usize = 4;
+const SCENARIOS: usize = 4;
 
 /// Calls in a random story.
 const CALLS: usize = 10;

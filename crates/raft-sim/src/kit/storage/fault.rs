@@ -7,47 +7,49 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raft_core::Index;
 use raft_storage::{Storage, contract};
 
-use super::super::{Finding, Verdict, broken, ensure, panicked};
-use super::fixture::{Life, Stage, TICK, identity, live, writes_in};
-use super::scenario::{Story, Write};
-use super::stored_state::{Facts, GROUPS};
+use super::super::{Finding, RuleResult, broken, ensure, panicked};
+use super::fixture::{Fixture, Run, TICK, identity, run_scenario, writes_in};
+use super::scenario::{Scenario, Write};
+use super::stored_state::{GROUPS, StoredState};
 use crate::choice::Choices;
 use crate::disk::{CallFault, Crash, DamageKind, SimDisk};
 
 /// The suite of `raft_storage::contract`, with restarts.
-pub(super) fn the_contract_without_crashes_is_kept(stage: &mut Stage<'_>) -> Verdict {
+pub(super) fn the_contract_without_crashes_is_kept(fixture: &mut Fixture<'_>) -> RuleResult {
     struct Undisturbed<'a, 'b> {
-        stage: &'a mut Stage<'b>,
+        fixture: &'a mut Fixture<'b>,
         disk: SimDisk,
     }
 
     impl contract::Subject for Undisturbed<'_, '_> {
         fn blank(&mut self) -> Box<dyn Storage> {
-            self.disk = self.stage.blank(4096, 0);
-            self.stage.open(&self.disk).expect("a blank disk is opened")
+            self.disk = self.fixture.blank(4096, 0);
+            self.fixture.open(&self.disk).expect("a blank disk is opened")
         }
 
         fn reopen(&mut self, storage: Box<dyn Storage>) -> Option<Box<dyn Storage>> {
             drop(storage);
-            Some(self.stage.open(&self.disk).expect("a good disk is opened again"))
+            Some(self.fixture.open(&self.disk).expect("a good disk is opened again"))
         }
     }
 
-    let disk = stage.blank(4096, 0);
-    let mut subject = Undisturbed { stage, disk };
+    let disk = fixture.blank(4096, 0);
+    let mut subject = Undisturbed { fixture, disk };
     let checked = catch_unwind(AssertUnwindSafe(|| contract::check(&mut subject)));
     checked.map_err(|panic| broken(panicked(&*panic)))
 }
 
 /// A receipt is given only when all writes are synced, names included.
-pub(super) fn no_receipt_is_given_while_blocks_are_pending(stage: &mut Stage<'_>) -> Verdict {
-    for seed in 0..STORIES {
-        let story = Story::random(seed, CALLS);
-        let (disk, mut storage) = stage.owned(4096, seed)?;
-        for (number, call) in (1..).zip(&story.calls) {
+pub(super) fn no_receipt_is_given_while_blocks_are_pending(
+    fixture: &mut Fixture<'_>,
+) -> RuleResult {
+    for seed in 0..SCENARIOS {
+        let scenario = Scenario::random(seed, CALLS);
+        let (disk, mut storage) = fixture.owned(4096, seed)?;
+        for (number, call) in (1..).zip(&scenario.calls) {
             let written = storage.persist(&call.iter().map(Write::persist).collect::<Vec<_>>());
             written.map_err(|error| broken(format_args!("call {number}: {error}")))?;
-            let pending = disk.pending_of(|path| stage.subject.is_log(path));
+            let pending = disk.pending_of(|path| fixture.subject.is_log(path));
             ensure(pending == 0, || {
                 format!("story {seed}, call {number}: {pending} blocks and names are pending")
             })?;
@@ -57,11 +59,11 @@ pub(super) fn no_receipt_is_given_while_blocks_are_pending(stage: &mut Stage<'_>
 }
 
 /// After an error every later call returns it, although the disk works again.
-pub(super) fn an_error_is_final(stage: &mut Stage<'_>) -> Verdict {
-    each_error(stage, |_, end| {
-        let Some(error) = &end.life.error else { return Ok(()) };
+pub(super) fn an_error_is_final(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_error(fixture, |_, end| {
+        let Some(error) = &end.run.error else { return Ok(()) };
         let first = format!("{error:?}");
-        let batch: Vec<_> = end.story.calls[0].iter().map(Write::persist).collect();
+        let batch: Vec<_> = end.scenario.calls[0].iter().map(Write::persist).collect();
         let storage = end.storage.as_mut();
         let range = Index::new(1)..Index::new(2);
         let said = [
@@ -82,54 +84,56 @@ pub(super) fn an_error_is_final(stage: &mut Stage<'_>) -> Verdict {
 
 /// Whichever call failed: acknowledged writes survive, even if the power fails right after, and
 /// nothing exists that the story did not write.
-pub(super) fn what_was_acknowledged_survives_errors(stage: &mut Stage<'_>) -> Verdict {
-    each_error(stage, |stage, end| {
+pub(super) fn what_was_acknowledged_survives_errors(fixture: &mut Fixture<'_>) -> RuleResult {
+    each_error(fixture, |fixture, end| {
         end.disk.crash(end.disk.job_end(), Crash::Power);
-        end.must_be_kept(stage)
+        end.must_be_kept(fixture)
     })
 }
 
 /// The end of a story, with or without an error.
 struct End {
-    story: Story,
+    scenario: Scenario,
     disk: SimDisk,
     storage: Box<dyn Storage>,
-    life: Life,
+    run: Run,
 }
 
 impl End {
     /// Runs a random story on a disk prepared like this.
-    fn of(
-        stage: &mut Stage<'_>,
+    fn run(
+        fixture: &mut Fixture<'_>,
         seed: u64,
         disturb: impl FnOnce(&SimDisk),
     ) -> Result<Self, Finding> {
-        let story = Story::random(seed % STORIES, CALLS);
-        let (disk, mut storage) = stage.owned(4096, seed)?;
+        let scenario = Scenario::random(seed % SCENARIOS, CALLS);
+        let (disk, mut storage) = fixture.owned(4096, seed)?;
         disturb(&disk);
-        let life = live(&disk, storage.as_mut(), &story);
+        let run = run_scenario(&disk, storage.as_mut(), &scenario);
         disk.heal();
-        Ok(Self { story, disk, storage, life })
+        Ok(Self { scenario, disk, storage, run })
     }
 
     /// What was acknowledged must be there for a new process.
-    fn must_be_kept(&self, stage: &mut Stage<'_>) -> Verdict {
-        let told = self.life.acknowledged();
-        let found = stage.look(&self.disk).map_err(broken)?;
-        let found = writes_in(&found, &self.story).map_err(broken)?;
-        ensure(found >= told, || format!("{told} writes were acknowledged, {found} are there"))
+    fn must_be_kept(&self, fixture: &mut Fixture<'_>) -> RuleResult {
+        let acknowledged = self.run.acknowledged();
+        let found = fixture.read_back(&self.disk).map_err(broken)?;
+        let found = writes_in(&found, &self.scenario).map_err(broken)?;
+        ensure(found >= acknowledged, || {
+            format!("{acknowledged} writes were acknowledged, {found} are there")
+        })
     }
 }
 
 /// Runs a story once for each failing call, and checks the result.
 fn each_error(
-    stage: &mut Stage<'_>,
-    judge: impl Fn(&mut Stage<'_>, &mut End) -> Verdict,
-) -> Verdict {
+    fixture: &mut Fixture<'_>,
+    check: impl Fn(&mut Fixture<'_>, &mut End) -> RuleResult,
+) -> RuleResult {
     for fault in [CallFault::Sync, CallFault::Write] {
         for after in 0..FAULTS {
-            let mut end = End::of(stage, after, |disk| disk.fail(fault, after))?;
-            judge(stage, &mut end)
+            let mut end = End::run(fixture, after, |disk| disk.fail(fault, after))?;
+            check(fixture, &mut end)
                 .map_err(|finding| named(finding, format_args!("{fault:?} {after} fails")))?;
         }
     }
@@ -137,41 +141,44 @@ fn each_error(
 }
 
 /// A write that does not fit is an error like others; with free space, a new process continues.
-pub(super) fn a_full_disk_loses_nothing(stage: &mut Stage<'_>) -> Verdict {
-    for step in 0..ROOMS {
-        let mut end = End::of(stage, step, |disk| disk.set_room(Some(step * ROOM_STEP)))?;
+pub(super) fn a_full_disk_loses_nothing(fixture: &mut Fixture<'_>) -> RuleResult {
+    for step in 0..SPACE_STEPS {
+        let mut end = End::run(fixture, step, |disk| disk.set_room(Some(step * SPACE_STEP)))?;
         let crash = if step % 2 == 0 { Crash::Process } else { Crash::Power };
         end.disk.crash(end.disk.job_end(), crash);
-        let kept = end.must_be_kept(stage).and_then(|()| {
-            end.storage = stage.must_open(&end.disk)?;
-            let write = Facts::of(end.storage.as_mut()).map_err(broken)?;
-            let writes = writes_in(&write, &end.story).map_err(broken)?;
-            let next = end.story.calls.iter().flatten().nth(writes);
+        let kept = end.must_be_kept(fixture).and_then(|()| {
+            end.storage = fixture.must_open(&end.disk)?;
+            let write = StoredState::read(end.storage.as_mut()).map_err(broken)?;
+            let writes = writes_in(&write, &end.scenario).map_err(broken)?;
+            let next = end.scenario.calls.iter().flatten().nth(writes);
             let next: Vec<_> = next.map(Write::persist).into_iter().collect();
             let written = end.storage.persist(&next);
             written.map_err(|error| broken(format_args!("with room again: {error}")))
         });
-        kept.map_err(|finding| named(finding, format_args!("{} bytes of room", step * ROOM_STEP)))?;
+        kept.map_err(|finding| {
+            named(finding, format_args!("{} bytes of room", step * SPACE_STEP))
+        })?;
     }
     Ok(())
 }
 
 /// Whatever fails while a disk is opened, the next time everything is there.
-pub(super) fn an_opening_that_fails_changes_nothing(stage: &mut Stage<'_>) -> Verdict {
-    for seed in 0..STORIES {
-        let end = End::of(stage, seed, |_| ())?;
+pub(super) fn an_opening_that_fails_changes_nothing(fixture: &mut Fixture<'_>) -> RuleResult {
+    for seed in 0..SCENARIOS {
+        let end = End::run(fixture, seed, |_| ())?;
         let cut = end.disk.job_end() - TICK * (1 + seed);
         end.disk.crash(cut, Crash::Power);
-        let before = stage.look(&end.disk.fork(Choices::random(seed))).map_err(broken)?;
+        let before = fixture.read_back(&end.disk.fork(Choices::random(seed))).map_err(broken)?;
         for fault in [CallFault::Open, CallFault::Read, CallFault::Sync, CallFault::Write] {
             for after in 0..OPENINGS {
                 let disk = end.disk.fork(Choices::random(after));
                 disk.fail(fault, after);
-                let opened = stage.open(&disk).map(|mut storage| Facts::of(storage.as_mut()));
+                let opened =
+                    fixture.open(&disk).map(|mut storage| StoredState::read(storage.as_mut()));
                 disk.crash(disk.job_end(), Crash::Process);
-                let after_it = stage.look(&disk);
+                let after_it = fixture.read_back(&disk);
                 ensure(after_it.as_ref() == Ok(&before), || {
-                    let found = after_it.map_or_else(|error| error, |facts| facts.describe());
+                    let found = after_it.map_or_else(|error| error, |stored| stored.describe());
                     let opened = if opened.is_ok() { "is opened" } else { "is not opened" };
                     let was = before.describe();
                     format!("with {fault:?} {after} failing it {opened}; {was} is then {found}")
@@ -183,9 +190,9 @@ pub(super) fn an_opening_that_fails_changes_nothing(stage: &mut Stage<'_>) -> Ve
 }
 
 /// A disk is empty or has an owner, wherever the power fails while it is initialized.
-pub(super) fn a_disk_is_owned_whole_or_not_at_all(stage: &mut Stage<'_>) -> Verdict {
-    let disk = stage.blank(512, 0);
-    let mut storage = stage.must_open(&disk)?;
+pub(super) fn a_disk_is_owned_whole_or_not_at_all(fixture: &mut Fixture<'_>) -> RuleResult {
+    let disk = fixture.blank(512, 0);
+    let mut storage = fixture.must_open(&disk)?;
     disk.begin_job(disk.job_end());
     let began = disk.job_end();
     let given = storage.initialize(identity(1));
@@ -197,7 +204,7 @@ pub(super) fn a_disk_is_owned_whole_or_not_at_all(stage: &mut Stage<'_>) -> Verd
             let disk = frozen.fork(Choices::random(seed));
             disk.crash(at, Crash::Power);
             let when = format!("power loss {seed} after {at} ns");
-            let mut storage = stage.must_open(&disk).map_err(|finding| named(finding, &when))?;
+            let mut storage = fixture.must_open(&disk).map_err(|finding| named(finding, &when))?;
             let owner = storage.identity();
             ensure(owner == Some(identity(1)) || (owner.is_none() && at < end), || {
                 format!("{when}, with {end} ns to the receipt: the identity is {owner:?}")
@@ -207,7 +214,7 @@ pub(super) fn a_disk_is_owned_whole_or_not_at_all(stage: &mut Stage<'_>) -> Verd
             again.map_err(|error| broken(format_args!("{when}: {error}")))?;
             disk.crash(disk.job_end(), Crash::Power);
             drop(storage);
-            let found = stage.must_open(&disk)?.identity();
+            let found = fixture.must_open(&disk)?.identity();
             ensure(found == Some(owner), || format!("{when}: {owner:?} became {found:?}"))?;
         }
     }
@@ -216,9 +223,9 @@ pub(super) fn a_disk_is_owned_whole_or_not_at_all(stage: &mut Stage<'_>) -> Verd
 
 /// Changed durable data is refused or repaired; it is not taken for a torn write, and never
 /// returned as something else. Only damage whose loss can be proven is tested.
-pub(super) fn damage_is_not_taken_for_a_torn_tail(stage: &mut Stage<'_>) -> Verdict {
+pub(super) fn damage_is_not_taken_for_a_torn_tail(fixture: &mut Fixture<'_>) -> RuleResult {
     for seed in 0..DAMAGES {
-        let end = End::of(stage, seed, |_| ())?;
+        let end = End::run(fixture, seed, |_| ())?;
         end.disk.crash(end.disk.job_end(), Crash::Process);
         drop(end.storage);
         let kinds = [
@@ -230,12 +237,14 @@ pub(super) fn damage_is_not_taken_for_a_torn_tail(stage: &mut Stage<'_>) -> Verd
         for (number, kind) in (0..).zip(kinds) {
             let disk = end.disk.fork(Choices::random(seed << 8 | number));
             let Some(damage) = disk.damage(u64::MAX, kind) else { continue };
-            let Ok(mut storage) = stage.open(&disk) else { continue };
+            let Ok(mut storage) = fixture.open(&disk) else { continue };
             let owner = storage.identity();
-            let whole = end.story.states.last();
-            let is_seen = Facts::of(storage.as_mut()).map_or(true, |facts| Some(&facts) == whole);
+            let whole = end.scenario.states.last();
+            let is_seen =
+                StoredState::read(storage.as_mut()).map_or(true, |stored| Some(&stored) == whole);
             ensure(owner == Some(identity(1)) && is_seen, || {
-                let found = Facts::of(storage.as_mut()).map_or_else(|e| e, |f| f.describe());
+                let found =
+                    StoredState::read(storage.as_mut()).map_or_else(|e| e, |f| f.describe());
                 format!("story {seed}, {damage}: taken for {owner:?} with {found}")
             })?;
         }
@@ -252,15 +261,15 @@ fn named(finding: Finding, place: impl std::fmt::Display) -> Finding {
 }
 
 /// Random stories, and calls in each.
-const STORIES: u64 = 4;
+const SCENARIOS: u64 = 4;
 const CALLS: usize = 10;
 
 /// Calls that fail, one after the other: more than a story makes of a kind.
 const FAULTS: u64 = 40;
 
 /// Rooms to be filled, from none on, and how much larger each is.
-const ROOMS: u64 = 24;
-const ROOM_STEP: u64 = 3_000;
+const SPACE_STEPS: u64 = 24;
+const SPACE_STEP: u64 = 3_000;
 
 /// Calls that fail while a disk is opened.
 const OPENINGS: u64 = 8;

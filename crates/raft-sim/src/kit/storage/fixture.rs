@@ -9,21 +9,21 @@ use raft_storage::{Storage, StorageError};
 
 use super::super::{Finding, broken};
 use super::StorageSubject;
-use super::scenario::{Story, Write};
-use super::stored_state::Facts;
+use super::scenario::{Scenario, Write};
+use super::stored_state::StoredState;
 use crate::choice::Choices;
 use crate::disk::{Crash, DiskProfile, SimDisk};
 
 /// A subject, and what is known of its crashes so far.
-pub(super) struct Stage<'a> {
+pub(super) struct Fixture<'a> {
     pub(super) subject: &'a mut dyn StorageSubject,
     /// The crashes of each story so far: several laws check them.
-    pub(super) landings: Vec<Vec<super::crash::Landing>>,
+    pub(super) crashes: Vec<Vec<super::crash::CrashResult>>,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Fixture<'a> {
     pub(super) fn new(subject: &'a mut dyn StorageSubject) -> Self {
-        Self { subject, landings: Vec::new() }
+        Self { subject, crashes: Vec::new() }
     }
 
     /// A blank disk with choices of this seed.
@@ -64,21 +64,21 @@ impl<'a> Stage<'a> {
     }
 
     /// What is found on a disk by a new process.
-    pub(super) fn look(&mut self, disk: &SimDisk) -> Result<Facts, String> {
+    pub(super) fn read_back(&mut self, disk: &SimDisk) -> Result<StoredState, String> {
         let mut storage = self.open(disk)?;
         let found = storage.identity();
         if found != Some(identity(1)) {
             return Err(format!("the identity is {found:?}"));
         }
-        let facts = Facts::of(storage.as_mut());
+        let stored = StoredState::read(storage.as_mut());
         // The process is killed: one that is dropped cleanly could still write.
         disk.crash(disk.job_end(), Crash::Process);
-        facts
+        stored
     }
 }
 
 /// What a life came to.
-pub(super) struct Life {
+pub(super) struct Run {
     /// How many writes were acknowledged, and since when.
     pub(super) receipts: Vec<(u64, usize)>,
     /// Number of requested writes.
@@ -88,22 +88,22 @@ pub(super) struct Life {
 }
 
 /// Runs a story on a storage until it fails.
-pub(super) fn live(disk: &SimDisk, storage: &mut dyn Storage, story: &Story) -> Life {
-    let mut life = Life { receipts: vec![(0, 0)], asked: 0, error: None };
-    for call in &story.calls {
-        life.asked += call.len();
+pub(super) fn run_scenario(disk: &SimDisk, storage: &mut dyn Storage, scenario: &Scenario) -> Run {
+    let mut run = Run { receipts: vec![(0, 0)], asked: 0, error: None };
+    for call in &scenario.calls {
+        run.asked += call.len();
         match storage.persist(&call.iter().map(Write::persist).collect::<Vec<_>>()) {
-            Ok(()) => life.receipts.push((disk.job_end(), life.asked)),
+            Ok(()) => run.receipts.push((disk.job_end(), run.asked)),
             Err(error) => {
-                life.error = Some(error);
+                run.error = Some(error);
                 break;
             }
         }
     }
-    life
+    run
 }
 
-impl Life {
+impl Run {
     /// How many writes were acknowledged.
     pub(super) fn acknowledged(&self) -> usize {
         self.acknowledged_at(u64::MAX)
@@ -117,9 +117,9 @@ impl Life {
 }
 
 /// How many of the story's writes exist; an error describes other content.
-pub(super) fn writes_in(facts: &Facts, story: &Story) -> Result<usize, String> {
-    let found = story.states.iter().rposition(|state| state == facts);
-    found.ok_or_else(|| format!("no write ends with what is there: {}", facts.describe()))
+pub(super) fn writes_in(stored: &StoredState, scenario: &Scenario) -> Result<usize, String> {
+    let found = scenario.states.iter().rposition(|state| state == stored);
+    found.ok_or_else(|| format!("no write ends with what is there: {}", stored.describe()))
 }
 
 /// The owner of the disk.

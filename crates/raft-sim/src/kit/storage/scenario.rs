@@ -9,14 +9,14 @@ use raft_core::{
 use raft_storage::{MemoryStorage, Storage};
 
 use super::fixture::identity;
-use super::stored_state::{Facts, GROUPS};
+use super::stored_state::{GROUPS, StoredState};
 use crate::choice::{Choices, Site};
 
 /// Calls of `persist`, one after the other.
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) calls: Vec<Vec<Write>>,
     /// What must be there before the first write, and after each.
-    pub(super) states: Vec<Facts>,
+    pub(super) states: Vec<StoredState>,
 }
 
 /// A write as plain data: it is made for several storages.
@@ -35,7 +35,7 @@ impl Write {
     }
 }
 
-impl Story {
+impl Scenario {
     /// A random story with this many calls, on both groups.
     pub(super) fn random(seed: u64, calls: usize) -> Self {
         let choices = Choices::random(seed);
@@ -44,7 +44,7 @@ impl Story {
             let writes = 1 + choices.choose(Site::User, 3);
             (0..writes).map(|_| either(&mut logs, &choices).write(&choices)).collect()
         };
-        Self::of((0..calls).map(|_| call()).collect())
+        Self::new((0..calls).map(|_| call()).collect())
     }
 
     /// Two small calls: for tests that try every possibility.
@@ -53,16 +53,16 @@ impl Story {
         let [one, two] = &mut logs;
         let first = vec![one.create(), one.append(&[20, 900]), two.create()];
         let second = vec![two.append(&[10, 700]), one.replace(2, &[300, 5])];
-        Self::of(vec![first, second])
+        Self::new(vec![first, second])
     }
 
-    fn of(calls: Vec<Vec<Write>>) -> Self {
+    fn new(calls: Vec<Vec<Write>>) -> Self {
         let mut model = MemoryStorage::new();
         model.initialize(identity(1)).expect("a blank storage takes an identity");
-        let mut states = vec![Facts::default()];
+        let mut states = vec![StoredState::default()];
         for write in calls.iter().flatten() {
-            model.persist(&[write.persist()]).expect("stories keep the rules of Raft");
-            states.push(Facts::of(&mut model).expect("memory does not fail"));
+            model.persist(&[write.persist()]).expect("scenarios keep the rules of Raft");
+            states.push(StoredState::read(&mut model).expect("memory does not fail"));
         }
         Self { calls, states }
     }

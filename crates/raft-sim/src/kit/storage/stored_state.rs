@@ -5,11 +5,11 @@ use raft_storage::Storage;
 
 /// Everything in both groups of the kit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Facts([GroupFacts; GROUPS.len()]);
+pub(super) struct StoredState([StoredGroup; GROUPS.len()]);
 
 /// A group, with its whole log in the place of the tail a storage keeps at hand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct GroupFacts {
+struct StoredGroup {
     restored: Restored,
     log: Vec<Entry>,
 }
@@ -17,19 +17,19 @@ struct GroupFacts {
 /// The groups that stories write to.
 pub(super) const GROUPS: [GroupId; 2] = [GroupId::new(0), GroupId::new(7)];
 
-impl Facts {
+impl StoredState {
     /// Reads everything from a storage; an error is that of the storage, or an inconsistency.
-    pub(super) fn of(storage: &mut dyn Storage) -> Result<Self, String> {
-        let mut facts = Self::default();
-        for (group, found) in GROUPS.into_iter().zip(&mut facts.0) {
-            *found = GroupFacts::of(storage, group)?;
+    pub(super) fn read(storage: &mut dyn Storage) -> Result<Self, String> {
+        let mut stored = Self::default();
+        for (group, found) in GROUPS.into_iter().zip(&mut stored.0) {
+            *found = StoredGroup::read(storage, group)?;
         }
-        Ok(facts)
+        Ok(stored)
     }
 
     /// In a few words.
     pub(super) fn describe(&self) -> String {
-        let words = GROUPS.iter().zip(&self.0).map(|(group, GroupFacts { restored, log })| {
+        let words = GROUPS.iter().zip(&self.0).map(|(group, StoredGroup { restored, log })| {
             let (state, base) = (restored.hard_state, restored.base);
             format!(
                 "group {group}: term {}, vote {:?}, hint {}, log {base} to {}, {} entries",
@@ -44,8 +44,8 @@ impl Facts {
     }
 }
 
-impl GroupFacts {
-    fn of(storage: &mut dyn Storage, group: GroupId) -> Result<Self, String> {
+impl StoredGroup {
+    fn read(storage: &mut dyn Storage, group: GroupId) -> Result<Self, String> {
         let cannot = |error| format!("cannot restore group {group}: {error}");
         let mut restored = storage.restore(group).map_err(cannot)?;
         restored.validate().map_err(|error| format!("restored is nonsense: {error}"))?;

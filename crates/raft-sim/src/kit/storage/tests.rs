@@ -8,7 +8,7 @@ use std::sync::Arc;
 use raft_storage::disk::{Disk, Environment};
 use raft_storage::{Alignment, FileOptions, FileStorage, Storage};
 
-use super::{LAWS, StorageSubject, check};
+use super::{RULES, StorageSubject, check};
 
 /// Files in small segments, so that there are several.
 struct Files {
@@ -45,6 +45,6 @@ impl StorageSubject for Files {
 fn file_storage_keeps_every_law() {
     for alignment in [Alignment::Page, Alignment::Eight] {
         let report = check(&mut Files { alignment, lives: 0 });
-        assert_eq!(report.kept.len(), LAWS.len(), "{report}");
+        assert_eq!(report.kept.len(), RULES.len(), "{report}");
     }
 }

@@ -39,7 +39,7 @@ fn run(text: &str) -> Run {
             Some(other) => panic!("{other} is not an end"),
         }
     }
-    panic!("a story ends with a log");
+    panic!("a case ends with a log");
 }
 
 /// The witness reports this, and the searches find no order.
@@ -84,7 +84,7 @@ fn an_unknown_write_may_show_late_or_never() {
 
 /// An operation that was reported as not applied, correctly, has no effect on the others.
 #[test]
-fn what_was_not_applied_disturbs_nobody() {
+fn what_was_not_applied_disturbs_no_other_operation() {
     run("write x=a 1-2 not
          read x 3-4 = - @0
          read x 3-5 not

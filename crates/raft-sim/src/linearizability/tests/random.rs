@@ -324,7 +324,7 @@ fn windows_check_a_long_history_in_little_memory() {
 
 /// Forty unknown writes have 2^40 subsets, but few that matter: both verdicts are quick.
 #[test]
-fn many_unknown_writes_are_no_trouble() {
+fn many_unknown_writes_are_decided_quickly() {
     let mut run = Run::default();
     for write in 0..40 {
         run.invoke(1, 0, Kind::Write, format!("x\0u{write}"));

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use raft_storage::disk::{Disk, DiskFile, DiskLock, OpenMode};
 
-use super::super::{LAWS, Simulated, check, judge_by};
+use super::super::{RULES, Simulated, check, run_rules};
 
 /// What a wrapped disk does wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,19 +116,19 @@ const FLAWS: [(Flaw, &str); 30] = [
 #[test]
 fn the_wrapper_itself_breaks_nothing() {
     let report = check(&mut with(Flaw::None));
-    assert_eq!(report.kept.len(), LAWS.len(), "{report}");
+    assert_eq!(report.kept.len(), RULES.len(), "{report}");
 }
 
 /// Each flaw is found by the law it breaks, and every law finds one.
 #[test]
-fn every_broken_disk_is_rejected_by_the_name_of_its_law() {
-    for (flaw, law) in FLAWS {
-        let laws: Vec<_> = LAWS.iter().copied().filter(|(name, _)| *name == law).collect();
-        let report = judge_by(&laws, &mut with(flaw));
-        assert!(report.breaks(law), "{flaw:?} breaks {law}, said is: {report}");
+fn every_broken_disk_is_rejected_by_the_name_of_its_rule() {
+    for (flaw, rule) in FLAWS {
+        let rules: Vec<_> = RULES.iter().copied().filter(|(name, _)| *name == rule).collect();
+        let report = run_rules(&rules, &mut with(flaw));
+        assert!(report.breaks(rule), "{flaw:?} breaks {rule}, said is: {report}");
     }
-    for (law, _) in LAWS {
-        assert!(FLAWS.iter().any(|(_, name)| name == law), "nothing shows what `{law}` finds");
+    for (rule, _) in RULES {
+        assert!(FLAWS.iter().any(|(_, name)| name == rule), "nothing shows what `{rule}` finds");
     }
 }
 

@@ -17,7 +17,7 @@ use raft_storage::{
 };
 
 use super::super::fixture::identity;
-use super::super::{LAWS, StorageSubject, check, judge_by};
+use super::super::{RULES, StorageSubject, check, run_rules};
 use super::Files;
 
 /// What a wrapped `FileStorage` does wrong.
@@ -89,19 +89,19 @@ const FLAWS: [(Flaw, &str); 18] = [
 #[test]
 fn the_wrapper_itself_breaks_nothing() {
     let report = check(&mut with(Flaw::None));
-    assert_eq!(report.kept.len(), LAWS.len(), "{report}");
+    assert_eq!(report.kept.len(), RULES.len(), "{report}");
 }
 
 /// Each flaw is found by the law it breaks, and every law finds one.
 #[test]
-fn every_broken_storage_is_rejected_by_the_name_of_its_law() {
-    for (flaw, law) in FLAWS {
-        let laws: Vec<_> = LAWS.iter().copied().filter(|(name, _)| *name == law).collect();
-        let report = judge_by(&laws, &mut with(flaw));
-        assert!(report.breaks(law), "{flaw:?} breaks {law}, said is: {report}");
+fn every_broken_storage_is_rejected_by_the_name_of_its_rule() {
+    for (flaw, rule) in FLAWS {
+        let rules: Vec<_> = RULES.iter().copied().filter(|(name, _)| *name == rule).collect();
+        let report = run_rules(&rules, &mut with(flaw));
+        assert!(report.breaks(rule), "{flaw:?} breaks {rule}, said is: {report}");
     }
-    for (law, _) in LAWS {
-        assert!(FLAWS.iter().any(|(_, name)| name == law), "nothing shows what `{law}` finds");
+    for (rule, _) in RULES {
+        assert!(FLAWS.iter().any(|(_, name)| name == rule), "nothing shows what `{rule}` finds");
     }
 }
 
