@@ -1,6 +1,4 @@
 //! The public entry points: simulate a state machine with a workload, and report failures.
-//!
-//! Read next: `examples/your_state_machine_in_the_simulator.rs`.
 
 use std::env;
 use std::fmt;
@@ -25,7 +23,7 @@ use crate::simulation::{HistoryChecker, Search, Setup, Simulation};
 use crate::trace::{Trace, TraceEvent, What};
 use crate::workload::Workload;
 
-/// Default number of events of a storm.
+/// Default number of events with faults in a run.
 pub const EVENTS: u64 = 10_000;
 
 /// More groups than this make a run slow and show nothing new.
@@ -104,14 +102,14 @@ impl<M> fmt::Debug for Plan<M> {
 impl<M: StateMachine> Plan<M> {
     /// State machines made by `make`, and what clients ask of them.
     ///
-    /// Checked without further words: every safety property of the protocol, durability, answers
-    /// that are linearizable in the order of the log (a second machine replays it), snapshots that
+    /// Always checked are: every safety property of the protocol, durability, answers that are
+    /// linearizable in the order of the log (a second state machine replays it), snapshots that
     /// restore to the same state over any content, equal states at equal indexes whatever the
     /// batches, and progress once enough nodes are healthy.
     ///
-    /// States are compared by [`StateMachine::digest`]. Without one, replicas that went different
-    /// ways show as soon as they answer a client differently. A machine that is wrong on every node
-    /// alike shows only by an [`invariant`](Self::invariant) or a [`model`](Self::model).
+    /// States are compared by [`StateMachine::digest`]. Without one, diverging replicas show as
+    /// soon as they answer a client differently. A state machine that is wrong on every node alike
+    /// shows only by an [`invariant`](Self::invariant) or a [`model`](Self::model).
     ///
     /// For a state machine whose types are known, use [`typed`](Self::typed).
     pub fn new(
@@ -170,9 +168,9 @@ impl<M: StateMachine> Plan<M> {
         self
     }
 
-    /// Five nodes in three regions, with links that are longer in one direction than in the other,
-    /// and in half of the worlds two regions that reach only the third. Without faults, one leader
-    /// has to be elected, to stay and to commit.
+    /// Uses five nodes in three regions, without faults: one leader has to be elected, to stay and
+    /// to commit. Links are slower in one direction than in the other, and in half of the runs two
+    /// regions reach only the third.
     #[must_use]
     pub fn regions(mut self) -> Self {
         let faults = Some(Vec::new());
@@ -232,8 +230,8 @@ pub fn run<M: StateMachine>(
     runner::run_many(&plan.setup(), config, progress)
 }
 
-/// Runs seeds one after the other, each once, until one fails or `goes_on` returns `false`. The
-/// summary has all runs, and at most one failure: that of the lowest seed.
+/// Runs seeds one after the other, each once, until one fails or `should_continue` returns `false`.
+/// The summary has all runs, and at most one failure: that of the lowest seed.
 pub fn hunt<M: StateMachine>(
     config: &Config,
     plan: &Plan<M>,
@@ -242,8 +240,8 @@ pub fn hunt<M: StateMachine>(
     runner::find_failure(&plan.setup(), config, should_continue)
 }
 
-/// Runs one world by whatever choices: a recording, the bytes of a fuzzer, a sequence of an
-/// enumeration. `None` if all oracles are content.
+/// Runs one simulation with the given choices: a recording, the bytes of a fuzzer, or a sequence of
+/// an enumeration. Returns `None` if all checks pass.
 pub fn play<M: StateMachine>(plan: &Plan<M>, choices: &Choices) -> Option<Failure> {
     runner::play(&plan.setup(), choices).failure
 }
@@ -300,7 +298,8 @@ impl fmt::Display for Summary {
     }
 }
 
-/// What is wrong, if anything is.
+/// The text of the report on the first seed that is not deterministic, or else on the first that
+/// fails.
 fn describe_failure<M: StateMachine>(
     config: &Config,
     plan: &Plan<M>,
@@ -312,7 +311,8 @@ fn describe_failure<M: StateMachine>(
         let (seed, _) = summary.failures.first()?;
         runner::report(&plan.setup(), *seed, &Choices::random(*seed), &command(*seed))
     };
-    // These are mistakes of this library, and what is tested here is a state machine.
+    // The known bugs are those of this library, and would only mislead the author of a state
+    // machine.
     report.known_bugs.clear();
     if let Some(path) = &config.html {
         fs::write(path, html::page_with(&report, &application))
@@ -321,7 +321,7 @@ fn describe_failure<M: StateMachine>(
     Some(format!("{summary}\n\n{}", report.with(&application)))
 }
 
-/// How the process at hand runs one seed alone: as it was started, or as a test of this name.
+/// The command that runs one seed alone: the current test, or else the current command line.
 fn command(seed: u64) -> String {
     let command = match std::thread::current().name() {
         Some(name) if name != "main" => format!("cargo test {name}"),

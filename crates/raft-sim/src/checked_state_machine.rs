@@ -1,11 +1,9 @@
-//! State machines under examination: what a user brings, wrapped so that the world sees more.
+//! A wrapper around the user's state machine that checks it while it runs.
 //!
 //! * Invariants are checked after every command.
-//! * Now and then a machine is frozen into a snapshot, which is restored into a machine with other
-//!   content; that one continues in its place. When this happens depends on the node, so replicas
-//!   take different paths and must still be equal.
-//!
-//! Read next: `world.rs`.
+//! * Now and then a snapshot of the state machine is restored into another one with different
+//!   content, which continues in its place. When this happens depends on the node, so replicas take
+//!   different paths and must still be equal.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,15 +18,15 @@ use crate::choice::mix;
 use crate::journal::Journal;
 use crate::texts::Texts;
 
-/// A description and its predicate.
+/// An invariant of a state machine: its name and its predicate.
 pub(crate) struct Invariant<M> {
     pub(crate) name: String,
     pub(crate) holds: Arc<dyn Fn(&M) -> bool + Send + Sync>,
 }
 
-/// A model that applies the committed commands of one world in their order.
+/// A model that applies the committed commands of one group in their order.
 pub(crate) trait ModelRunner<M>: Send {
-    /// Applies a command that `machine` has just applied.
+    /// Applies a command that `state_machine` has just applied.
     ///
     /// # Errors
     ///
@@ -36,10 +34,10 @@ pub(crate) trait ModelRunner<M>: Send {
     fn follow(&mut self, command: &[u8], answer: &[u8], state_machine: &M) -> Result<(), String>;
 }
 
-/// Begins to follow a world.
+/// Creates the model for one group.
 pub(crate) type NewModelRunner<M> = Arc<dyn Fn() -> Box<dyn ModelRunner<M>> + Send + Sync>;
 
-/// How machines of one kind are made and examined.
+/// How state machines of one type are created, checked and shown in reports.
 pub(crate) struct StateMachineChecks<M> {
     pub(crate) make: Arc<dyn Fn() -> M + Send + Sync>,
     pub(crate) invariants: Vec<Invariant<M>>,
@@ -50,7 +48,7 @@ pub(crate) struct StateMachineChecks<M> {
 }
 
 impl<M: StateMachine> StateMachineChecks<M> {
-    /// Machines of bytes.
+    /// The checks for a state machine of which only bytes are known.
     pub(crate) fn new(make: impl Fn() -> M + Send + Sync + 'static) -> Self {
         Self {
             make: Arc::new(make),
@@ -88,21 +86,21 @@ impl<M> fmt::Debug for StateMachineChecks<M> {
     }
 }
 
-/// Makes machines for worlds that do not know their type.
+/// Creates state machines for a simulation, which does not know their type.
 pub(crate) trait StateMachines: Send + Sync {
-    /// A machine as users make it.
+    /// Creates a state machine without the wrapper.
     fn plain(&self) -> Box<dyn StateMachine>;
 
     /// How their bytes appear in reports.
     fn texts(&self) -> &Texts;
 
-    /// Examines the machines of one world.
+    /// Creates the checker for one group.
     fn state_machine_checker(&self) -> Box<dyn StateMachineChecker>;
 }
 
-/// Examines the machines of one world.
+/// Checks the state machines of one group.
 pub(crate) trait StateMachineChecker {
-    /// A machine that is examined, and is what a snapshot holds if there is one. Every `period`
+    /// Creates a checked state machine, restored from `snapshot` if there is one. Every `period`
     /// commands on average it is replaced by its own snapshot.
     fn new_applier(
         &self,
@@ -111,7 +109,7 @@ pub(crate) trait StateMachineChecker {
         snapshot: Option<(&SnapshotMeta, &mut dyn SnapshotSource)>,
     ) -> Result<Applier, FatalError>;
 
-    /// The first complaint since the last call, if there is one: the oracle and its sentence.
+    /// Takes the first violation since the last call, if there is one: the oracle and its message.
     fn take_violation(&self) -> Option<(&'static str, String)>;
 
     /// Keeps a journal from now on.
@@ -144,22 +142,23 @@ impl<M: StateMachine> StateMachines for Arc<StateMachineChecks<M>> {
     }
 }
 
-/// What the machines of a world share.
+/// What the state machines of a group share.
 struct Findings<M> {
     violations: Vec<(&'static str, String)>,
     journal: Option<Journal>,
     model_runner: Option<Box<dyn ModelRunner<M>>>,
-    /// The last entry that the follower has seen.
+    /// The last entry that the model has applied.
     followed: Index,
 }
 
-/// The machines of a world.
+/// The checker of a group whose state machines have the type `M`.
 struct GroupChecker<M> {
     checks: Arc<StateMachineChecks<M>>,
     findings: Arc<Mutex<Findings<M>>>,
 }
 
-/// Poisoned by a panic of the model, which ends the run: the journal is still good.
+/// Locks the findings. A panic of the model poisons the lock and ends the run, but the report still
+/// needs the journal.
 fn lock<M>(findings: &Mutex<Findings<M>>) -> MutexGuard<'_, Findings<M>> {
     findings.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -202,7 +201,7 @@ struct CheckedStateMachine<M> {
     findings: Arc<Mutex<Findings<M>>>,
     node: NodeId,
     period: u64,
-    /// The entry after which it went on from its own snapshot.
+    /// The entry after which the state machine was last replaced by its own snapshot.
     restored: Option<EntryId>,
     /// Whether it was restored by its host since the last batch.
     is_from_disk: bool,
@@ -213,7 +212,7 @@ impl<M: StateMachine> CheckedStateMachine<M> {
         lock(&self.findings).violations.push((oracle, text));
     }
 
-    /// Writes into the journal, if there is one. What follows a complaint is left out.
+    /// Writes into the journal, if there is one. What follows a violation is left out.
     fn note(&self, write: impl FnOnce(&mut Journal)) {
         let findings = &mut *lock(&self.findings);
         if let Some(journal) = findings.journal.as_mut().filter(|_| findings.violations.is_empty())
@@ -230,10 +229,10 @@ impl<M: StateMachine> CheckedStateMachine<M> {
         });
     }
 
-    /// Goes on as a machine that was restored from this one's snapshot, over other content.
+    /// Replaces the state machine by another one that is restored from its snapshot.
     fn round_trip(&mut self, id: EntryId, command: &[u8]) -> Result<(), FatalError> {
         let mut other = (self.checks.make)();
-        // Not blank: a restore replaces everything, whatever was there.
+        // The other state machine gets content first, to check that a restore replaces all of it.
         let _ = other.apply(id, command);
         let mut snapshot = self.state_machine.snapshot()?;
         if let Err(error) = other.restore(&mut *snapshot) {
@@ -287,7 +286,7 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
         self.note(|journal| journal.answer(id, self.node, (texts.answer)(&answer)));
         self.note_state(id, &self.state_machine, "");
         self.check_command(id, command, &answer);
-        // Nodes differ in when this happens.
+        // The draw depends on the node, so that replicas are replaced at different entries.
         let draw = mix((self.node.get() << 32 | 0x51) ^ id.index.get());
         if self.period > 0 && draw.is_multiple_of(self.period) {
             self.round_trip(id, command)?;

@@ -1,14 +1,12 @@
-//! One stream of choices behind everything that is not code under test.
+//! The stream of choices, from which the simulator takes every random number.
 //!
-//! A world gets everything that it does not compute from `choose(site, domain)`. This one mechanism
-//! gives seeds, replay, shrinking, fuzzing and exhaustive enumeration of small worlds.
+//! A simulation gets everything that it does not compute from `choose(site, domain)`. This one
+//! mechanism gives seeds, replay, shrinking, fuzzing and the exhaustive enumeration of small runs.
 //!
 //! * Zero is the mildest value at every site: no fault, no delay, the first of several.
 //! * A draw is named by its site and by how many were drawn there before, so a new draw at one site
 //!   does not shift the others.
-//! * A recording keeps what was not mildest; what a replay does not find is the mildest.
-//!
-//! Read next: `swarm.rs`, its first user in every world.
+//! * A recording keeps only the values other than zero, and a replay takes zero for all others.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +19,7 @@ macro_rules! sites {
         pub enum Site { $($(#[$doc])* $name,)* }
 
         impl Site {
-            /// All of them, in order.
+            /// All sites, in order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// The name in reports.
@@ -102,8 +100,8 @@ impl fmt::Display for Choice {
     }
 }
 
-/// The source of all random choices of a run. Clones share it, so that the disks of a world use the
-/// same source.
+/// The source of all random choices of a run. Clones share it, so that the disks of a simulation
+/// use the same source.
 #[derive(Clone, Debug)]
 pub struct Choices(Arc<Mutex<Inner>>);
 
@@ -154,8 +152,8 @@ impl Choices {
         Self::new(Source::Bytes { bytes, at: 0 })
     }
 
-    /// The first of all sequences of choices: every choice the mildest. Go on with
-    /// [`advance`](Self::advance). Choices beyond the first `depth_max` are the mildest.
+    /// Creates the first sequence of an exhaustive enumeration, in which every choice is zero.
+    /// [`advance`](Self::advance) gives the next. Choices beyond the first `depth_max` stay zero.
     pub fn exhaustive(depth_max: usize) -> Self {
         Self::new(Source::Exhaustive(Odometer { depth_max, ..Odometer::default() }))
     }
@@ -166,7 +164,7 @@ impl Choices {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // A world that panicked is thrown away, its stream only read.
+        // After a panic the stream is only read, so a poisoned lock is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -279,7 +277,7 @@ impl Odometer {
     }
 }
 
-/// As many bytes as the domain needs, little-endian.
+/// Takes a value from as many bytes as the domain needs, little-endian.
 fn take_bytes(bytes: &[u8], at: &mut usize, domain: u64) -> u64 {
     let width = usize::try_from((64 - (domain - 1).leading_zeros()).div_ceil(8)).unwrap_or(8);
     let mut value = [0; 8];
@@ -302,7 +300,7 @@ pub(crate) const fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Brings 64 random bits below a domain.
+/// Scales 64 random bits to a value below `domain`.
 fn scale(random: u64, domain: u64) -> u64 {
     let wide = u128::from(random) * u128::from(domain);
     u64::try_from(wide >> 64).expect("the high half of a product fits")
@@ -352,7 +350,7 @@ mod tests {
         assert_eq!(seen, [(0, 0), (1, 0), (1, 1), (2, 0), (2, 1), (2, 2)]);
     }
 
-    /// Bytes of a fuzzer are used up, and then everything is mild; no value leaves its domain.
+    /// After the last byte of a fuzzer all choices are zero, and no value leaves its domain.
     #[test]
     fn bytes_run_out_mildly() {
         let choices = Choices::bytes(vec![5, 255, 255]);

@@ -1,7 +1,6 @@
 //! Which fault was met in which phase of the protocol, how often.
 //!
-//! An empty cell is a situation that no run tested. Read next: `nemesis.rs`, which aims faults at
-//! phases.
+//! An empty cell is a situation that no run tested.
 
 use std::fmt;
 
@@ -12,7 +11,7 @@ macro_rules! named {
         pub enum $enum { $($(#[$item])* $name,)* }
 
         impl $enum {
-            /// All of them, in order.
+            /// All variants, in order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// Its name in tables.
@@ -176,20 +175,21 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// A fault hit a node in these phases.
+    /// Counts a fault that hit a node in these phases.
     pub(crate) fn hit(&mut self, fault: Fault, phases: Phases) {
         self.totals[fault as usize] += 1;
         self.met(fault, phases);
     }
 
-    /// A fault that was put there before took effect in these phases.
+    /// Counts the phases in which a fault took effect that was injected earlier.
     pub(crate) fn met(&mut self, fault: Fault, phases: Phases) {
         for phase in Phase::ALL.iter().filter(|phase| phases.has(**phase)) {
             self.cells[fault as usize * Phase::ALL.len() + *phase as usize] += 1;
         }
     }
 
-    /// A habit hit a node in these phases. Habits have the rows after those of the faults.
+    /// Counts a habit that hit a node in these phases. Habits have the rows after those of the
+    /// faults.
     pub(crate) fn hit_habit(&mut self, habit: Habit, phases: Phases) {
         for phase in Phase::ALL.iter().filter(|phase| phases.has(**phase)) {
             self.cells[habit.cell(*phase)] += 1;
@@ -242,8 +242,8 @@ impl Habit {
 }
 
 impl Fault {
-    /// Whether it affects calls of a disk: in the phases that are jobs of a disk it is counted when
-    /// a call of that job fails or takes longer.
+    /// Whether the fault affects the calls of a disk. In the phases that are disk jobs, such a
+    /// fault is counted when a call of that job fails or takes longer.
     pub(crate) const fn is_of_calls(self) -> bool {
         matches!(
             self,

@@ -5,9 +5,7 @@
 //! * Names are pending until their directory is synced.
 //! * Calls block, but the calls of a job take effect one after the other in virtual time. Each can
 //!   be undone, so a crash may fall between any two of them.
-//! * Every call belongs to a life. A killed process cannot write any more.
-//!
-//! Read next: `disk/image.rs`, the files and how calls are undone; `disk/port.rs`, the calls.
+//! * Every call belongs to a process, and a killed process cannot write any more.
 
 mod damage;
 mod image;
@@ -111,24 +109,25 @@ struct State {
     profile: DiskProfile,
     choices: Choices,
     image: Image,
-    /// Calls of earlier lives are refused.
+    /// Numbers the processes that use the disk. Calls of earlier ones are refused.
     life: u64,
     /// Files that a lock is held on.
     locks: BTreeSet<PathBuf>,
     /// Virtual time of the next call of the present job.
     clock: u64,
-    /// A block is torn at multiples of so many bytes.
+    /// Blocks are torn at multiples of this many bytes.
     tear_bytes: usize,
-    /// The next call of this kind fails.
+    /// For each kind of call that is to fail, the number of successful calls before that.
     faults: BTreeMap<CallFault, u64>,
-    /// Bytes that all files together may have.
+    /// Limit of the bytes of all files together.
     quota: u64,
     slowness: u64,
     hung_until: u64,
     counts: DiskCounts,
-    /// Whether the job so far took a file in hand that will be, or became, a segment.
+    /// Whether the current job has opened a file for writing or renamed one, as the start of a
+    /// segment does.
     begins: bool,
-    /// Faults that struck calls of the job so far.
+    /// The faults that hit calls of the current job.
     met: BTreeSet<Fault>,
 }
 
@@ -154,7 +153,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A node that panicked inside a call is down; its disk is only inspected.
+        // After a panic inside a call the disk is only inspected, so a poisoned lock is harmless.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -173,20 +172,21 @@ impl SimDisk {
         self.state().clock
     }
 
-    /// When calls of the present job changed something, ascending: crashes between two of them do
-    /// not differ.
+    /// The times at which calls of the present job changed something, ascending. All crashes
+    /// between two of them have the same effect.
     pub fn job_changes(&self) -> Vec<u64> {
         let mut moments: Vec<u64> = self.state().image.changes().collect();
         moments.dedup();
         moments
     }
 
-    /// Whether the present job of a WAL took a file in hand that will be, or became, a segment.
+    /// Whether the present job has opened a file for writing or renamed one, as a log does when it
+    /// begins a segment.
     pub fn job_begins(&self) -> bool {
         self.state().begins
     }
 
-    /// Faults that struck calls of the present job.
+    /// The faults that hit calls of the present job.
     pub(crate) fn job_met(&self) -> Vec<Fault> {
         self.state().met.iter().copied().collect()
     }
@@ -224,13 +224,13 @@ impl SimDisk {
         self.state().image.pending()
     }
 
-    /// The same of the log alone: its segments, and the names in their directory.
+    /// Number of pending changes of the log alone: of its segments and their names.
     pub(crate) fn pending_log(&self) -> usize {
         self.state().image.pending_where(is_of_log)
     }
 
-    /// Copies the disk with its content and its last job, and gives the copy other choices: one
-    /// past, several futures.
+    /// Copies the disk with its content and its last job, and gives the copy other choices, so that
+    /// one job can be crashed in many ways.
     #[must_use]
     pub fn fork(&self, choices: Choices) -> Self {
         let state = State { choices, ..self.state().clone() };
@@ -242,12 +242,12 @@ impl SimDisk {
         self.state().image.digest()
     }
 
-    /// Tears blocks at multiples of so many bytes only, so that all ways can be tried.
+    /// Tears blocks only at multiples of `bytes`, so that all ways can be tried.
     pub fn set_tears(&self, bytes: usize) {
         self.state().tear_bytes = bytes.max(1);
     }
 
-    /// The same of some files, and of the names among them.
+    /// Number of pending changes of the files whose paths `is_meant` selects.
     #[cfg(any(test, feature = "kit"))]
     pub(crate) fn pending_of(&self, is_meant: impl Fn(&Path) -> bool) -> usize {
         self.state().image.pending_where(is_meant)
@@ -286,8 +286,8 @@ impl SimDisk {
         self.state().hung_until = at;
     }
 
-    /// A process that read this disk takes part from now on. Other nodes may depend on what it
-    /// found, so a loss must be provable from here on.
+    /// Notes that a process has read this disk and takes part from now on. Other nodes may depend
+    /// on what it found, so a loss must be provable from here on.
     pub(crate) fn believed(&self, now: u64) {
         self.state().image.believe(now);
     }
@@ -299,8 +299,8 @@ impl SimDisk {
         damage::strike(&mut state.image, now, kind, &state.choices)
     }
 
-    /// Damages the block at this place of a file, or what of it is in the file. Says whether there
-    /// is something. What was misdirected here is a copy of the first block.
+    /// Damages the block at this offset of a file. Returns `false` if the file has no such offset.
+    /// A misdirected write puts a copy of the file's first block there.
     pub fn damage_at(&self, kind: DamageKind, path: &Path, offset: usize) -> bool {
         damage::strike_at(&mut self.state().image, kind, path, offset)
     }
@@ -339,14 +339,14 @@ impl SimDisk {
     }
 }
 
-/// Segments in use; free files hold no data.
+/// Whether a path is that of a segment in use. Free files hold no data.
 fn is_of_log(path: &Path) -> bool {
     let name = path.file_name().map(|name| name.to_string_lossy());
     name.is_some_and(|name| name.starts_with("00-"))
 }
 
 impl State {
-    /// Time passes for a call; it fails if its process was killed.
+    /// Advances the time for a call, and fails if its process was killed.
     fn call(&mut self, life: u64, nanos: u64) -> io::Result<()> {
         if life != self.life {
             return Err(io::Error::other("the process is dead"));
@@ -385,7 +385,8 @@ impl State {
         }
     }
 
-    /// How much of a read or write is carried out: all, or a part if the disk is so.
+    /// How many bytes a read or write processes: all, or sometimes a part if the profile has
+    /// `short`.
     fn carried_out(&mut self, bytes: usize) -> usize {
         if !self.profile.short || bytes < 2 {
             return bytes;
@@ -399,7 +400,7 @@ impl State {
         usize::try_from(part).unwrap_or(bytes)
     }
 
-    /// Whether a file may grow by so much.
+    /// Whether the disk has space for `more` bytes. Counts the refusal if not.
     fn has_room(&mut self, more: u64) -> bool {
         let fits = more == 0 || self.image.bytes() + more <= self.quota;
         if !fits {

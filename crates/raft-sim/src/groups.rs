@@ -1,6 +1,4 @@
-//! `run_groups`: the world of a seed with several groups on the same machines.
-//!
-//! Read next: `world/group.rs`.
+//! `run_groups`: runs a seed with several groups on the same machines.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -13,7 +11,7 @@ use crate::simulation::Simulation;
 use crate::workload::Registers;
 use crate::{Plan, runner};
 
-/// What a world with many groups came to.
+/// The counters of a run with many groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupsRun {
@@ -50,8 +48,8 @@ impl fmt::Display for GroupsRun {
     }
 }
 
-/// Runs the world of a seed with two to four groups, under all faults and checks. The same seed
-/// gives the same run.
+/// Runs a seed with two to four groups, under all faults and checks. The same seed gives the same
+/// run.
 ///
 /// # Errors
 ///

@@ -1,10 +1,8 @@
 //! Operations of clients and their outcomes.
 //!
-//! * Times are numbers of events of the world. An operation precedes another if it returned before
-//!   the other was invoked; operations that share an event are concurrent.
+//! * Times are numbers of events of the simulation. An operation precedes another if it returned
+//!   before the other was invoked; operations that share an event are concurrent.
 //! * Operations are in the order of their invocation, and each ends at most once.
-//!
-//! Read next: `linearizability.rs`, which judges a history.
 
 use std::fmt;
 
@@ -104,8 +102,8 @@ pub struct History {
 }
 
 impl History {
-    /// A client begins an operation now. Returns its number, by which it is ended; until then its
-    /// outcome is unknown.
+    /// Records that a client begins an operation now. Returns its number, by which it is ended;
+    /// until then its outcome is unknown.
     ///
     /// # Panics
     ///
@@ -125,7 +123,7 @@ impl History {
         self.operations.len() - 1
     }
 
-    /// The client learned what became of an operation.
+    /// Records the outcome that the client has learned for an operation.
     ///
     /// # Panics
     ///

@@ -36,7 +36,7 @@ pub fn page(report: &Report) -> String {
     page_with(report, &Application::default())
 }
 
-/// The same with what state machines did.
+/// Draws a report together with the commands and states of the state machines.
 pub(crate) fn page_with(report: &Report, application: &Application) -> String {
     page_with_rows(report, application, ROWS)
 }
@@ -72,7 +72,8 @@ fn write_page(
     draw::names(out, frame, &nodes)?;
     writeln!(out, "</div>")?;
     draw::definitions(out)?;
-    // A picture with heartbeats and one without: rows close up when heartbeats are hidden.
+    // The page has one picture with idle heartbeats and one without, so that rows close up when
+    // they are hidden.
     if idle.is_empty() {
         write_picture(out, "only", framed, &all)?;
     } else {
@@ -269,7 +270,7 @@ impl fmt::Display for Escaped<'_> {
                 '"' => f.write_str("&quot;")?,
                 '\'' => f.write_str("&#39;")?,
                 '\n' | '\t' => f.write_char(char)?,
-                // HTML knows no other control characters.
+                // HTML allows no other control characters.
                 char if char.is_control() => f.write_char(char::REPLACEMENT_CHARACTER)?,
                 char => f.write_char(char)?,
             }

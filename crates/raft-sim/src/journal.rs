@@ -1,7 +1,6 @@
-//! What the state machines of a world did: commands in the order of the log, answers and states.
+//! What the state machines of a group did: commands in the order of the log, answers and states.
 //!
 //! A journal is kept only for a report. Answers and states on which all nodes agree are kept once.
-//! Read next: `report.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -30,33 +29,33 @@ pub(crate) struct Journal {
     last: EntryId,
 }
 
-/// Commands in a report.
+/// Number of commands in a report.
 const COMMANDS_SHOWN: usize = 40;
 
-/// Size of all states that a journal keeps; the oldest go first.
+/// Limit of the size of all states in a journal. The oldest are dropped first.
 const STATE_BYTES_MAX: usize = 64 << 20;
 
-/// Characters of a state in a report.
+/// Limit of the characters of a state in a report.
 const STATE_CHARS_MAX: usize = 1_000;
 
 /// Characters in front of the first difference of two states, where a state does not fit.
 const CONTEXT_CHARS: usize = 100;
 
 impl Journal {
-    /// A node is about to apply a command.
+    /// Notes a command that a node is about to apply.
     pub(crate) fn begin(&mut self, id: EntryId, command: String) {
         self.last = id;
         self.commands.entry(id).or_insert((command, Versions::new()));
     }
 
-    /// A node applied a command.
+    /// Notes the answer of a node to a command.
     pub(crate) fn answer(&mut self, id: EntryId, node: NodeId, answer: String) {
         if let Some((_, answers)) = self.commands.get_mut(&id) {
             add(answers, node.to_string(), answer);
         }
     }
 
-    /// The state of a node after an entry.
+    /// Notes the state of a node after an entry.
     pub(crate) fn state(&mut self, id: EntryId, whose: String, state: String) {
         self.last = id;
         self.state_bytes += add(self.states.entry(id).or_default(), whose, state);
@@ -109,7 +108,7 @@ impl Journal {
     }
 }
 
-/// The last of these lines, as many as a report has.
+/// Keeps the last `COMMANDS_SHOWN` lines, and replaces the others by their count.
 fn last_of(mut lines: Vec<String>) -> Vec<String> {
     if let Some(more @ 1..) = lines.len().checked_sub(COMMANDS_SHOWN) {
         lines.splice(..more, [format!("… {more} earlier ones")]);

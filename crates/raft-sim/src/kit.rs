@@ -1,8 +1,8 @@
 //! Conformance kits: test suites for implementations of our traits.
 //!
-//! Each law is a function named after what it tests. A kit runs all of its laws, each on disks of
-//! its own, and reports which are kept, which are broken and how, and which could not be tested,
-//! because a subject lacks a capability: those do not count as kept.
+//! Each rule is a function named after what it tests. A kit runs all of its rules, each on disks of
+//! its own, and reports which are kept, which are broken and how, and which could not be tested
+//! because a subject lacks a capability. Those do not count as kept.
 //!
 //! | trait | kit |
 //! |---|---|
@@ -20,14 +20,12 @@
 //! assert!(report.not_run.is_empty(), "{report}");
 //! ```
 //!
-//! # Weight
+//! # Feature
 //!
 //! The kits are behind the feature `kit`, which is off by default, so that simulations do not
 //! compile them. It needs no other crate, and turns on the feature `contract` of `raft-storage`,
 //! whose suite is a part of the kit for storages. To use only the kits, leave out the command line:
 //! `raft-sim = { default-features = false, features = ["kit"] }`, as a dev-dependency.
-//!
-//! Read next: `kit/disk.rs`, then `kit/storage.rs`.
 
 pub mod disk;
 pub mod storage;
@@ -59,7 +57,7 @@ impl Report {
         self.broken.iter().any(|(name, _)| *name == rule)
     }
 
-    /// Asks a law.
+    /// Runs a rule and records its result. A panic counts as a violation.
     fn run(&mut self, rule: &'static str, run: impl FnOnce() -> RuleResult) {
         let result = catch_unwind(AssertUnwindSafe(run));
         match result.unwrap_or_else(|panic| Err(broken(panicked(&*panic)))) {
@@ -69,7 +67,7 @@ impl Report {
         }
     }
 
-    /// Panics unless no law is broken.
+    /// Panics if a rule is broken.
     fn assert_none_broken(self) -> Self {
         assert!(self.broken.is_empty(), "{self}");
         self
@@ -94,7 +92,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Why a law is not kept.
+/// Why a rule is not kept.
 #[derive(Debug)]
 enum Finding {
     /// The rule is violated; the text describes how.
@@ -111,12 +109,12 @@ impl From<Lacks> for Finding {
     }
 }
 
-/// Finds a law broken unless this is so.
+/// Returns a violation, described by `how`, unless `is_so` holds.
 fn ensure(is_so: bool, how: impl FnOnce() -> String) -> RuleResult {
     if is_so { Ok(()) } else { Err(Finding::Broken(how())) }
 }
 
-/// A law is broken in this way.
+/// Creates a violation with this description.
 fn broken(how: impl fmt::Display) -> Finding {
     Finding::Broken(how.to_string())
 }
@@ -128,7 +126,7 @@ fn panicked(panic: &(dyn Any + Send)) -> String {
     format!("it panicked: {}", words.unwrap_or("no words"))
 }
 
-/// The laws of these files, by name.
+/// Lists the rules of these modules, each with its name.
 macro_rules! rules {
     ($($file:ident: $($name:ident),+;)+) => {
         &[$($((stringify!($name), $file::$name)),+),+]

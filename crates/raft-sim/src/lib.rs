@@ -1,10 +1,10 @@
 //! A deterministic simulator: runs the code of a server (protocol, log on disk, state machine)
 //! under random faults, by seed, and plays golden scripts.
 //!
-//! A *world* has machines with disks and clocks, a network, clients and faults, in virtual time and
-//! on one thread. Its nodes run the code of a server: `raft_core::RaftNode`,
+//! A *simulation* has machines with disks and clocks, a network, clients and faults, in virtual
+//! time and on one thread. Its nodes run the code of a server: `raft_core::RaftNode`,
 //! `raft_storage::FileStorage` and `Applier`, the codec, and your state machine. Receipts come from
-//! `raft_storage::write` alone. The world is the host in place of `raft-runtime`; it makes no
+//! `raft_storage::write` alone. The simulation is the host in place of `raft-runtime`; it makes no
 //! decision of the protocol.
 //!
 //! # Contract
@@ -13,8 +13,9 @@
 //!   run twice to see that it does.
 //! * After every event the [oracles](Failure) check the node it touched. The first failure ends the
 //!   run, and is reported with the last events and the choices that led there.
-//! * After the storm a core of nodes is healed, and has to serve and come to rest within a time
-//!   limit. Where damage to disks left no quorum, no service is demanded.
+//! * After the *storm*, the part of a run with faults, a core of nodes is healed, and has to serve
+//!   and come to rest within a time limit. Where damage to disks left no quorum, no service is
+//!   demanded.
 //! * The answers that clients received are linearizable: in the order of the log, and, if a model
 //!   is given, in some order that an independent search finds.
 //!
@@ -42,10 +43,10 @@
 //!
 //! Everything outside the code under test is drawn from one stream of [choices](choice): a choice
 //! is named by its site and its number there, and zero is the mildest. This one mechanism gives
-//! seeds, replay, shrinking, fuzzing and the enumeration of small worlds. A [disk](disk::SimDisk)
+//! seeds, replay, shrinking, fuzzing and the enumeration of small runs. A [disk](disk::SimDisk)
 //! executes blocking calls at once and lets them take effect in virtual time; each can be undone,
 //! so a crash falls between any two of them and the storage needs no instrumentation. Oracles keep
-//! images of disks and a committed log of their own; they never compare nodes by asking them.
+//! images of disks and a committed log of their own, so they rely on no node to check another.
 //!
 //! # Scripts
 //!
@@ -70,64 +71,61 @@
 //!
 //! | word | meaning |
 //! |---|---|
-//! | **world** | a simulated cluster with its disks, clocks, network and clients |
-//! | **seat** | a place for a node in a world, with its disk |
-//! | **life** | the time from one start of a process on a seat to its end |
+//! | **world**, **swarm** | the parameters that a seed decides once: settings, limits, faults |
+//! | **pump**, **lanes** | the step in which a host takes the outputs of a node; those outputs |
 //! | **workload** | the operations that clients request |
 //! | **nemesis** | the part of the simulator that injects faults |
 //! | **fault**, **damage** | an injected failure; one that destroys durable data |
 //! | **phase** | what a node is doing when a fault hits it |
-//! | **swarm** | what a seed decides once: settings, limits, kinds and rates of faults |
 //! | **choice**, **site** | a random number; the place in the code that draws it |
 //! | **storm** | the part of a run with faults |
 //! | **liveness** | the part after it, in which the core must serve and come to rest |
 //! | **core** | in liveness: a quorum of undamaged nodes (not the crate `raft-core`) |
 //! | **bystander** | a node outside the core that keeps running; others stay frozen |
 //! | **probe** | the last client, which sends requests to every node of the core |
-//! | **atlas** | the part of the simulator that limits damage to disks |
 //! | **class** A, B, C | how far damage to disks went: see `docs/evidence/TESTING.md` |
 //! | **oracle**, **failure** | a check after every event; its message |
 //! | **canonical** log | the committed log as the oracles know it |
 //! | **history**, **model** | operations with their answers; the expected behaviour of one copy |
 //! | **witness** | the log, as proof of the order of a history |
 //! | **undecided** | a search for such an order ended without a result: not a pass |
-//! | **trace**, **story** | all events of a run; the same as text |
+//! | **stand** | an intermediate state of that search |
+//! | **trace** | all events of a run |
 //! | **shrink** | remove choices while the run still fails |
 //! | **mutant** | a known bug that a test build can switch on |
 //! | **control** | the same seeds without a mutant |
 //! | **canary** | a mutant that must make a run fail |
+//! | **law**, **story** | in reports of the kits: a rule; a scenario of writes that tests it |
 //! | **mark** | the name of a rare branch whose executions are counted |
 //!
 //! # Map
 //!
-//! * `check.rs` has the public functions, `runner.rs` runs seeds, `cli/` is the command line.
-//! * `choice.rs` is the stream of choices, `swarm.rs` the settings of a seed, `workload.rs` the
-//!   requests of clients.
-//! * `world.rs` is the world: `world/event.rs` lists what can happen, `world/lanes.rs` drives
-//!   nodes, `world/process.rs` starts and ends processes, `world/clients.rs` sends requests,
-//!   `world/liveness.rs` ends a run. `seat.rs`, `disk.rs`, `clock.rs`, `network.rs`, `queue.rs` and
-//!   `machine.rs` are what a world is made of.
-//! * `nemesis.rs` injects faults, `atlas.rs` limits damage to disks, `coverage.rs` counts faults by
-//!   the phase they hit.
-//! * `oracle.rs` checks every event; `history.rs`, `model.rs` and `linearizability.rs` check the
-//!   answers that clients received.
-//! * `world/group.rs`: many groups on the same machines. `world/habits.rs`: a careless operator.
-//! * `typed.rs` is for state machines whose types are known; `texts.rs` shows them in reports.
-//! * `trace.rs` keeps the events, `journal.rs` what state machines did, `shrink.rs` removes
-//!   choices, `report.rs` prints a report, `html.rs` draws it.
-//! * `script.rs` reads, plays and compares scripts; `script/command.rs` is their language,
-//!   `script/stage.rs` plays them on a world that takes commands instead of random choices. The
-//!   scripts are in `scripts/`.
+//! | files | job |
+//! |---|---|
+//! | `check.rs`, `runner.rs`, `cli/` | the public functions, running seeds, the command line |
+//! | `choice.rs`, `workload.rs` | the stream of random choices; the requests of clients |
+//! | `simulation.rs`, `simulation/` | one run: machines, network, clients, operator, liveness |
+//! | `simulation/driver.rs` | passes events to a node and takes its outputs, as a host does |
+//! | `disk.rs`, `disk/` | the simulated disk |
+//! | `faults/` | the parameters of a seed, the injection of faults, the limits on damage |
+//! | `coverage.rs` | counts faults by the phase they hit |
+//! | `oracle.rs`, `oracle/` | the checks after every event |
+//! | `checked_state_machine.rs` | the checks of your state machine |
+//! | `history.rs`, `model.rs`, `linearizability.rs` | the checks of the answers to clients |
+//! | `typed.rs`, `texts.rs` | state machines whose types are known, and their text in reports |
+//! | `trace.rs`, `journal.rs` | record the events, and what state machines did |
+//! | `shrink.rs`, `report.rs`, `html.rs` | reduce a failing run, print it and draw it |
+//! | `script.rs`, `script/` | golden scripts; `script/command.rs` has their language |
+//! | `kit.rs`, `kit/` | conformance tests for disks and storages |
 //!
 //! # Caveats
 //!
 //! * A seed is bound to the code it ran on. To keep a case, write a script.
 //! * Threads, the kernel, real disks and `raft-net` are not simulated. `docs/evidence/TESTING.md`
-//!   has all
-//!   limits.
+//!   has all limits.
 //! * The two runs of a seed differ if a state machine or workload reads a clock, an address or the
 //!   order of a hash map; such seeds are refused.
-//! * While a world runs, a panic on its thread is a finding and is not printed.
+//! * While a simulation runs, a panic on its thread is a finding and is not printed.
 
 mod check;
 mod checked_state_machine;

@@ -1,7 +1,6 @@
-//! `raft-sim`: runs the guest of production in simulated worlds, by seed.
+//! `raft-sim`: runs the production code in seeded simulations.
 //!
-//! Progress and reports go to standard error, JSON and tables to standard output. Read next:
-//! `cli/run.rs`, `cli/mutants.rs`.
+//! Progress and reports go to standard error, JSON and tables to standard output.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line speaks")]
 
@@ -29,8 +28,8 @@ use raft_sim::{Config, EVENTS, Plan, Registers};
 
 /// Runs the code of a server (protocol, log on disk, codecs) in simulated clusters.
 ///
-/// A seed determines everything in a world: machines, clocks, network, disks, clients and faults.
-/// The same seed gives the same run, on every machine, bit for bit.
+/// A seed determines everything in a run: machines, clocks, network, disks, clients and faults. The
+/// same seed gives the same run, on every machine, bit for bit.
 #[derive(Debug, Parser)]
 #[command(name = "raft-sim", version)]
 struct Cli {
@@ -52,7 +51,7 @@ enum Command {
     Coverage(coverage::Coverage),
 }
 
-/// Settings of worlds.
+/// Settings of the simulated clusters.
 #[derive(Clone, Debug, Args)]
 struct PlanArgs {
     /// Number of nodes; drawn by the seed if omitted.
@@ -72,7 +71,8 @@ struct PlanArgs {
 }
 
 impl PlanArgs {
-    /// Registers that clients write and read, checked for linearizability by both checkers.
+    /// The plan: registers that clients write and read, checked for linearizability by both
+    /// checkers.
     fn plan(&self) -> Plan<InMemoryStateMachine> {
         let plan = Plan::new(InMemoryStateMachine::new, Registers::default())
             .model(MapModel)
@@ -88,7 +88,7 @@ impl PlanArgs {
         }
     }
 
-    /// The same as command-line arguments.
+    /// These settings as command-line flags.
     fn to_flags(&self) -> String {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}"));
         let events = (self.events != EVENTS).then(|| format!(" --events {}", self.events));

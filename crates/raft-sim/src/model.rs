@@ -1,7 +1,7 @@
-//! The expected answers of a single machine: sequential specifications, written a second time.
+//! Models: sequential specifications that give the expected answers of a single state machine.
 //!
 //! A model shares no code with the state machine it specifies, so that a mistake in one of them
-//! shows. Read next: `linearizability.rs`, where models judge histories.
+//! shows.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +26,8 @@ pub trait Model: Send + Sync {
     fn read(&self, state: &Self::State, query: &[u8]) -> Bytes;
 
     /// The part of the state that an operation touches. Operations with different keys never
-    /// influence one another, so they are checked apart (P-compositionality). Without a reason to
-    /// know better, everything is one part.
+    /// influence one another, so they are checked apart (P-compositionality). By default everything
+    /// is one part.
     fn key(&self, _kind: Kind, _input: &[u8]) -> Bytes {
         Bytes::new()
     }

@@ -1,8 +1,5 @@
 //! The mutants: mistakes that consensus systems shipped, which patches put back into a copy of our
 //! sources, one at a time, to see whether the suite finds them.
-//!
-//! Read next: `docs/evidence/KNOWN_BUGS.md`, the list of known bugs with the tests that find them.
-//! `CONTRIBUTING.md` describes how to add a mutant.
 
 /// A known bug that can be added to a copy of the sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,7 @@
 //! What must hold after every event: Figure 3, durable quorums, promises, equal states.
 //!
 //! The oracle keeps its own image of every disk, made from completed writes, and its own list of
-//! committed entries. It never compares nodes by asking them. Read next:
-//! `oracle/image.rs`.
+//! committed entries. It never relies on one node to check another.
 
 mod election_rules;
 mod histories;
@@ -34,7 +33,7 @@ use self::sessions::Sessions;
 use crate::linearizability::LogCommand;
 use crate::simulation::network::machine_of;
 
-/// What must not happen, happened.
+/// The violation of a property, which ends a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The property, in a word or two.
@@ -65,10 +64,10 @@ impl Failure {
     }
 }
 
-/// Whether a property holds.
+/// The result of a check.
 pub(crate) type Check = Result<(), Failure>;
 
-/// An entry as it was created: the entry before it, and its content.
+/// An entry as it was first written: the entry before it, and its content.
 #[derive(Clone, Debug)]
 struct WrittenEntry {
     term: Term,
@@ -80,7 +79,8 @@ struct WrittenEntry {
 #[derive(Clone, Debug)]
 struct Committed {
     id: EntryId,
-    /// The term in which that was first known: earlier leaders need not hold it.
+    /// The term in which the commit was first known. Leaders of earlier terms need not hold the
+    /// entry.
     known_in: Term,
     payload: Payload,
     ticket: Option<Ticket>,
@@ -95,23 +95,24 @@ pub(crate) struct Oracle {
     pub(crate) is_forked: bool,
     histories: Histories,
     leaders: BTreeMap<Term, NodeId>,
-    /// By node, term and disk.
+    /// The durable votes, by voter, term and disk.
     votes: BTreeMap<(NodeId, Term, Option<Incarnation>), NodeId>,
     written: Vec<Vec<WrittenEntry>>,
     canonical: Vec<Committed>,
-    /// The terms of what is committed.
+    /// The term of each committed entry.
     terms: Vec<Term>,
-    /// The memberships that are committed, the first that of the bootstrap.
+    /// The committed memberships, beginning with that of the bootstrap.
     memberships: Vec<Membership>,
     /// Disks that were replaced.
     lost_disks: Vec<LostDisk>,
     /// Nodes that were added, and the disks that they had lost before.
     added: Vec<Added>,
-    /// The membership of each node that was compared last, and how many its disk held.
+    /// For each node: the id of the membership that was compared last, and how many its disk held
+    /// then.
     members_seen: Vec<(EntryId, usize)>,
     commit_seen: Vec<Index>,
     applied: Vec<Index>,
-    /// The state after each entry, and the first node that had it.
+    /// The digest of the state after each entry, and the first node that had it.
     digests: Vec<Option<(u64, NodeId)>>,
     /// Proposals of a leader's own callers, by the entry they became.
     local: BTreeMap<EntryId, Ticket>,
@@ -124,7 +125,7 @@ pub(crate) struct Oracle {
     asked: BTreeMap<Ticket, ReadStart>,
     rounds: Rounds,
     now: u64,
-    /// How much was committed, by moments of the world.
+    /// The number of committed entries over time: when it grew, and to what.
     known_at: Vec<(u64, usize)>,
 }
 
@@ -133,7 +134,7 @@ fn at(index: Index) -> usize {
 }
 
 impl Oracle {
-    /// Of so many machines, and a group that begins with these members.
+    /// Creates the oracle for `nodes` machines and a group that begins with the membership `first`.
     pub(crate) fn new(nodes: usize, first: Membership) -> Self {
         Self {
             images: vec![Image::default(); nodes],
@@ -162,7 +163,7 @@ impl Oracle {
         }
     }
 
-    /// Reads rely on leases, and none lasts longer than this, in nanoseconds.
+    /// Notes that reads rely on leases, none of which lasts longer than `lease_ns`.
     pub(crate) fn has_leases(&mut self, lease_ns: u64) {
         self.rounds.lease_ns = Some(lease_ns);
     }
@@ -172,13 +173,13 @@ impl Oracle {
         self.canonical.len()
     }
 
-    /// The terms of what is committed.
+    /// The term of each committed entry.
     pub(crate) fn canonical_terms(&self) -> &[Term] {
         &self.terms
     }
 
-    /// The committed log, for the checkers of client histories. What a session repeats executes
-    /// nothing.
+    /// The committed log, for the checkers of client histories. An entry that a session recognises
+    /// as a repetition has no command.
     pub(crate) fn log(
         &self,
         limits: Option<SessionLimits>,
@@ -194,7 +195,7 @@ impl Oracle {
         commands.collect()
     }
 
-    /// A process ended: it begins anew with what its disk holds.
+    /// Notes that a process has ended, so that its commit index and applied index may begin anew.
     pub(crate) fn ended(&mut self, node: NodeId) {
         self.commit_seen[machine_of(node)] = Index::ZERO;
         self.applied[machine_of(node)] = Index::ZERO;
@@ -208,7 +209,7 @@ impl Oracle {
 
     // Entries and disks.
 
-    /// Log Matching, by induction: an id names one payload and one entry before it.
+    /// Checks Log Matching, by induction: an id names one payload and one entry before it.
     pub(crate) fn check_entry(&mut self, node: NodeId, prev: EntryId, entry: &Entry) -> Check {
         if self.is_forked {
             return Ok(());
@@ -233,7 +234,7 @@ impl Oracle {
         Err(Failure::on_node("log matching", node, text))
     }
 
-    /// Entries read back from a disk are the ones that were written.
+    /// Checks that the entries read from a disk are the ones that were written.
     pub(crate) fn check_loaded(&self, node: NodeId, entries: &[Entry]) -> Check {
         if self.is_forked {
             return Ok(());
@@ -250,7 +251,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// A write is durable: one vote a term, for ever, and terms that only grow.
+    /// Applies a durable write to the image of its disk, and checks that the term only grows and
+    /// that the vote does not change within a term.
     pub(crate) fn check_write(&mut self, node: NodeId, summary: &WriteSummary) -> Check {
         if let Some(snapshot) = summary.snapshot() {
             self.check_snapshot(node, snapshot)?;
@@ -277,7 +279,7 @@ impl Oracle {
         self.check_vote(node, hard)
     }
 
-    /// One vote a term, for ever.
+    /// Checks that a disk never holds two different votes for one term.
     fn check_vote(&mut self, node: NodeId, hard: HardState) -> Check {
         if self.is_forked {
             return Ok(());
@@ -292,8 +294,8 @@ impl Oracle {
         Err(Failure::on_node("election safety", node, text))
     }
 
-    /// A disk was read after a start. What it gives is what was acknowledged, with any number of
-    /// the writes that were under way when the process ended, each whole, in their order.
+    /// Checks what a disk returned after a start: everything that was acknowledged, followed by a
+    /// prefix of the writes that were under way when the process ended, each of them whole.
     pub(crate) fn check_recovered(
         &mut self,
         node: NodeId,
@@ -303,7 +305,8 @@ impl Oracle {
         let mut expected = self.images[machine_of(node)].clone();
         let acknowledged = expected.clone();
         let mut next = under_way.iter();
-        // What left the log is not on the disk any more, and is taken from what is expected.
+        // Compacted entries are not on the disk any more, so they are taken from the expected
+        // image.
         let found_beside = |expected: &Image| Image::restored(restored, &expected.log);
         while expected != found_beside(&expected) {
             let found = found_beside(&expected);
@@ -324,7 +327,7 @@ impl Oracle {
 
     // Nodes.
 
-    /// A node after an event.
+    /// Checks the state of a node after an event.
     pub(crate) fn check_node(&mut self, node: NodeId, state: &RaftState) -> Check {
         if self.is_forked {
             return Ok(());
@@ -356,7 +359,7 @@ impl Oracle {
             return Err(Failure::on_node("order of marks", node, text));
         }
         self.commit_seen[machine_of(node)] = commit;
-        // A snapshot represents what it covers: it is checked as a whole.
+        // The entries that a snapshot covers are gone, so the snapshot is checked in their place.
         if let Some(snapshot) = log.snapshot().filter(|_| log.base().index > seen) {
             self.check_snapshot(node, snapshot)?;
         }
@@ -372,7 +375,7 @@ impl Oracle {
         self.check_membership(node, state)
     }
 
-    /// Election Safety and Leader Completeness.
+    /// Checks Election Safety and Leader Completeness.
     fn check_leader(&mut self, node: NodeId, state: &RaftState) -> Check {
         let term = state.current_term();
         match self.leaders.get(&term) {
@@ -396,7 +399,7 @@ impl Oracle {
         }
         self.inherited[machine_of(node)] =
             state.commit_index().max(self.commit_seen[machine_of(node)]);
-        // The last is enough: by Log Matching a log that holds it holds all before it.
+        // The last such entry is enough: by Log Matching, a log that holds it holds all before it.
         let earlier = self.canonical.iter().rev().find(|entry| entry.known_in < term);
         match earlier.map(|entry| entry.id) {
             Some(id) if id.index > state.log().base().index && !state.log().holds(id) => {
@@ -407,7 +410,8 @@ impl Oracle {
         }
     }
 
-    /// Committed prefixes agree, and are durable on a quorum.
+    /// Checks that an entry that a node commits agrees with the committed log and is durable on a
+    /// quorum.
     fn check_commit(&mut self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
         if let Some(known) = self.canonical.get(at(id.index) - 1) {
             if known.id == id {
@@ -437,8 +441,8 @@ impl Oracle {
         ticket.map_or(Ok(()), |ticket| self.check_executed(node, ticket, id))
     }
 
-    /// What is committed is durable on a majority of the voters of its own membership; and, where a
-    /// leader counted, on both majorities of the one in force there.
+    /// Checks that a committed entry is durable on a majority of the voters of its own membership.
+    /// If a leader committed it, it must also be durable on a quorum of the leader's membership.
     ///
     /// The outgoing half of a joint membership that was left already is not counted: an entry above
     /// it may be committed by the incoming one alone.
@@ -458,7 +462,7 @@ impl Oracle {
         Err(Failure::on_node("durable quorum", node, text))
     }
 
-    /// A proposal takes effect: once, and only if no node reported that it never will.
+    /// Checks that a proposal takes effect only once, and that no node reported that it never will.
     fn check_executed(&mut self, node: NodeId, ticket: Ticket, id: EntryId) -> Check {
         if let Some(index) = self.executed.insert(ticket, id.index) {
             let text = format!("proposal t{ticket} takes effect at {index} and at {id}");
@@ -467,14 +471,14 @@ impl Oracle {
         self.check_not_both(ticket)
     }
 
-    /// A leader appended the proposal of one of its own callers.
+    /// Notes that a leader appended the proposal of one of its own callers.
     pub(crate) fn appended(&mut self, id: EntryId, ticket: Ticket) {
         self.local.insert(id, ticket);
         *self.histories.proposed.entry(id).or_default() += 1;
     }
 
-    /// A node reports that a proposal was not and will never be applied. That is impossible for an
-    /// entry of a log: another node may hold it.
+    /// Checks the report of a node that a proposal was not and will never be applied. The node
+    /// cannot know that of an entry that it has appended, because another node may hold it.
     pub(crate) fn check_denied(&mut self, node: NodeId, ticket: Ticket) -> Check {
         if self.is_forked {
             return Ok(());
@@ -497,7 +501,7 @@ impl Oracle {
         }
     }
 
-    /// A message leaves a node: what it promises is durable, and only leaders append.
+    /// Checks a message that a node sends: what it promises is durable, and only leaders append.
     pub(crate) fn check_sent(&mut self, message: &Message, leader: Option<&RaftState>) -> Check {
         if self.is_forked {
             return Ok(());
@@ -551,7 +555,7 @@ impl Oracle {
         }
     }
 
-    /// An acknowledgement: the disk holds the entry, and it is the leader's.
+    /// Checks that the disk holds an acknowledged entry, and that the entry is the leader's.
     fn check_acknowledgement(
         &self,
         message: &Message,
@@ -559,7 +563,8 @@ impl Oracle {
         leader: Option<&RaftState>,
     ) -> Check {
         let (node, image) = (message.from.node, &self.images[machine_of(message.from.node)]);
-        // An older promise may leave with a later write: a delayed promise is a delayed packet.
+        // A promise of an earlier term may leave with a later write. That is as harmless as a
+        // delayed packet.
         if match_index == Index::ZERO || image.hard.term > message.term {
             return Ok(());
         }
@@ -586,7 +591,8 @@ impl Oracle {
 
     // State machines.
 
-    /// State Machine Safety: committed entries, in order, and none that this disk may lose.
+    /// Checks State Machine Safety: a node applies committed entries in order, and none that its
+    /// disk may lose.
     pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry) -> Check {
         if self.is_forked {
             return Ok(());
@@ -610,13 +616,13 @@ impl Oracle {
         fault(format!("{node} applies {id}, which its disk may lose"))
     }
 
-    /// A state machine is what a snapshot up to here held.
+    /// Notes that a state machine was restored from a snapshot that ends at `covered`.
     pub(crate) fn restores(&mut self, node: NodeId, covered: Index) {
         let applied = &mut self.applied[machine_of(node)];
         *applied = covered.max(*applied);
     }
 
-    /// What was restored is what others have at this index.
+    /// Checks that a restored state equals that of the other nodes at this index.
     pub(crate) fn check_restored_state(
         &mut self,
         node: NodeId,
@@ -629,7 +635,7 @@ impl Oracle {
         })
     }
 
-    /// Equal index, equal state.
+    /// Checks that all nodes have equal states at equal indexes.
     pub(crate) fn check_digest(&mut self, node: NodeId, index: Index, digest: u64) -> Check {
         if self.is_forked {
             return Ok(());

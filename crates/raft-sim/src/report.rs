@@ -3,8 +3,6 @@
 //! * A report repeats the message of the oracle and shows the events before it, without
 //!   interpretation.
 //! * Events are printed in the notation of golden scripts, so that they can become one.
-//!
-//! Read next: `html.rs`, which draws the same report as a picture.
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,11 +28,11 @@ pub struct Report {
     pub oracle: String,
     /// One sentence: what was expected, what was seen.
     pub statement: String,
-    /// When it fired: virtual time, in nanoseconds since the world began.
+    /// When it fired: virtual time, in nanoseconds since the simulation began.
     pub at: u64,
     /// The number of the event after which it fired.
     pub step: u64,
-    /// The swarm configuration: name and value.
+    /// The parameters of the run, as names and values.
     pub world: Vec<(String, String)>,
     /// The choices left by shrinking that were not the mildest: `network.delay #12 = 4000`.
     pub choices: Vec<String>,
@@ -42,7 +40,7 @@ pub struct Report {
     pub choices_before: usize,
     /// The events of the run.
     pub trace: Trace,
-    /// The durable image of each node, for people.
+    /// The durable content of each node's disk, as text.
     pub disks: Vec<(NodeId, String)>,
     /// The operations of clients that matter here.
     pub history: Vec<String>,
@@ -50,7 +48,7 @@ pub struct Report {
     pub known_bugs: Vec<String>,
 }
 
-/// Choices printed on a terminal.
+/// Number of choices in the text of a report.
 const CHOICES_SHOWN: usize = 60;
 
 impl Report {
@@ -67,7 +65,7 @@ impl Report {
         if self.has_failed() { '✗' } else { '✓' }
     }
 
-    /// Prints the report with at most this many of the last events.
+    /// Returns the report as text, with at most `events_max` of the last events.
     ///
     /// [`Display`](fmt::Display) prints 40. Heartbeats that changed nothing are counted and left
     /// out.
@@ -75,12 +73,13 @@ impl Report {
         ReportText { report: self, application: &Application::default(), events_max }.to_string()
     }
 
-    /// The report with what state machines did.
+    /// Formats the report together with the commands and states of the state machines.
     pub(crate) fn with<'a>(&'a self, application: &'a Application) -> impl fmt::Display + 'a {
         ReportText { report: self, application, events_max: EVENTS }
     }
 
-    /// The application comes first: most readers know nothing else.
+    /// Writes the report. Commands and states come first, because most readers know only their
+    /// application.
     fn write_text(
         &self,
         out: &mut fmt::Formatter<'_>,
@@ -153,7 +152,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A report as text with so many events.
+/// Formats a report with at most `events_max` events.
 struct ReportText<'a> {
     report: &'a Report,
     application: &'a Application,
@@ -187,7 +186,7 @@ fn indented(text: &str, by: &str) -> String {
     text.trim_end().lines().collect::<Vec<_>>().join(&format!("\n{by}"))
 }
 
-/// Virtual time for people: `12.345 678 s`.
+/// Formats a virtual time: `12.345 678 s`.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock(pub(crate) u64);
 
@@ -242,7 +241,7 @@ impl NodeStates {
         self.0.get(&node).copied().unwrap_or(NodeState::NEW)
     }
 
-    /// Reads on.
+    /// Updates the states with the next event.
     pub(crate) fn update(&mut self, what: &What) {
         match *what {
             What::Role { node, term, role, leader } => {
@@ -366,5 +365,5 @@ pub(crate) const fn packet(what: &What) -> Option<u64> {
     }
 }
 
-/// The last events a terminal shows: a screen full.
+/// Default number of events in a report: about one screen.
 const EVENTS: usize = 40;

@@ -1,6 +1,4 @@
-//! Runs worlds: one seed, or many on several threads, each twice.
-//!
-//! Read next: `check.rs`, the public face.
+//! Runs simulations: one seed, or many on several threads, each twice.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +15,7 @@ use crate::report::Report;
 use crate::shrink::{lower, shrink, smaller};
 use crate::simulation::{Outcome, Setup, Simulation};
 
-/// What one run came to.
+/// The result of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) failure: Option<Failure>,
@@ -27,7 +25,7 @@ pub(crate) struct Run {
     pub(crate) is_cut_short: bool,
     /// Virtual time, in nanoseconds.
     pub(crate) simulated_ns: u64,
-    /// Two numbers that depend on everything that happened.
+    /// The hash of everything that happened, by which two runs of a seed are compared.
     pub(crate) hash: [u64; 2],
     pub(crate) coverage: Coverage,
     /// Entries committed, and operations clients began.
@@ -36,14 +34,15 @@ pub(crate) struct Run {
 }
 
 thread_local! {
-    /// The message of a panic inside a world of this thread.
+    /// The message of a panic inside a simulation of this thread.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
     static IS_SIMULATING: RefCell<bool> = const { RefCell::new(false) };
 }
 
 static HOOK: Once = Once::new();
 
-/// A panic of the code under test is a finding, printed in the report and not on the terminal.
+/// Installs a panic hook that keeps a panic of the code under test for the report instead of
+/// printing it.
 fn listen_to_panics() {
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
@@ -60,7 +59,7 @@ fn listen_to_panics() {
     });
 }
 
-/// Runs a world to its end. A panic of the guest ends it too.
+/// Runs a simulation to its end. A panic of the code under test ends it with a failure.
 pub(crate) fn run(simulation: &mut Simulation) -> Run {
     listen_to_panics();
     IS_SIMULATING.with_borrow_mut(|is| *is = true);
@@ -82,7 +81,7 @@ pub(crate) fn run(simulation: &mut Simulation) -> Run {
     Run { failure, events, is_cut_short, simulated_ns, hash, coverage, committed, operations }
 }
 
-/// Runs a world by these choices.
+/// Runs a simulation with these choices.
 pub(crate) fn play(setup: &Setup, choices: &Choices) -> Run {
     run(&mut Simulation::new(choices.clone(), setup.clone()))
 }
@@ -133,7 +132,7 @@ impl Summary {
     }
 }
 
-/// Runs seeds on several threads, each seed twice. `progress` receives the number of finished ones.
+/// Runs seeds on several threads, each seed twice. `progress` receives the summary so far.
 pub(crate) fn run_many(
     setup: &Setup,
     config: &Config,
@@ -152,7 +151,7 @@ pub(crate) fn run_many(
     )
 }
 
-/// Runs seeds once, until one fails or `goes_on` returns `false`.
+/// Runs seeds once, until one fails or `should_continue` returns `false`.
 pub(crate) fn find_failure(
     setup: &Setup,
     config: &Config,
@@ -165,8 +164,8 @@ pub(crate) fn find_failure(
     summary
 }
 
-/// Runs seeds on several threads, in order, until they are used up or `goes_on` returns `false`.
-/// Runs that began before that are finished and counted.
+/// Runs seeds on several threads, in order, until they are used up or `should_continue` returns
+/// `false`. Runs that began before that are finished and counted.
 fn each_seed(
     config: &Config,
     run: impl Fn(u64) -> (Run, Option<Run>) + Sync,
@@ -199,10 +198,10 @@ fn each_seed(
     summary
 }
 
-/// Runs of a failing world that shrinking may take.
+/// Limit of the runs that try to leave out choices.
 const SHRINK_RUNS: usize = 400;
 
-/// Runs that making values milder may take.
+/// Limit of the runs that try to lower the remaining choices.
 const LOWER_RUNS: usize = 200;
 
 /// Limit of events of all of these runs together. Without optimization an event takes a hundred
@@ -286,8 +285,8 @@ fn related_bugs(oracle: &str) -> Vec<String> {
     related_bugs.map(|mutant| format!("{}: {}", mutant.id, mutant.bug)).collect()
 }
 
-/// The first words of what a group lacked to come to rest. Shrinking keeps them, because it would
-/// otherwise drift to any world that is stuck.
+/// The first words of the reason why a group did not come to rest. Shrinking keeps them, because it
+/// would otherwise drift to any run that is stuck.
 fn unmet_condition(failure: &Failure) -> Option<Vec<&str>> {
     let (_, unmet_condition) = failure.statement.split_once("were not enough: ")?;
     Some(
@@ -299,8 +298,8 @@ fn unmet_condition(failure: &Failure) -> Option<Vec<&str>> {
     )
 }
 
-/// The smallest list of choices found that fails in the same way, and not much later than after
-/// `events`: most candidates do not fail, and to see that in whole runs takes minutes.
+/// Finds a small list of choices that fails in the same way within twice `events`. The limit is
+/// needed because most candidates do not fail, and running them to their end takes minutes.
 fn shrink_run(setup: &Setup, recorded: Vec<Choice>, failure: &Failure, events: u64) -> Vec<Choice> {
     let left = Cell::new(SHRINK_EVENTS);
     let fails = |choices: &[Choice]| {

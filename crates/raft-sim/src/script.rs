@@ -1,10 +1,8 @@
-//! Scripts: read, played, compared with what they recorded.
+//! Golden scripts: parsed, played, and compared with the events that they recorded.
 //!
 //! * Lines that begin with `> ` are commands; `#` begins a comment; every other line that is not
-//!   blank is what the command above it made happen.
+//!   blank is an event that the command above it caused.
 //! * A command that does not exist, or cannot be carried out, is an error with file and line.
-//!
-//! Read next: `script/command.rs`.
 
 mod change;
 mod command;
@@ -35,7 +33,7 @@ enum Line {
     /// A comment or a blank line.
     Prose(String),
     Command {
-        /// Number of the command, from one.
+        /// The number of the line, from one.
         number: usize,
         text: String,
         recorded: Vec<String>,
@@ -108,7 +106,7 @@ impl Script {
         Ok(Self { path: path.into(), lines })
     }
 
-    /// Plays the script on a new stage and returns it with the outcome of today.
+    /// Plays the script on a new cluster and returns it with the events that happened now.
     ///
     /// # Errors
     ///

@@ -38,7 +38,7 @@ pub fn shrink<T: Clone, G: Ord>(
 
 /// Lowers the numbers in `items` as long as `fails` still returns `true`, as it must for `items`.
 ///
-/// `lower` names the candidates for an item, the boldest first, as [`smaller`] does for a number.
+/// `lower` names the candidates for an item, the smallest first, as [`smaller`] does for a number.
 /// The first that fails replaces the item. The items take turns, so that none uses up the budget,
 /// until no item can be lowered or `fails` was called `budget` times. Every candidate must be
 /// smaller than its item in some sense, or only the budget ends this.
@@ -86,7 +86,7 @@ struct Trial<'a, T> {
 }
 
 impl<T: Clone> Trial<'_, T> {
-    /// Takes the candidate if it fails too. Says whether it did.
+    /// Takes the candidate if it fails too. Returns whether it did.
     fn attempt(&mut self, candidate: Vec<T>) -> bool {
         if self.left == 0 {
             return false;
@@ -99,8 +99,8 @@ impl<T: Clone> Trial<'_, T> {
         failed
     }
 
-    /// Leaves out each chunk that can go, from the end: what comes late depends on what comes
-    /// early, so the late go first. Says whether one went.
+    /// Leaves out each chunk that is not needed for the failure. It begins at the end, because late
+    /// items depend on early ones. Returns whether any chunk was left out.
     fn leave_out_chunks(&mut self, size: usize) -> bool {
         let mut is_shorter = false;
         let mut end = self.items.len();
@@ -185,7 +185,7 @@ mod tests {
         assert!(left.len() == 50 && left.iter().all(|item| item.0 == 'c'));
     }
 
-    /// The budget is kept to the call, and what is returned is the last that was seen to fail.
+    /// The budget is never exceeded, and the result is the last candidate that failed.
     #[test]
     fn the_budget_is_kept_and_the_result_has_failed() {
         for budget in 0..60 {

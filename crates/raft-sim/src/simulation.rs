@@ -1,13 +1,10 @@
-//! A world: machines with disks and clocks, a network, clients, and whatever goes wrong, in virtual
-//! time and from one stream of choices.
+//! A simulation: machines with disks and clocks, a network, clients and faults, in virtual time.
 //!
-//! * What runs inside is the guest of production: `RaftNode`, `FileStorage`, `Applier`, the real
-//!   codec. The world is the host: it holds no decision of the protocol.
-//! * Idle time is skipped; nothing depends on an address, a hash order or a clock of the machine.
+//! * The machines run the production code: `RaftNode`, `FileStorage`, `Applier` and the codec. The
+//!   simulation is their host and makes no decision of the protocol.
+//! * Every random choice comes from one stream, and idle time is skipped. Nothing depends on an
+//!   address, a hash order or a real clock.
 //! * After every event the oracles check the node it touched. The first failure ends the run.
-//!
-//! Read next: `world/lanes.rs`, the pump; `world/process.rs`, how processes begin and end;
-//! `world/clients.rs`; `nemesis.rs`; `world/liveness.rs`, how a run ends.
 
 mod client_checks;
 mod clients;
@@ -52,20 +49,20 @@ use self::machine::{DiskWork, Machine, Stage};
 use self::network::{Network, Packet, machine_of};
 use self::queue::Queue;
 
-/// The parts of a world, without its choices.
+/// Everything that defines a simulation, except its random choices.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) state_machines: Arc<dyn StateMachines>,
     pub(crate) workload: Arc<dyn Workload>,
     pub(crate) history_checker: Option<Arc<dyn HistoryChecker>>,
     pub(crate) fixed: Fixed,
-    /// Events of the storm, before everything is healed.
+    /// Number of events with faults (the storm), before a core of machines is healed.
     pub(crate) events: u64,
     /// The number of groups; `None`: the seed decides.
     pub(crate) groups: Option<usize>,
 }
 
-/// A run.
+/// The state of one run.
 pub(crate) struct Simulation {
     pub(crate) choices: Choices,
     pub(crate) parameters: Parameters,
@@ -76,7 +73,7 @@ pub(crate) struct Simulation {
     pub(crate) queue: Queue<(usize, Event)>,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Network,
-    /// The group in focus.
+    /// The group in focus, which most methods work on; see `group.rs`.
     pub(crate) group: Group,
     other_groups: Vec<Group>,
     pub(crate) damage_rules: DamageRules,
@@ -89,35 +86,37 @@ pub(crate) struct Simulation {
     pub(crate) crashes: u64,
     /// How often a replica was deleted.
     pub(crate) departures: u64,
-    /// The state of a script and its record; `None` if choices are random.
+    /// What a script holds back, and its transcript; `None` if choices are random.
     pub(crate) script: Option<Control>,
     hash: [u64; 2],
-    /// Whether something happened after which version 0.1 promises nothing.
+    /// Whether the run ends early, because something happened after which version 0.1 promises
+    /// nothing.
     pub(crate) is_over: bool,
     /// Maximum number of events.
     step_max: u64,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
     pub(crate) hash: [u64; 2],
 }
 
-/// More events to come than this means that something multiplies.
+/// A run fails if more events are pending, because then events multiply without bound.
 const QUEUE_MAX: usize = 200_000;
 
-/// Why a packet vanishes whose connection a leader refuses.
+/// The reason in the trace for a packet whose sender the receiver does not admit.
 const NOT_ADMITTED: &str = "not let in";
 
-/// Operations of clients in a report.
+/// Number of client operations in a report.
 const OPERATIONS_SHOWN: usize = 40;
 
-/// Also a short storm is followed by a liveness part of this size.
+/// The step limit counts a storm as at least this many events for each group, so that the liveness
+/// part has enough steps after a short storm, too.
 const LENGTH_MIN: u64 = 10_000;
 
-/// A run that is not over after so many times the events of its storm never will be.
+/// A run fails if it takes more than this multiple of the events of its storm.
 const LENGTH_MAX: u64 = 60;
 
 impl Simulation {
@@ -131,11 +130,11 @@ impl Simulation {
         let adaptive_ns = adapts.then(|| 2 * parameters.election_max_ns());
         let mut simulation = Self::powered_off(choices, setup, parameters, adaptive_ns);
         for machine in 0..nodes {
-            // Some are late, so that their first start meets faults, too.
+            // Some machines start late, so that their first start meets faults, too.
             let is_late = simulation.choices.chance(Site::Nemesis, 300_000);
             let at =
                 if is_late { simulation.random_time(simulation.parameters.fault_ns) } else { 0 };
-            // The others wait for their operator.
+            // A machine that joins later is started by the operator.
             if !simulation.machines[machine].joins {
                 simulation.push(at, Event::Start { machine, life: 0 });
             }
@@ -152,7 +151,7 @@ impl Simulation {
         simulation
     }
 
-    /// Machines that are switched off, in a world without automatic events.
+    /// Creates a simulation whose machines are switched off, and in which no event is scheduled.
     pub(crate) fn powered_off(
         choices: Choices,
         setup: Setup,
@@ -208,7 +207,7 @@ impl Simulation {
         }
     }
 
-    /// Keeps everything that happens.
+    /// Keeps a trace and a journal of each group, for a report.
     pub(crate) fn traced(mut self) -> Self {
         self.each_group(|simulation| {
             let nodes = simulation.machines.iter().map(|machine| machine.id).collect();
@@ -218,7 +217,7 @@ impl Simulation {
         self
     }
 
-    /// Ends after so many events, as if everything were well.
+    /// Ends the run after `step_max` events. Reaching this limit is not a failure.
     pub(crate) fn up_to(mut self, step_max: u64) -> Self {
         self.step_max = step_max;
         self
@@ -247,12 +246,13 @@ impl Simulation {
         self.is_over || self.groups().all(|group| group.is_finished)
     }
 
-    /// The events of the storm. Many groups get more, but not in proportion: a run stays short.
+    /// The number of events of the storm. Each further group adds only half of them, to keep runs
+    /// short.
     fn storm_events(&self) -> u64 {
         self.setup.events.saturating_mul(self.group_count() as u64 + 1) / 2
     }
 
-    /// The next event.
+    /// Handles the next event, and ends the storm when its events are used up.
     fn next(&mut self) -> Check {
         let Some((at, (group, event))) = self.queue.pop() else {
             return Err(Failure::new("progress", "no event is left"));
@@ -351,14 +351,14 @@ impl Simulation {
         self.queue.push(at, tie, (self.group.position, event));
     }
 
-    /// A moment about so far away: at least a quarter of that, and less than twice.
+    /// Draws a time between a quarter of `mean` and twice `mean` from now.
     pub(crate) fn random_time(&self, mean: u64) -> u64 {
         self.now + self.choices.between(Site::Nemesis, mean / 4, 2 * mean)
     }
 
-    // Telling.
+    // Hash and trace.
 
-    /// Two numbers that depend on everything that happened, in order.
+    /// Mixes a word into the hash of the run, by which two runs of a seed are compared.
     pub(crate) const fn add_to_hash(&mut self, word: u64) {
         self.hash[0] = mix(self.hash[0] ^ word);
         self.hash[1] = self.hash[1].rotate_left(23).wrapping_mul(0x9fb2_1c65_1e98_df25) ^ word;
@@ -383,8 +383,8 @@ impl Simulation {
 
     // Messages.
 
-    /// Sends the messages of a node, after the oracle checked them. `false` if its power failed in
-    /// the meantime.
+    /// Sends the messages of a node, after the oracles have checked them. Returns `false` if the
+    /// node crashed between two messages.
     pub(crate) fn send(&mut self, machine: usize, messages: Vec<Message>) -> Result<bool, Failure> {
         for message in messages {
             if matches!(message.body, Body::TimeoutNow) {
@@ -404,8 +404,8 @@ impl Simulation {
         Ok(true)
     }
 
-    /// A node sends `TimeoutNow` to another one: on request, or in haste because its disk is
-    /// stalled or its process stops.
+    /// Checks the successor to which a leader sends `TimeoutNow`, and notes that a transfer has
+    /// begun.
     fn check_timeout_now(&mut self, machine: usize, message: &Message) -> Check {
         let target = &mut self.machines[machine];
         let leader = target.process().map(|process| process.raft.state());
@@ -460,7 +460,7 @@ impl Simulation {
         }
     }
 
-    /// A message of long ago is sent again.
+    /// Counts and traces an old message that the network sends again.
     fn record_resent(&mut self, packet: &Packet) {
         let phases =
             self.phases(machine_of(packet.to)).and(self.phases(machine_of(packet.from.node)));
@@ -525,7 +525,7 @@ impl Simulation {
         let is_other = recorded.is_some_and(|recorded| recorded != message.from.incarnation);
         let is_from_leader =
             matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
-        // A request of another disk may be refused, and needs no answer.
+        // The receiver may ignore a request from a disk other than the recorded one.
         if is_heard && (!is_other || is_from_leader) {
             self.group.election_rules.check_received(
                 message,
@@ -552,7 +552,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The disks of all machines, for the atlas.
+    /// The disks of all machines as the oracle of `group` knows them, for the damage rules.
     pub(crate) fn disks_of<'a>(&self, group: &'a Group) -> Vec<Disk<'a>> {
         let disk = |machine: &Machine| {
             let image = &group.oracle.images[machine_of(machine.id)];
@@ -561,7 +561,7 @@ impl Simulation {
         self.machines.iter().map(disk).collect()
     }
 
-    // For people.
+    // Reports.
 
     /// What each disk certainly holds, and why its node halted, if it did.
     pub(crate) fn disks(&self) -> Vec<(NodeId, String)> {
@@ -585,7 +585,7 @@ impl Simulation {
 
     // Phases.
 
-    /// What a machine is doing.
+    /// The phases that the node of a machine is in, for aiming faults and for coverage.
     pub(crate) fn phases(&self, machine: usize) -> Phases {
         let target = &self.machines[machine];
         let none = Phases::default();

@@ -1,6 +1,4 @@
 //! How the bytes of a state machine appear in reports: as text, or as the types they encode.
-//!
-//! Read next: `typed.rs`, which knows the types.
 
 use std::fmt::Debug;
 

@@ -1,7 +1,6 @@
-//! The events of a world, from which reports and pictures are made.
+//! The events of a simulation, from which reports and pictures are made.
 //!
-//! A trace is only kept if it will be shown; the hash of a run does not need it. Read next:
-//! `report.rs`, which prints it, and `html.rs`, which draws it.
+//! A trace is only kept if it will be shown; the hash of a run does not need it.
 
 use raft_core::{EntryId, Index, NodeId, RoleName, Term};
 
@@ -17,9 +16,9 @@ pub struct Trace {
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
-    /// The number of the event of the world that made it happen; several may share one.
+    /// The number of the event of the simulation that made it happen; several may share one.
     pub step: u64,
-    /// Virtual time, in nanoseconds since the world began.
+    /// Virtual time, in nanoseconds since the simulation began.
     pub at: u64,
     /// The event.
     pub what: What,
@@ -30,7 +29,7 @@ pub struct TraceEvent {
 pub enum What {
     /// A message left.
     Sent {
-        /// Names the message until it arrives; a doubled one has a number of its own.
+        /// Identifies the message until it arrives; a duplicate has a number of its own.
         packet: u64,
         /// The sender.
         from: NodeId,
@@ -84,14 +83,14 @@ pub enum What {
     Wrote {
         /// The node whose disk it is.
         node: NodeId,
-        /// What, in the notation of scripts.
+        /// The write, in the notation of scripts.
         text: String,
     },
-    /// A process began, ended, was stopped or went on.
+    /// A process began, ended, paused or resumed.
     Process {
         /// The node of the process.
         node: NodeId,
-        /// What it is now.
+        /// The new state of the process.
         state: ProcessState,
         /// The reason, as text.
         text: String,
@@ -115,11 +114,11 @@ pub enum What {
         /// Name of the part.
         text: String,
     },
-    /// What must not happen: the last event of a failing run.
+    /// A check failed: the last event of a failing run.
     Failure {
         /// The node that did it, if there is one.
         node: Option<NodeId>,
-        /// The oracle and its sentence.
+        /// The oracle and its message.
         text: String,
     },
 }
@@ -127,12 +126,12 @@ pub enum What {
 /// What a process is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessState {
-    /// Reads its disk.
+    /// The process reads its disk.
     Recovering,
-    /// A process runs.
+    /// The process runs.
     Up,
-    /// Its machine does nothing and does not notice.
+    /// The machine is suspended.
     Paused,
-    /// Is not there.
+    /// No process runs.
     Down,
 }

@@ -108,7 +108,7 @@ where
     }
 }
 
-/// A typed workload as one of bytes.
+/// Adapts a typed workload to one of bytes.
 struct Encoded<W, M> {
     workload: W,
     state_machine: PhantomData<fn() -> M>,
@@ -138,7 +138,7 @@ impl<W: TypedWorkload<M>, M: StateMachineCodec> Workload for Encoded<W, M> {
     }
 }
 
-/// A model that follows the log of one world.
+/// A typed model that follows the log of one group.
 struct TypedModelRunner<T, S> {
     model: Arc<T>,
     state: S,

@@ -1,6 +1,4 @@
 //! What clients ask. A workload draws every operation from the stream of choices.
-//!
-//! Read next: `clients.rs`, which sends them to nodes and receives the answers.
 
 use bytes::Bytes;
 
@@ -83,7 +81,7 @@ pub trait Workload: Send + Sync {
     }
 }
 
-/// Draws after which a workload has shown whether it writes and reads: one that does so once in a
+/// Limit of the draws to find a command and a query. A workload that writes or reads once in a
 /// hundred times is missed once in twenty thousand.
 const PROBE_DRAWS_MAX: u32 = 1_000;
 
@@ -93,7 +91,7 @@ const PROBE_DRAWS_MAX: u32 = 1_000;
 /// An answer names the write before it, so a lost, doubled or reordered write shows at once.
 #[derive(Clone, Copy, Debug)]
 pub struct Registers {
-    /// How many there are.
+    /// Number of registers.
     pub keys: u64,
     /// Bytes of the longest values; most are short.
     pub bytes_max: u64,

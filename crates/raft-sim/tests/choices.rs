@@ -1,5 +1,4 @@
-//! One stream of choices: seeds, recordings and bytes drive the same worlds, and the same choices
-//! give the same run.
+//! Seeds, recordings and bytes all drive simulations, and the same choices give the same run.
 
 use raft_core::InMemoryStateMachine;
 use raft_sim::choice::Choices;
@@ -10,8 +9,8 @@ fn plan(events: u64) -> Plan<InMemoryStateMachine> {
     Plan::new(InMemoryStateMachine::new, Registers::default()).model(MapModel).events(events)
 }
 
-/// Seeds pass, each twice, and both times alike: whatever members, disks, links and clocks do,
-/// every oracle is content, and the cluster recovers.
+/// Seeds pass, and both runs of each are alike: whatever members, disks, links and clocks do, all
+/// checks hold and the cluster recovers.
 #[test]
 fn seeds_pass_and_each_runs_twice_alike() {
     let config = Config { seeds: 100, ..Config::default() };
@@ -34,7 +33,7 @@ fn a_recording_is_the_same_run() {
     }
 }
 
-/// Whatever bytes a fuzzer draws, the worlds they make keep every property.
+/// Whatever bytes a fuzzer draws, their runs keep every property.
 #[test]
 fn bytes_of_a_fuzzer_make_runs() {
     let mut state = 7_u64;
@@ -51,7 +50,7 @@ fn bytes_of_a_fuzzer_make_runs() {
     }
 }
 
-/// A hunt ends at the first failure or when it is told to.
+/// The search for a failing seed ends when its callback returns `false`.
 #[test]
 fn the_search_for_a_failure_stops_on_request() {
     let config = Config { seeds: u64::MAX, threads: 1, ..Config::default() };

@@ -5,8 +5,6 @@
 //!   few enough, and a sample where it is not.
 //! * Then the storage is opened, the workload continues to its end, and the storage is opened
 //!   again.
-//!
-//! Read next: `crash_points/workload.rs`, what is done; `crash_points/judge.rs`, what must hold.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 #![expect(clippy::print_stdout, reason = "the figures are for people")]

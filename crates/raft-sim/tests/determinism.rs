@@ -1,7 +1,6 @@
-//! What a user is told about a state machine that is not one: each breaks the contract of
-//! [`StateMachine`] in its own way, and is found within twenty seeds.
+//! The reports on state machines that break the contract of [`StateMachine`], each in its own way.
 //!
-//! All are a list of the bytes they were given. What is wrong with each is in its [`Flaw`].
+//! Each is a list of the bytes it was given, with one [`Flaw`], and is found within twenty seeds.
 
 use std::panic;
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use raft_sim::{Bytes, Choices, Config, LastCommand, Plan, Request, Site, Workloa
 /// How a state machine breaks its contract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
-    /// It does not.
+    /// It keeps the contract.
     None,
     /// It keeps a number from outside: how many commands this process has applied so far.
     KeepsOutsideState,
@@ -22,7 +21,7 @@ enum Flaw {
     AnswersOutsideState,
     /// Its snapshot forgets how many commands there were.
     SnapshotForgets,
-    /// The same, and it has no digest that would show it.
+    /// Its snapshot forgets the count, and it has no digest that would show it.
     SnapshotForgetsUnseen,
     /// Its snapshot does not restore.
     SnapshotIsMalformed,
@@ -49,10 +48,10 @@ struct List {
     calls: AtomicU64,
 }
 
-/// Commands applied in this process: the world outside.
+/// The number of commands applied in this process, which is state outside any state machine.
 static APPLIED: AtomicU64 = AtomicU64::new(0);
 
-/// The list is kept this short.
+/// Limit of the length of the list.
 const BYTES_MAX: usize = 8;
 
 impl List {
@@ -163,13 +162,13 @@ fn plan(flaw: Flaw) -> Plan<List> {
     Plan::new(move || List::new(flaw), Appends).events(2_000)
 }
 
-/// The same with a model, where nothing goes wrong: a write with an unknown outcome makes the
-/// search try every place for it.
+/// A plan with a model and without faults, because a write with an unknown outcome makes the search
+/// try every place for it.
 fn plan_with_model(flaw: Flaw) -> Plan<List> {
     plan(flaw).model(Specification).faults(&[]).clients(2)
 }
 
-/// What a user is told of a list with this flaw.
+/// The report on a list with this flaw.
 fn report(flaw: Flaw) -> String {
     report_of(&plan(flaw))
 }
@@ -181,7 +180,7 @@ fn report_of(plan: &Plan<List>) -> String {
     *text.downcast::<String>().expect("a report is a text")
 }
 
-/// The text says all of these.
+/// Asserts that the text contains all these parts.
 #[track_caller]
 fn assert_contains(text: &str, words: &[&str]) {
     for words in words {
@@ -189,7 +188,7 @@ fn assert_contains(text: &str, words: &[&str]) {
     }
 }
 
-/// Without a flaw all seeds pass, so what is told below is told of the flaw.
+/// Without a flaw all seeds pass, so the reports below come from the flaws.
 #[test]
 fn a_sound_machine_passes() {
     let config = Config { seeds: 20, ..Config::default() };
@@ -198,7 +197,8 @@ fn a_sound_machine_passes() {
     check(&config, &plan_with_model(Flaw::None));
 }
 
-/// A state that depends on the world differs from run to run: the story ends where two runs part.
+/// A state that depends on the outside differs from run to run, and the report ends where two runs
+/// diverge.
 #[test]
 fn a_state_that_depends_on_the_world_outside_goes_two_ways() {
     assert_contains(
@@ -215,8 +215,8 @@ fn a_state_that_depends_on_the_world_outside_goes_two_ways() {
     );
 }
 
-/// The same where only answers depend on the world. Sessions keep answers, so that states differ
-/// then, too.
+/// An answer that depends on the outside is found, too. Sessions keep answers, so with sessions the
+/// states differ as well.
 #[test]
 fn an_answer_that_depends_on_the_world_outside_is_reported() {
     let text = report_of(&plan(Flaw::AnswersOutsideState).without_sessions());
@@ -249,7 +249,7 @@ fn a_snapshot_that_forgets_a_field_is_reported_without_a_digest_too() {
     assert_contains(&text, &["✗ linearizability · seed ", "is answered \"", " by the replay."]);
 }
 
-/// A snapshot that its own machine cannot read.
+/// A snapshot that its own state machine cannot read is reported with the error.
 #[test]
 fn a_snapshot_that_does_not_restore_is_reported_with_the_error() {
     let cause = "a snapshot was taken that cannot be restored: malformed snapshot: a count of";
@@ -287,21 +287,21 @@ fn an_answer_that_is_wrong_everywhere_is_reported_by_a_model() {
     assert_contains(&text, &["✗ linearizability (search) · seed ", "no order explains "]);
 }
 
-/// A panic is told with its words and its place.
+/// A panic is reported with its message and its location.
 #[test]
 fn a_panic_in_apply_is_told_with_its_place() {
     let place = "thirty commands are too many (crates/raft-sim/tests/determinism.rs:";
     assert_contains(&report(Flaw::Panics), &["✗ panic · seed ", place]);
 }
 
-/// So is a halt, with its reason.
+/// A halt is reported with its reason.
 #[test]
 fn a_halt_is_reported_with_its_reason() {
     let reason = "state machine halted: thirty are too many";
     assert_contains(&report(Flaw::Halts), &["✗ state machine · seed ", reason]);
 }
 
-/// Clients that count the answers they heard.
+/// Clients that count the answers they received.
 #[derive(Default)]
 struct Listens {
     answers: Arc<AtomicU64>,

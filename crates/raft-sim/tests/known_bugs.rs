@@ -1,5 +1,4 @@
-//! The ledger of known bugs, the registry of mutants and their patches tell the same: what the
-//! ledger names exists, and what exists is in the ledger.
+//! The ledger of known bugs, the registry of mutants and their patches agree with each other.
 
 #[path = "../../raft-core/tests/support/sources.rs"]
 mod sources;

@@ -9,14 +9,15 @@ fn plan() -> Plan<InMemoryStateMachine> {
     Plan::new(InMemoryStateMachine::new, Registers::default()).model(MapModel).regions()
 }
 
-/// Ways that are longer in one direction, and two regions that reach only the third, cost no leader
-/// its office (thesis §4.2.3 and §9.6). CI also runs 100 of these seeds as an optimized program.
+/// Links that are slower in one direction, and two regions that reach only the third, make no
+/// leader step down (thesis §4.2.3 and §9.6). CI also runs 100 of these seeds as an optimized
+/// program.
 #[test]
 fn one_leader_stays_over_three_regions() {
     check(&Config { seeds: 10, ..Config::default() }, &plan());
 }
 
-/// The same worlds with isolated nodes: their oracle notices the next leader.
+/// With isolated nodes the leader does change, and the oracle notices it.
 #[test]
 fn an_isolated_leader_is_missed() {
     let config = Config { seeds: 40, ..Config::default() };

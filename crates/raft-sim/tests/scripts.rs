@@ -83,8 +83,8 @@ fn a_recorded_script_passes_and_keeps_its_prose() {
     assert!(played.to_string().ends_with("applied=1\n# An end.\n"), "{played}");
 }
 
-/// The judge is awake: an acknowledgement that no disk stands behind commits an entry without a
-/// quorum, and the script fails whatever it recorded.
+/// The oracles run in scripts: a forged acknowledgement commits an entry without a quorum, and the
+/// script fails whatever it recorded.
 #[test]
 fn a_forged_acknowledgement_breaks_the_durable_quorum() {
     let script = parse(
@@ -96,7 +96,7 @@ fn a_forged_acknowledgement_breaks_the_durable_quorum() {
     assert!(text.contains("durable quorum: n1 commits 2@1"), "{text}");
 }
 
-/// The judge is awake: forged votes make a leader that no quorum voted for.
+/// The oracles run in scripts: forged votes make a leader that no quorum voted for.
 #[test]
 fn forged_votes_break_election_safety() {
     let script = parse(

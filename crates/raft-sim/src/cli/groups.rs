@@ -1,4 +1,4 @@
-//! `raft-sim groups`: worlds with many groups.
+//! `raft-sim groups`: runs with many groups.
 
 use std::process::ExitCode;
 use std::sync::Mutex;

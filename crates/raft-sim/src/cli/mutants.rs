@@ -1,5 +1,4 @@
-//! `raft-sim mutants`: known bugs, put back one at a time. A suite that does not find them covers
-//! nothing.
+//! `raft-sim mutants`: puts known bugs back, one at a time, to show that the simulator finds them.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -39,7 +38,7 @@ pub(crate) struct Mutants {
     control: u64,
 }
 
-/// The result of a hunt.
+/// The result of the search for one known bug.
 struct MutantSearch {
     mutant: Mutant,
     summary: Summary,
@@ -54,8 +53,8 @@ fn is_known(id: &str) -> bool {
     REGISTRY.iter().any(|mutant| mutant.id == id)
 }
 
-/// Puts a known bug into the code, if one is wanted. `Some` when that was done by another build, or
-/// cannot be done.
+/// Switches on a known bug, if one is given. Returns an exit code if the id is unknown, or if the
+/// build with the known bugs has run the command instead.
 pub(crate) fn prepare(id: Option<&str>) -> Option<ExitCode> {
     let id = id?;
     if !is_known(id) {
@@ -117,7 +116,7 @@ impl Mutants {
         MutantSearch { mutant, summary, core_seconds }
     }
 
-    /// The same seeds without a bug.
+    /// Runs the seeds without a bug, to show that the failures come from the bugs.
     fn control(&self, seeds: u64) -> Summary {
         select(None);
         let config = Config { start: self.start, seeds, ..Config::default() };

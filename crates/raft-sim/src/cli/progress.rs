@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raft_sim::Summary;
 
-/// The one clock of this program: it times the runs and decides nothing in them.
+/// Reads the wall clock, which times the runs and decides nothing in them.
 #[expect(clippy::disallowed_methods, reason = "it shows how long a run took")]
 pub(crate) fn now() -> Instant {
     Instant::now()

@@ -79,7 +79,7 @@ pub(crate) fn command(seed: u64, plan_args: &PlanArgs, mutant: Option<&str>) -> 
     format!("cargo run --release -p raft-sim -- replay {seed}{}{mutant}", plan_args.to_flags())
 }
 
-/// Virtual time that was executed (each seed twice) by the time of the cores that did it.
+/// The executed virtual time (each seed twice), divided by the wall time of all threads.
 fn speedup(summary: &Summary, wall: f64, threads: usize) -> f64 {
     let threads = f64::from(u32::try_from(threads).unwrap_or(u32::MAX));
     2.0 * seconds(summary.simulated_ns) / (wall * threads).max(1e-9)

@@ -1,7 +1,7 @@
-//! The build that contains the known bugs: `cargo xtask mutants` makes it from a copy of the
-//! sources when needed, and this program continues there.
+//! Restarts this program in the build that contains the known bugs.
 //!
-//! An ordinary build has nothing of them in it.
+//! `cargo xtask mutants` makes that build from a copy of the sources. An ordinary build has none of
+//! the bugs.
 
 use std::env;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! Damage to durable data: bit rot, unreadable sectors, lost or misdirected writes.
 //!
-//! Damage hits only blocks that a later sync of the same file covers, so that the loss can be
-//! proven from the disk; and in segments what a process found when it last took part, which it
-//! records before other nodes depend on it. The last write of a file has no witness yet: a disk
-//! that loses it cannot be distinguished from one that never had it (class X, see `atlas.rs`).
+//! Damage hits only blocks whose loss can be proven from the disk: those that a later sync of the
+//! same file covers, and those of segments that a process found when it last took part, which it
+//! records before other nodes depend on them. The last write of a file is spared, because a disk
+//! that loses it looks like one that never had it (see `faults/damage_rules.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -51,13 +51,13 @@ impl fmt::Display for Damage {
 /// A file and the number of a block in it.
 type Block = (usize, usize);
 
-/// Blocks that hold something and have a witness: another block that holds something and was
-/// written by a later sync, one that has returned by now.
+/// The blocks that may be damaged: they hold data and have a *witness*, which is another block with
+/// data that a later, completed sync has written.
 ///
-/// In a segment the witness must hold the header of a batch, and one is not enough: the last may be
-/// of a write that was cut short, made durable by the start after it.
+/// In a segment a witness must hold the header of a batch, and two are needed, because the last one
+/// may belong to an interrupted write that the next start made durable.
 ///
-/// Beside them the last one of the log, if there is one.
+/// The second result is the last such block of the log, if there is one.
 fn targets(image: &Image, now: u64) -> (Vec<Block>, Option<Block>) {
     let block = image.block();
     let (mut targets, mut last) = (Vec::new(), None);
@@ -88,10 +88,10 @@ fn targets(image: &Image, now: u64) -> (Vec<Block>, Option<Block>) {
     (targets, last)
 }
 
-/// How a batch begins.
+/// The magic bytes at the start of a batch.
 const BATCH: &[u8] = b"RWB1";
 
-/// Damages one of the blocks.
+/// Damages a random block among the `targets`.
 pub(super) fn strike(
     image: &mut Image,
     now: u64,
@@ -111,8 +111,9 @@ pub(super) fn strike(
     match kind {
         DamageKind::BitRot => {
             let range = range_of(number, block, image.file(file).durable.len());
-            // Somewhere in what is used: most blocks end with zeros. As often near its end, where
-            // small batches have their payloads, which others can give back.
+            // The bit is in the used part, because most blocks end with zeros. Half of the time it
+            // is near the end of that part, where small batches have their payloads, which other
+            // members can give back.
             let bytes = &image.file(file).durable[range];
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + 1;
             let from =
@@ -142,7 +143,8 @@ pub(super) fn strike(
     Some(Damage { kind, path, offset })
 }
 
-/// Damages the block at this place: its first byte is flipped, or all of it is lost.
+/// Damages the block at this offset: one bit of the byte there is flipped, or the whole block is
+/// lost.
 pub(super) fn strike_at(image: &mut Image, kind: DamageKind, path: &Path, offset: usize) -> bool {
     let block = image.block();
     let is_inside = |file: &usize| {
@@ -168,7 +170,7 @@ pub(super) fn strike_at(image: &mut Image, kind: DamageKind, path: &Path, offset
     true
 }
 
-/// The block holds what it held before its last write: an older version, or nothing.
+/// Gives a block the content that it had before its last write: an older version, or zeros.
 fn go_back(image: &mut Image, (file, number): Block) {
     let nothing = vec![0; image.block()];
     let before = image.file(file).previous.get(&number).cloned().unwrap_or(nothing);

@@ -1,7 +1,7 @@
 //! Files as written and as they survive a crash, and a history of changes that can be undone.
 //!
-//! Every change of a job is noted with its moment and what it replaced. A crash takes back what
-//! came after it. Read next: `port.rs`.
+//! Every change of a job is noted with its time and what it replaced, so that a crash can undo the
+//! changes after it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,13 +25,13 @@ pub(super) struct File {
     pub(super) previous: BTreeMap<usize, Vec<u8>>,
     /// Blocks that cannot be read.
     pub(super) unreadable: Vec<usize>,
-    /// In which sync of this file a block became durable; zero: in none.
+    /// For each block, the number of the sync that made it durable; zero if none did.
     pub(super) generation: Vec<u32>,
-    /// Syncs of this file that had something to do.
+    /// Number of syncs of this file that had pending blocks.
     pub(super) generations: u32,
-    /// The syncs up to this one were there when a process last took part.
+    /// The last sync that had completed when a process last began to take part.
     pub(super) believed: u32,
-    /// It has no bytes; what is below its name goes with it.
+    /// A directory has no bytes. If its name is lost, so is everything below it.
     is_directory: bool,
 }
 
@@ -68,7 +68,7 @@ struct Change {
     what: Undo,
 }
 
-/// What takes a change back.
+/// What is needed to undo a change.
 #[derive(Clone, Debug)]
 enum Undo {
     Write { file: usize, at: usize, old: Vec<u8>, len: usize, pending: usize },
@@ -137,7 +137,7 @@ impl Image {
         self.files[file].generations - u32::try_from(open).expect("a job has few syncs")
     }
 
-    /// A process takes part, with what it found on this disk.
+    /// Notes what is durable when a process begins to take part.
     pub(super) fn believe(&mut self, at: u64) {
         for file in 0..self.files.len() {
             self.files[file].believed = self.settled(file, at);
@@ -150,7 +150,7 @@ impl Image {
         blocks.sum::<usize>() + self.pending_names.len()
     }
 
-    /// The same for some files.
+    /// Pending blocks and names of the files whose paths `is_meant` selects.
     pub(super) fn pending_where(&self, is_meant: impl Fn(&Path) -> bool) -> usize {
         let files = self.names.iter().filter(|(path, _)| is_meant(path));
         let blocks: usize = files.map(|(_, file)| self.files[*file].pending.len()).sum();
@@ -205,7 +205,7 @@ impl Image {
         }
     }
 
-    /// A file without data, such as a lock: it exists at once.
+    /// Finds or creates a file whose name is durable at once, such as a lock.
     pub(super) fn place(&mut self, path: &Path) -> usize {
         if let Some(file) = self.find(path) {
             return file;
@@ -296,7 +296,7 @@ impl Image {
         self.history.push(Change { at: self.now, what: Undo::Sync { file, blocks, old, len } });
     }
 
-    /// A sync failed: the pages are called clean, and what became of them is chosen.
+    /// Fails a sync: the pending pages are marked clean, and each is written or not at random.
     pub(super) fn fail_sync(&mut self, file: usize, shows_old: bool, choices: &Choices) {
         let block = self.block;
         let target = &mut self.files[file];
@@ -317,7 +317,7 @@ impl Image {
         self.history.clear();
     }
 
-    /// What memory shows of clean blocks is read from the medium again.
+    /// Reads the clean blocks of a file from the medium again.
     pub(super) fn drop_cache(&mut self, file: usize) {
         let block = self.block;
         let target = &mut self.files[file];
@@ -332,8 +332,8 @@ impl Image {
 
     // Crashes.
 
-    /// Takes back what happened after this moment. The first change after it may have been under
-    /// way: a write may have reached memory.
+    /// Undoes what happened after the time `at`. The first change after it may have been under way,
+    /// so a write is kept if `keeps_one_more` is set.
     pub(super) fn rewind(&mut self, at: u64, keeps_one_more: bool) {
         while let Some(change) = self.history.pop_if(|change| change.at > at) {
             let is_first = self.history.last().is_none_or(|before| before.at <= at);
@@ -380,7 +380,7 @@ impl Image {
         }
     }
 
-    /// The power fails. Returns how many blocks were lost and torn.
+    /// Simulates a power loss. Returns how many blocks were lost and how many were torn.
     pub(super) fn lose_power(&mut self, choices: &Choices, tears: (usize, bool)) -> (u64, u64) {
         // All changes survive, none, or each independently.
         let mood = choices.choose(Site::PowerLoss, 4);
@@ -406,7 +406,7 @@ impl Image {
         (lost, torn)
     }
 
-    /// What is below the name of a directory that did not survive cannot be reached.
+    /// Removes the names below each directory whose own name did not survive.
     fn lose_what_is_below(&mut self) {
         let files = &self.files;
         let gone = |path: &Path, file: usize| {
@@ -441,7 +441,7 @@ impl File {
         choices: &Choices,
     ) -> (u64, u64) {
         let (mut lost, mut torn) = (0, 0);
-        // The length is a fact of its own: it may survive where the content does not.
+        // The length is written separately, so it may survive where the content does not.
         let grew = self.view.len() > self.durable.len();
         if grew && (mood == 0 || (mood > 1 && !choices.chance(Site::PowerLoss, 500_000))) {
             set_len(&mut self.durable, self.view.len());
@@ -472,7 +472,8 @@ impl File {
         (lost, torn)
     }
 
-    /// A block was being written when the power failed: a part of it is new, or some of it garbage.
+    /// Tears a block that was being written when the power failed: a part of it is new, and some of
+    /// it may be garbage.
     fn tear(&mut self, range: Range<usize>, tears: (usize, bool), choices: &Choices) {
         let (multiple, to_garbage) = tears;
         let cut = choices.choose(Site::PowerLoss, range.len().div_ceil(multiple) as u64);
@@ -519,7 +520,7 @@ impl NameChange {
     }
 }
 
-/// Adds bytes to a digest, quickly where they are zeros: most of a disk is.
+/// Adds bytes to a digest. Zeros are skipped, because most of a disk consists of them.
 fn add_to(digest: &mut u64, bytes: &[u8]) {
     const ZEROS: [u8; 4096] = [0; 4096];
     *digest = mix(*digest ^ bytes.len() as u64);
@@ -546,7 +547,7 @@ pub(super) fn range_of(number: usize, block: usize, len: usize) -> Range<usize> 
     let start = (number * block).min(len);
     start..(start + block).min(len)
 }
-/// As `resize` with zeros, which without optimization writes them one by one.
+/// Resizes with zeros. `Vec::resize` would write them one by one in a build without optimization.
 fn set_len(bytes: &mut Vec<u8>, len: usize) {
     if len > bytes.len() {
         bytes.extend_from_slice(&vec![0; len - bytes.len()]);

@@ -21,7 +21,7 @@ impl DiskHandle {
         Self { disk, life }
     }
 
-    /// Carries a call out, if the process lives.
+    /// Carries out a call, unless the process was killed.
     fn call<T>(&self, act: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.state();
         let nanos = state.profile.call_ns;
@@ -197,7 +197,7 @@ impl DiskFile for SimFile {
     }
 }
 
-/// The text inside a lock is for operators: it is there at once and stays.
+/// A lock file. Its text is only for operators, so it is durable at once.
 struct SimLock {
     handle: DiskHandle,
     path: PathBuf,

@@ -1,4 +1,4 @@
-//! The fault atlas: which damage to disks is allowed, and what must hold after it.
+//! The damage rules: which damage to disks is allowed, and what must hold after it.
 //!
 //! An item (an entry of the log) counts from its first acknowledged sync anywhere until it is
 //! overwritten, because it may yet be counted into a quorum. The class of a run limits when damage
@@ -10,20 +10,22 @@
 //! * **C**: freely.
 //!
 //! A disk on which only payloads of commands are damaged opens, and gets them back from other
-//! members; one with other damage refuses to open, as a whole and with a typed error that names the
-//! place. So every copy on a damaged disk counts as lost. In every class: all safety oracles hold,
-//! there is no panic, no acknowledged write is silently absent or changed, and a damaged disk that
-//! is opened again either refuses or returns everything it had acknowledged. Progress is demanded
-//! from every core of undamaged nodes that is a quorum: always in A, and in B and C where enough
-//! nodes are left. Where too few are left, nothing may be committed any more, and every halted node
-//! reports what it is missing.
+//! members. A disk with other damage refuses to open, with a typed error that names the place. So
+//! every copy on a damaged disk counts as lost.
+//!
+//! In every class all safety oracles hold, there is no panic, and no acknowledged write is silently
+//! absent or changed. A damaged disk either refuses to open or returns everything it had
+//! acknowledged.
+//!
+//! Progress is demanded if the undamaged nodes are a quorum, which they always are in class A.
+//! Otherwise nothing may be committed any more, and every halted node reports what it is missing.
 //!
 //! An empty disk in place of another (*wiped*) holds nothing and counts in no quorum until the
 //! membership records it: its node may return automatically under its old id without harm.
 //!
-//! The last write of a file has no witness: a disk that loses it silently cannot be distinguished
-//! from one that never had it. It is no part of A to C: damage does not hit the last write. Disks
-//! that are wiped without regard to quorums, or return to an older state, are in `world/habits.rs`.
+//! No later write proves that the last write of a file happened, so a disk that loses it silently
+//! looks like one that never had it. Damage therefore never hits the last write. Disks that are
+//! wiped without regard to quorums, or return to an older state, are in `simulation/habits.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -81,7 +83,7 @@ impl DamageRules {
         self.damaged.contains(&node)
     }
 
-    /// Whether a disk counts for a membership: it is whole, and the recorded one.
+    /// Whether a disk counts in a quorum of a membership: it is undamaged, and is the recorded one.
     pub(crate) fn counts(&self, membership: &Membership, disk: &Disk<'_>) -> bool {
         let recorded = recorded(membership, disk.node);
         !self.is_damaged(disk.node)
@@ -125,7 +127,7 @@ impl DamageRules {
         })
     }
 
-    /// Whether these are enough to hold an item intact.
+    /// Whether the class is satisfied if only `holders` have an item intact.
     fn is_enough(&self, membership: &Membership, holders: &BTreeSet<NodeId>) -> bool {
         match self.class {
             Class::A => is_quorum(membership, |node| holders.contains(&node)),
@@ -134,18 +136,17 @@ impl DamageRules {
         }
     }
 
-    /// The disk of this node is damaged from now on.
+    /// Notes that the disk of this node is damaged.
     pub(crate) fn mark_damaged(&mut self, node: NodeId) {
         self.damaged.insert(node);
     }
 
-    /// The disk of this node was replaced by a blank one.
+    /// Notes that the disk of this node was replaced by a blank one.
     pub(crate) fn replaced(&mut self, node: NodeId) {
         self.damaged.remove(&node);
     }
 
-    /// An entry that some node acknowledged and that is intact on none of these: proof that they
-    /// cannot continue.
+    /// The first committed entry that is in none of the logs of the core.
     pub(crate) fn missing(canonical: &[Term], core: &[(NodeId, &[Term])]) -> Option<Index> {
         let held = |at: &usize| core.iter().any(|(_, log)| log.get(*at) == canonical.get(*at));
         let absent = (0..canonical.len()).find(|at| !held(at))?;

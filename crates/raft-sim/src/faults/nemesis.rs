@@ -1,10 +1,8 @@
-//! Faults: their kind, time and target.
+//! The nemesis, which injects faults: it draws their kind, time and target.
 //!
-//! Now and then a fault is drawn from the kinds of this world. It begins at once, or waits for a
-//! node in a certain phase: faults that are not aimed hardly ever hit the short ones. Most faults
-//! end after a while; none lasts into liveness mode, except what freezes there.
-//!
-//! Read next: `world/process.rs`, where most of it is carried out.
+//! Now and then a fault is drawn from the kinds that are enabled in this run. It begins at once, or
+//! is *armed*: it waits for a node in a certain phase, because faults at random times hardly ever
+//! hit the short phases. Most faults end after a while, and the liveness part heals the rest.
 
 use raft_core::{NodeId, Role};
 
@@ -33,14 +31,15 @@ pub(crate) struct Nemesis {
     has_stopped: bool,
 }
 
-/// From one node to another.
+/// A link from one node to another.
 type Link = (NodeId, NodeId);
 
 const fn both(one: NodeId, other: NodeId) -> [Link; 2] {
     [(one, other), (other, one)]
 }
 
-/// Faults that wait at once.
+/// With this many armed faults, a new one replaces the oldest that is not damage. Damage can fill
+/// twice as many places.
 const ARMED_MAX: usize = 16;
 
 /// Phases that faults are aimed at; those that are short or rare are listed more than once.
@@ -61,7 +60,7 @@ impl Nemesis {
 }
 
 impl Simulation {
-    /// The next fault is drawn.
+    /// Draws a fault, injects or arms it, and schedules the next.
     pub(crate) fn draw_fault(&mut self) -> Check {
         if self.nemesis.has_stopped {
             return Ok(());
@@ -94,7 +93,7 @@ impl Simulation {
         self.parameters.fault_ns + 6 * self.parameters.election_ns
     }
 
-    /// The operator follows one of the habits, at once or when a node is in a certain phase.
+    /// Lets the operator follow one of its habits, at once or when a node is in a certain phase.
     pub(crate) fn act_carelessly(&mut self) -> Check {
         if self.nemesis.has_stopped {
             return Ok(());
@@ -116,7 +115,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Faults that concern one replica hit any group.
+    /// Puts a random group in focus, for the faults that concern one replica.
     fn focus_any(&mut self) {
         if self.group_count() > 1 {
             let position = self.choices.choose(Site::Nemesis, self.group_count() as u64);
@@ -124,7 +123,8 @@ impl Simulation {
         }
     }
 
-    /// Lets a fault wait for a phase. Damage is allowed seldom, so it waits the longest.
+    /// Lets a fault wait for a phase. Damage is rarely allowed, so it is never dropped for a newer
+    /// fault.
     fn arm(&mut self, fault: Fault, phase: Phase) {
         let armed = &mut self.nemesis.armed;
         if armed.len() >= ARMED_MAX
@@ -137,8 +137,8 @@ impl Simulation {
         }
     }
 
-    /// Where anything may be damaged, some of it waits for a truncation from the beginning: few
-    /// runs see one.
+    /// In class C, arms some kinds of damage for a truncation from the start, because few runs have
+    /// one.
     pub(crate) fn arm_damage(&mut self) {
         if self.parameters.class != Class::C {
             return;
@@ -151,7 +151,7 @@ impl Simulation {
         }
     }
 
-    /// A node may have entered a phase that a fault waits for.
+    /// Injects the habit and the first armed fault that wait for a phase that this node is in.
     pub(crate) fn inject_armed(&mut self, machine: usize) -> Check {
         if let Some((habit, phase)) = self.nemesis.habit
             && self.phases(machine).has(phase)
@@ -163,7 +163,8 @@ impl Simulation {
             return Ok(());
         }
         let phases = self.phases(machine);
-        // Faults of disk calls have to be set before the job begins.
+        // A fault of disk calls must be set before its job begins, which `inject_armed_into_job`
+        // does.
         let jobless = phases.without_jobs();
         let is_meant = |(fault, phase): &(Fault, Phase)| {
             if fault.is_of_calls() { jobless.has(*phase) } else { phases.has(*phase) }
@@ -172,7 +173,7 @@ impl Simulation {
             return Ok(());
         };
         let (fault, phase) = self.nemesis.armed.remove(at);
-        // What the atlas does not allow now it may allow later.
+        // The damage rules may allow later what they forbid now.
         if !self.inject(fault, machine)? && fault.is_damage() {
             self.arm(fault, phase);
         }
@@ -190,21 +191,21 @@ impl Simulation {
         }
     }
 
-    /// Counts the faults that struck the calls of the job that a disk has just done.
+    /// Counts the faults that hit the calls of the job that a disk has just done.
     pub(crate) fn count_job(&mut self, machine: usize, phases: Phases) {
         for fault in self.machines[machine].disk.job_met() {
             self.coverage.met(fault, phases);
         }
     }
 
-    /// A fault was put there.
+    /// Adds an injected fault to the coverage, the hash and the trace.
     fn note(&mut self, fault: Fault, machine: usize, phases: Phases) {
         let id = self.machines[machine].id;
         let is_of_messages = matches!(
             fault,
             Fault::Loss | Fault::Double | Fault::Late | Fault::Reorder | Fault::Corrupt
         );
-        // Faults that happen to single messages are counted where they do.
+        // Faults of single messages are counted when they hit a message.
         if !is_of_messages {
             let phases = if fault.is_of_calls() { phases.without_jobs() } else { phases };
             self.coverage.hit(fault, phases);
@@ -213,7 +214,7 @@ impl Simulation {
         self.record(|| What::Fault { nodes: vec![id], text: format!("{fault}") });
     }
 
-    /// A fault hits a machine, if it can.
+    /// Injects a fault at a machine. Returns `false` if that is not possible now.
     fn inject(&mut self, fault: Fault, machine: usize) -> Result<bool, Failure> {
         let phases = self.phases(machine);
         if self.machines[machine].is_out || !self.carry_out(fault, machine) {
@@ -226,7 +227,7 @@ impl Simulation {
             self.campaign(machine)?;
         }
         if matches!(fault, Fault::Change | Fault::Transfer) {
-            // It is counted where it is carried out, if it is.
+            // The operator counts these faults, and only if the node accepts the request.
             return self.ask_operator(fault, machine);
         }
         self.note(fault, machine, phases);
@@ -252,7 +253,7 @@ impl Simulation {
             }
             Fault::Pause => {
                 let until = self.now + self.fault_duration();
-                // Time passes also for a machine that sleeps, where leases rely on it.
+                // Leases rely on clocks that keep running while a machine is suspended.
                 let may_freeze = self.parameters.lease_drift_ppm.is_none();
                 let freezes = self.choices.chance(Site::Nemesis, 500_000) && may_freeze;
                 let can = !self.machines[machine].is_paused() && !self.machines[machine].is_down();
@@ -303,7 +304,8 @@ impl Simulation {
         }
     }
 
-    /// How long a fault lasts: as often about a heartbeat as many election timeouts.
+    /// Draws the duration of a fault on a logarithmic scale, from below a heartbeat to many
+    /// election timeouts.
     fn fault_duration(&self) -> u64 {
         self.choices.spread(Site::Nemesis, 5 * MILLIS, 16 * SECONDS)
     }
@@ -324,8 +326,8 @@ impl Simulation {
         true
     }
 
-    /// The power fails between two messages, calls or answers; or, while a disk is opened or
-    /// closed, between two of its calls.
+    /// Plans a crash between two messages, calls or answers of a node, or between two calls while
+    /// its disk is opened or closed.
     fn kill_between_effects(&mut self, machine: usize) -> bool {
         let target = &mut self.machines[machine];
         if target.is_down() {
@@ -344,7 +346,7 @@ impl Simulation {
         true
     }
 
-    /// Connections to a killed process are reset, mostly.
+    /// Notifies the peers of a killed process that their connections broke, in most cases.
     fn peers_may_notice(&mut self, machine: usize) {
         if self.choices.chance(Site::Nemesis, 700_000) {
             let peer = self.machines[machine].id;
@@ -354,7 +356,7 @@ impl Simulation {
         }
     }
 
-    /// A machine is notified that its connection to a peer broke.
+    /// Schedules the notice to a machine that its connection to a peer broke.
     fn notify_unreachable(&mut self, machine: usize, peer: NodeId) {
         if self.machines[machine].id == peer {
             return;
@@ -395,7 +397,7 @@ impl Simulation {
         });
     }
 
-    /// An operator asks a node to campaign: a leader keeps leading.
+    /// Asks a node to campaign, and checks that a leader keeps leading.
     pub(crate) fn campaign(&mut self, machine: usize) -> Check {
         let target = &mut self.machines[machine];
         let (id, now) = (target.id, target.clock.at(self.now));
@@ -412,7 +414,7 @@ impl Simulation {
         self.touched(machine)
     }
 
-    /// The host of a node keeps it from leading, or allows it again.
+    /// Keeps a node from leading, as its host can, or allows it again.
     pub(crate) fn avoid_leading(&mut self, machine: usize, avoids: bool) {
         let Some(process) = self.machines[machine].process_mut() else { return };
         process.raft.avoid_leading(avoids);
@@ -423,7 +425,7 @@ impl Simulation {
         }
     }
 
-    /// An operator sends a request to this node.
+    /// Lets the operator send a transfer or a change to this node, if the run has an operator.
     fn ask_operator(&mut self, fault: Fault, machine: usize) -> Result<bool, Failure> {
         if self.parameters.operator_ns == 0 {
             return Ok(false);
@@ -477,13 +479,13 @@ impl Simulation {
         self.push(until, Event::Repair(Repair::Links(links)));
     }
 
-    /// Between a machine and one other, both ways.
+    /// The links between a machine and a random other one, in both directions.
     fn one_link(&self, machine: usize) -> Vec<Link> {
         both(self.machines[machine].id, *self.choices.pick(Site::Nemesis, &self.others(machine)))
             .into()
     }
 
-    /// A machine receives from all and reaches none, or the other way round.
+    /// All links from a machine, or all links to it.
     fn one_way(&self, machine: usize) -> Vec<Link> {
         let id = self.machines[machine].id;
         let is_mute = self.choices.chance(Site::Nemesis, 500_000);
@@ -491,7 +493,8 @@ impl Simulation {
         self.others(machine).into_iter().map(way).collect()
     }
 
-    /// Between two halves of the others: only this machine reaches both.
+    /// The links between two halves of the other machines. With these cut, only this machine
+    /// reaches both.
     fn bridge(&self, machine: usize) -> Vec<Link> {
         let others = self.others(machine);
         let (left, right) = others.split_at(others.len() / 2);
@@ -499,7 +502,7 @@ impl Simulation {
         pairs.flat_map(|(left, right)| both(left, right)).collect()
     }
 
-    /// Between a machine and all others.
+    /// The links between a machine and all others, in both directions.
     fn all_links(&self, machine: usize) -> Vec<Link> {
         let id = self.machines[machine].id;
         self.others(machine).into_iter().flat_map(|other| both(id, other)).collect()
@@ -517,7 +520,7 @@ impl Simulation {
 
     // Disks.
 
-    /// One of the next calls of this kind fails.
+    /// Lets one of the next disk calls of this kind fail.
     fn fail_call(&mut self, machine: usize, call: CallFault) -> bool {
         self.impair_disk(machine, |_, _, _| {});
         let after = self.choices.choose(Site::Nemesis, 4);
@@ -525,7 +528,7 @@ impl Simulation {
         true
     }
 
-    /// Something is wrong with a disk for a while.
+    /// Impairs a disk with `make`, and schedules its repair.
     fn impair_disk(&mut self, machine: usize, make: fn(&Self, &SimDisk, u64)) -> bool {
         let until = self.now + self.fault_duration();
         make(self, &self.machines[machine].disk, until);
@@ -533,7 +536,7 @@ impl Simulation {
         true
     }
 
-    /// Whether everything on this disk may be lost.
+    /// Whether the damage rules allow the loss of everything on this disk, in every group.
     fn may_lose(&self, machine: usize) -> bool {
         let allows = |group: &Group| {
             self.damage_rules.allows(
@@ -553,14 +556,15 @@ impl Simulation {
         let id = self.machines[machine].id;
         self.damage_rules.mark_damaged(id);
         self.record(|| What::Fault { nodes: vec![id], text: damage.to_string() });
-        // The damage stays unnoticed until the next start reads it, and by then it may be purged.
+        // Without a restart the damaged data might be purged before anything reads it.
         if !self.machines[machine].is_down() && self.choices.chance(Site::Nemesis, 400_000) {
             self.kill(machine, Crash::Power);
         }
         true
     }
 
-    /// A machine has just started: none of its writes proves yet what it found.
+    /// Sometimes damages the disk of a process that has just started, before any of its own writes
+    /// proves what it found there.
     pub(crate) fn damage_after_start(&mut self, machine: usize) -> Check {
         let faults = self.parameters.faults.iter().filter(|fault| fault.is_damage());
         let damages: Vec<Fault> = faults.copied().collect();
@@ -574,9 +578,9 @@ impl Simulation {
         Ok(())
     }
 
-    /// An empty disk replaces the old one. The node returns automatically under its old id, as one
-    /// of the first members or as one that waits to be added; nodes that recorded its old disk
-    /// ignore it until the operator readmits it.
+    /// Wipes a disk if the damage rules allow it. The node restarts under its old id, as an initial
+    /// member or as one that waits to be added. Nodes that recorded its old disk ignore it until
+    /// the operator readmits it.
     fn wipe(&mut self, machine: usize) -> bool {
         let id = self.machines[machine].id;
         let is_allowed = self.damage_rules.is_damaged(id) || self.may_lose(machine);
@@ -607,7 +611,7 @@ impl Simulation {
         self.start_later(machine);
     }
 
-    /// Two machines get each other's disk, and must refuse to start with it.
+    /// Swaps the disks of two machines, which must then refuse to start.
     fn swap(&mut self, machine: usize) -> bool {
         let fits = |machine: &usize| {
             let target = &self.machines[*machine];
@@ -634,12 +638,12 @@ impl Simulation {
         true
     }
 
-    /// A machine is switched off, and with it goes what its memory held of the disk.
+    /// Cuts the power of a machine, so that no cached page moves with its disk.
     fn unplug(&mut self, machine: usize) {
         self.crash(machine, Crash::Power, "is switched off to exchange disks");
     }
 
-    /// Each machine has its own disk again.
+    /// Gives the swapped disks back to their machines.
     pub(crate) fn unswap(&mut self) {
         let swapped: Vec<usize> =
             (0..self.machines.len()).filter(|machine| self.machines[*machine].is_swapped).collect();
@@ -654,7 +658,7 @@ impl Simulation {
         }
     }
 
-    /// A fault ends.
+    /// Ends a fault.
     pub(crate) fn repair(&mut self, repair: Repair) {
         if self.nemesis.has_stopped {
             return;

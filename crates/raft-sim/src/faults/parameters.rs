@@ -1,8 +1,8 @@
-//! What a seed decides once: how many nodes, which settings, which faults, how often.
+//! The parameters of a run, which a seed decides once: nodes, settings, kinds and rates of faults.
 //!
-//! Every feature and every kind of fault is on or off independently, and its strength is drawn by
-//! magnitude: worlds with a single fault find what an average of all faults hides. Read next:
-//! `world.rs`.
+//! Every feature and every kind of fault is on or off independently, and its strength is drawn on a
+//! logarithmic scale. This is swarm testing: runs with few kinds of faults find bugs that a mix of
+//! all faults hides.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -76,8 +76,8 @@ pub struct Swarm {
     pub permutes: bool,
 }
 
-/// A [`Swarm`] with the properties that came after its release: programs can construct a `Swarm`,
-/// so it gets no more fields.
+/// All parameters of a run: a [`Swarm`], and those that were added after its release. Programs can
+/// construct a `Swarm`, so it gets no more fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     pub(crate) swarm: Swarm,
@@ -115,11 +115,11 @@ impl DerefMut for Parameters {
 pub struct Fixed {
     /// Five nodes in three regions with nothing that breaks, instead of a storm.
     pub is_regional: bool,
-    /// So many nodes; zero: the seed decides.
+    /// Number of nodes; zero: the seed decides.
     pub nodes: u64,
     /// No membership changes and no leadership transfers.
     pub without_operator: bool,
-    /// So many clients; zero: the seed decides.
+    /// Number of clients; zero: the seed decides.
     pub clients: u64,
     /// No client has a session.
     pub without_sessions: bool,
@@ -132,7 +132,7 @@ const MILLIS: u64 = 1_000_000;
 const SECONDS: u64 = 1_000_000_000;
 
 impl Parameters {
-    /// Draws a world.
+    /// Draws the parameters of a run.
     pub(crate) fn draw(choices: &Choices, fixed: &Fixed) -> Self {
         let c = choices;
         let nodes = *c.pick(Site::Swarm, &[3, 3, 3, 3, 3, 3, 5, 5, 5, 5, 5, 1, 1, 2, 4, 7]);
@@ -243,8 +243,8 @@ impl Parameters {
         config
     }
 
-    /// The heartbeat interval of idle groups, which a third of the worlds have. It depends on the
-    /// usual interval: another choice would change the worlds of earlier seeds.
+    /// The heartbeat interval of idle groups, which a third of the runs have. It is derived from
+    /// the usual interval, because one more random choice would change the runs of existing seeds.
     pub(crate) fn idle_heartbeat_ns(&self) -> Option<u64> {
         let interval = self.heartbeat_ns;
         interval.is_multiple_of(3).then(|| interval * (2 + interval % 19))
@@ -255,7 +255,7 @@ impl Parameters {
         self.election_spread * self.election_ns
     }
 
-    /// What was decided, for people.
+    /// The parameters as names and values, for a report.
     pub(crate) fn describe(&self) -> Vec<(String, String)> {
         let mut rows = self.swarm.describe();
         let spread = format!("{} times the shortest", self.election_spread);
@@ -273,7 +273,7 @@ impl Parameters {
 }
 
 impl Swarm {
-    /// How the machine of a seat stores the snapshots that it takes.
+    /// How a machine stores the snapshots that it takes.
     pub(crate) const fn compression(&self, machine: usize) -> SnapshotCompression {
         if self.compressing >> (machine % 8) & 1 == 1 {
             SnapshotCompression::Zstd
@@ -287,7 +287,7 @@ impl Swarm {
         2 * self.election_ns
     }
 
-    /// What was decided, for people.
+    /// The properties as names and values, for a report.
     pub fn describe(&self) -> Vec<(String, String)> {
         let millis = |nanos: u64| format!("{}.{:03} ms", nanos / MILLIS, nanos / MICROS % 1_000);
         let faults: Vec<&str> = self.faults.iter().map(|fault| fault.name()).collect();
@@ -325,7 +325,7 @@ impl Swarm {
 }
 
 fn draw_habits(c: &Choices, fixed: &Fixed, has_history: bool) -> Vec<Habit> {
-    // A plan that chooses its faults gets the habits only with the wiped disks.
+    // A plan that lists its faults gets the habits only if it lists wiped disks.
     let is_careless = !fixed.without_operator
         && fixed.faults.as_ref().is_none_or(|faults| faults.contains(&Fault::Wipe))
         && c.chance(Site::Operator, 450_000);
@@ -348,7 +348,8 @@ fn draw_version(c: &Choices) -> (Option<Founding>, bool) {
     }
 }
 
-/// Some worlds have nodes that should lead; they may be machines that never become voters.
+/// Draws the preferred leaders, which some runs have. They may be machines that never become
+/// voters.
 fn draw_preferred(c: &Choices, machines: u64) -> Vec<u64> {
     if !c.chance(Site::Members, 200_000) {
         return Vec::new();
@@ -358,7 +359,7 @@ fn draw_preferred(c: &Choices, machines: u64) -> Vec<u64> {
     if first == second { vec![first] } else { vec![first, second] }
 }
 
-/// In most worlds logs become shorter, in many down to nothing.
+/// Draws a snapshot policy. Most runs compact their logs, many of them down to nothing.
 fn draw_snapshots(c: &Choices) -> SnapshotPolicy {
     let mut policy = SnapshotPolicy::default();
     if !c.chance(Site::Snapshot, 600_000) {
@@ -379,7 +380,8 @@ fn draw_snapshots(c: &Choices) -> SnapshotPolicy {
     policy
 }
 
-/// In some worlds fewer sessions fit than there are clients, or no answer is kept.
+/// Draws the session limits. In some runs fewer sessions fit than there are clients, or no answer
+/// is kept.
 fn draw_sessions(c: &Choices) -> SessionLimits {
     let mut limits = SessionLimits::default();
     if c.chance(Site::Session, 400_000) {
@@ -393,7 +395,7 @@ fn draw_sessions(c: &Choices) -> SessionLimits {
 
 fn draw_limits(c: &Choices) -> Limits {
     let mut limits = Limits::default();
-    // Usually as in production: the tight ones are for what happens at the bounds.
+    // Limits usually keep their defaults. Tight ones test what happens at the bounds.
     if c.chance(Site::Swarm, 400_000) {
         limits.message_bytes_max = c.spread(Site::Swarm, 80, 4 << 10);
         limits.inflight_bytes_max = c.spread(Site::Swarm, 80, 16 << 10);
@@ -415,15 +417,15 @@ fn draw_limits(c: &Choices) -> Limits {
     limits
 }
 
-/// How far damage may go, and how logs are aligned.
+/// Draws the damage class and the alignment of the log.
 fn draw_class(c: &Choices) -> (Class, Alignment) {
     use Alignment::{Eight, Page};
     use Class::{A, B, C, Undamaged};
 
     let alignment = *c.pick(Site::Swarm, &[Eight, Eight, Page]);
     let class = *c.pick(Site::Swarm, &[Undamaged, Undamaged, A, B, C]);
-    // A log packed to eight bytes writes a sector again: damage to it takes earlier batches with
-    // the last one, which has no witness yet.
+    // A log that is aligned to eight bytes rewrites its last sector. Damage there would also hit
+    // the last write, which no later write proves, so runs with damage align to pages.
     (class, if class == Undamaged { alignment } else { Page })
 }
 
@@ -473,7 +475,7 @@ fn draw_network(c: &Choices) -> NetworkProfile {
 }
 
 fn draw_faults(c: &Choices, class: Class, fixed: Option<&[Fault]>) -> Vec<Fault> {
-    // Some worlds know every fault, most about half of them, some few.
+    // A run enables about half of the kinds of faults, a few of them, or all.
     let chance = *c.pick(Site::Swarm, &[500_000, 150_000, 1_000_000]);
     let mut faults = Vec::new();
     for fault in Fault::ALL {
@@ -488,7 +490,7 @@ fn draw_faults(c: &Choices, class: Class, fixed: Option<&[Fault]>) -> Vec<Fault>
 }
 
 impl Fault {
-    /// Whether it may take something that was durable: the atlas has to agree.
+    /// Whether the fault may destroy durable data, so that the damage class of the run limits it.
     pub const fn is_damage(self) -> bool {
         matches!(
             self,

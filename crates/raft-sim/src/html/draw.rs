@@ -24,7 +24,7 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// A frame for so many lanes; it shows no row yet.
+    /// Creates a frame for this many lanes. It shows no row yet.
     pub(super) fn new(lanes: usize) -> Self {
         let gap = match lanes {
             0..=2 => 340,
@@ -37,7 +37,7 @@ impl Frame {
         Self { lanes: i32::try_from(lanes).expect("lanes are few"), gap, first: 0, rows: 0 }
     }
 
-    /// Shows the last rows of a layout, at most so many.
+    /// Returns a frame that shows the last rows of a layout, at most `rows_max`.
     pub(super) fn showing(self, layout: &Layout, rows_max: usize) -> Self {
         let rows_max = i32::try_from(rows_max).unwrap_or(i32::MAX);
         Self { first: (layout.rows - rows_max).max(0), rows: layout.rows, ..self }
@@ -184,7 +184,8 @@ fn draw_arrow(out: &mut String, frame: Frame, arrow: &Arrow) -> fmt::Result {
     let x1 = frame.x(*from) + dir * (BAND / 2 + 1);
     let y1 = if is_begun { frame.y(sent.row) } else { 0 };
     let target = to.map_or(x1 + frame.gap / 3, |to| frame.x(to) - dir * (BAND / 2 + 2));
-    // What is lost at once ends on the way, what is lost later at the door of the receiver.
+    // A message that is lost at once ends halfway. One that is lost later ends just before its
+    // receiver.
     let lost_at = match end {
         End::Vanished(lost, why) if lost.at > sent.at => target - dir * (pixels(why) + 16),
         End::Vanished(..) | End::Arrived(_) | End::Open => (x1 * 45 + target * 55) / 100,
@@ -278,7 +279,7 @@ fn draw_note(out: &mut String, frame: Frame, note: &Note) -> fmt::Result {
     writeln!(out, r#"<text x="{x}" y="{}">{}</text></g>"#, y + 4, Escaped(&text))
 }
 
-/// What lies under the lanes.
+/// Draws the background of a strip, which lies under the lanes.
 fn draw_ground(out: &mut String, frame: Frame, strip: &Strip) -> fmt::Result {
     let (y, left) = (frame.y(strip.row), LEFT - 30);
     let width = frame.width() - left;
@@ -301,7 +302,7 @@ fn draw_strip(out: &mut String, frame: Frame, strip: &Strip) -> fmt::Result {
         StripSort::Fault => draw_fault(out, frame, strip),
         StripSort::Part => {
             let text = strip.lines.concat();
-            // Between the first two lanes: it covers none.
+            // The text stands between the first two lanes, so that it covers neither.
             let (middle, width) = (LEFT + frame.gap / 2, pixels(&text) * 12 / 10 + 40);
             let (x, top) = (middle - width / 2, y - 10);
             writeln!(out, r#"<g class="part"><title>{}</title>"#, Escaped(&text))?;
@@ -349,7 +350,7 @@ fn draw_fault(out: &mut String, frame: Frame, strip: &Strip) -> fmt::Result {
     let (y, text) = (frame.y(strip.row), strip.lines.concat());
     let (first, last) = (strip.lanes.iter().min().copied(), strip.lanes.iter().max().copied());
     let space = |x: i32| frame.width() - x - 20;
-    // Behind the last lane concerned if there is room, for the text would cover its mark.
+    // The text stands after the last affected lane if it fits there, so that it covers no mark.
     let after = |lane: Option<i32>| frame.x(lane.unwrap_or(0)) + BAND / 2 + 6;
     let x = if pixels(&text) <= space(after(last)) { after(last) } else { after(first) };
     let shown = label::clip(&text, chars(space(x), 66));
@@ -392,7 +393,7 @@ pub(super) const fn process_class(state: ProcessState) -> &'static str {
     }
 }
 
-/// How many characters of so many tenths of a pixel fit.
+/// How many characters fit into `pixels`, if each is `tenths` tenths of a pixel wide.
 fn chars(pixels: i32, tenths: i32) -> usize {
     usize::try_from(pixels * 10 / tenths).unwrap_or(0).max(4)
 }
@@ -403,7 +404,7 @@ fn pixels(text: &str) -> i32 {
 
 /// The height of a row.
 const ROW: i32 = 24;
-/// What is above the first row.
+/// The margin above the first row.
 const TOP: i32 = 22;
 /// The width of a lane's band.
 const BAND: i32 = 18;
@@ -411,5 +412,5 @@ const BAND: i32 = 18;
 const LEFT: i32 = 216;
 /// The right edge of the column of times.
 const TIME: i32 = 172;
-/// A band repeats its term after so many rows.
+/// A band repeats its term after this many rows.
 const TERM_EVERY: i32 = 16;

@@ -9,7 +9,7 @@ pub(super) enum Kind {
     Vote,
     /// Entries, or a probe for the position where the logs match.
     Append,
-    /// The response to either.
+    /// The response to an append.
     Answer,
     /// A heartbeat or its answer.
     Heartbeat,
@@ -20,11 +20,11 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// All, in the order of the legend.
+    /// All kinds, in the order of the legend.
     pub(super) const ALL: [Self; 6] =
         [Self::Vote, Self::Append, Self::Answer, Self::Heartbeat, Self::Snapshot, Self::Forward];
 
-    /// Reads it off a message.
+    /// Derives the kind from the text of a message.
     pub(super) fn from_text(text: &str, is_heartbeat: bool) -> Self {
         if is_heartbeat {
             return Self::Heartbeat;
@@ -96,7 +96,7 @@ pub(super) fn short(text: &str) -> String {
     }
 }
 
-/// At most so many characters, the last one an ellipsis if some were cut.
+/// Cuts a text to `chars_max` characters, the last of which is an ellipsis if some were cut.
 pub(super) fn clip(text: &str, chars_max: usize) -> String {
     if text.chars().count() <= chars_max {
         return text.to_owned();
@@ -104,7 +104,7 @@ pub(super) fn clip(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect()
 }
 
-/// A text in lines of at most so many characters, broken at spaces where there are some.
+/// Breaks a text into lines of at most `chars_max` characters, at spaces.
 pub(super) fn wrap(text: &str, chars_max: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for paragraph in text.lines() {

@@ -2,10 +2,8 @@
 //!
 //! * Rows are in the order of events, and no two texts share one: nothing overlaps, however close
 //!   in time events are.
-//! * Three kinds of events share a row, for they belong together: the messages of one broadcast,
-//!   their losses, and a commit with the apply that follows from it.
-//!
-//! Read next: `draw.rs`, which turns rows into shapes.
+//! * Three kinds of events share a row, because they belong together: the messages of one
+//!   broadcast, their losses, and a commit with the apply that follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +20,7 @@ pub(super) struct Layout {
     pub(super) lanes: Vec<NodeId>,
     /// How many rows there are.
     pub(super) rows: i32,
-    /// When a row is, where that is another time than in the row before.
+    /// The times at the left margin.
     pub(super) stamps: Vec<Stamp>,
     /// The messages.
     pub(super) arrows: Vec<Arrow>,
@@ -30,30 +28,30 @@ pub(super) struct Layout {
     pub(super) labels: Vec<Label>,
     /// What happened at one node.
     pub(super) notes: Vec<Note>,
-    /// What happened to the world.
+    /// What concerns the whole cluster: faults, parts of the run and the failure.
     pub(super) strips: Vec<Strip>,
-    /// What nodes were, from row to row.
+    /// The states of the nodes, from row to row.
     pub(super) spans: Vec<Span>,
 }
 
 /// A time at the left margin.
 pub(super) struct Stamp {
-    /// Where.
+    /// The row.
     pub(super) row: i32,
     /// Virtual time.
     pub(super) at: u64,
     /// The number of the event.
     pub(super) step: u64,
-    /// Whether the time is another one than at the stamp before, not only the event.
+    /// Whether the time differs from that of the previous stamp, and not only the event.
     pub(super) is_later: bool,
-    /// Whether so much time passed that a reader should notice.
+    /// Whether at least `LEAP` has passed since the previous row.
     pub(super) is_leap: bool,
 }
 
 /// A row and its time.
 #[derive(Clone, Copy)]
 pub(super) struct Moment {
-    /// Where.
+    /// The row.
     pub(super) row: i32,
     /// Virtual time.
     pub(super) at: u64,
@@ -73,7 +71,7 @@ pub(super) struct Arrow {
     pub(super) end: End,
     /// What it is for.
     pub(super) kind: Kind,
-    /// All of it.
+    /// The full text.
     pub(super) text: String,
 }
 
@@ -90,9 +88,9 @@ pub(super) enum End {
 
 /// The short text of the messages that begin in a row.
 pub(super) struct Label {
-    /// Where.
+    /// The row.
     pub(super) row: i32,
-    /// At which lane.
+    /// The lane.
     pub(super) lane: i32,
     /// Whether any of the messages goes to the right; the text is on that side.
     pub(super) is_right: bool,
@@ -104,15 +102,15 @@ pub(super) struct Label {
 
 /// Something at one node.
 pub(super) struct Note {
-    /// Where.
+    /// The row.
     pub(super) row: i32,
-    /// At which lane.
+    /// The lane.
     pub(super) lane: i32,
-    /// What sort.
+    /// The sort of note.
     pub(super) sort: Sort,
     /// The short text.
     pub(super) text: String,
-    /// All of it.
+    /// The full text.
     pub(super) full: String,
 }
 
@@ -127,7 +125,7 @@ pub(super) enum Sort {
     Apply,
     /// A durable write.
     Write,
-    /// A process began, ended, stopped or went on.
+    /// A process began, ended, paused or resumed.
     Process(ProcessState),
     /// A client's call or its answer.
     Client,
@@ -141,7 +139,7 @@ pub(super) struct Strip {
     pub(super) row: i32,
     /// How many rows it has.
     pub(super) rows: i32,
-    /// What sort.
+    /// The sort of strip.
     pub(super) sort: StripSort,
     /// The lanes concerned.
     pub(super) lanes: Vec<i32>,
@@ -156,17 +154,17 @@ pub(super) enum StripSort {
     Fault,
     /// A new part of the run.
     Part,
-    /// What must not happen.
+    /// The failure of the run.
     Failure,
 }
 
-/// What a node was from one row to another.
+/// The state of a node from one row to another.
 pub(super) struct Span {
-    /// At which lane.
+    /// The lane.
     pub(super) lane: i32,
-    /// The row where it became so.
+    /// The row in which the state begins.
     pub(super) from: i32,
-    /// The row where it ceased to be so.
+    /// The row in which the state ends.
     pub(super) to: i32,
     /// Its term.
     pub(super) term: Term,
@@ -177,7 +175,8 @@ pub(super) struct Span {
 }
 
 impl Layout {
-    /// Lays out a trace without the messages named; a failure's text is broken after `chars_max`.
+    /// Lays out a trace, leaving out the packets in `without`. The text of a failure is broken
+    /// after `chars_max` characters.
     pub(super) fn new(trace: &Trace, without: &BTreeSet<u64>, chars_max: usize) -> Self {
         let mut planner = Planner::new(trace, chars_max);
         for event in &trace.events {
@@ -232,9 +231,9 @@ struct Planner {
     layout: Layout,
     chars_max: usize,
     node_states: NodeStates,
-    /// Where each lane's last change was, and to what.
+    /// For each lane: the row of its last change, and its state since then.
     since: Vec<(i32, NodeState)>,
-    /// The messages on their way: where their arrows are.
+    /// For each message under way, the index of its arrow.
     open: BTreeMap<u64, usize>,
     /// The row where a broadcast begins; its label is the last one.
     fan: Option<Shared>,
@@ -415,7 +414,7 @@ impl Planner {
         self.close_span(lane, row);
     }
 
-    /// Ends the span of a lane if the node is something else now.
+    /// Ends the span of a lane if the state of its node has changed.
     fn close_span(&mut self, lane: i32, row: i32) {
         let index = usize::try_from(lane).expect("lanes count from zero");
         let now = self.node_states.get(self.layout.lanes[index]);
@@ -447,7 +446,7 @@ impl Planner {
     }
 }
 
-/// What the margin shows, in nanoseconds: closer events have the same time there.
+/// The resolution of the times at the margin, in nanoseconds.
 const MICRO: u64 = 1_000;
-/// A span of time worth a line of its own, in nanoseconds: more than a network needs.
+/// A pause of at least this many nanoseconds is marked with a line of its own.
 const LEAP: u64 = 10_000_000;

@@ -27,7 +27,7 @@ impl TraceBuilder {
         builder
     }
 
-    /// The next event of the world, so many microseconds later.
+    /// Begins the next event, `micros` microseconds later.
     pub(crate) fn after(&mut self, micros: u64) -> &mut Self {
         self.step += 1;
         self.at += micros * 1_000;
@@ -192,7 +192,7 @@ fn replicate(builder: &mut TraceBuilder) {
     builder.commit(1, 3, 4);
 }
 
-/// A long run of five nodes: rounds of replication with heartbeats, and every kind of trouble.
+/// A long run of five nodes: rounds of replication with heartbeats, and every kind of fault.
 pub(crate) fn long() -> Report {
     let mut builder = TraceBuilder::new(5);
     builder.push(What::Part { text: "storm".into() });
@@ -280,7 +280,7 @@ fn replicate_round(builder: &mut TraceBuilder, leader: u64, (index, term): (u64,
         let fields = format!("AppendEntriesResponse match={index} accepted={index} round={round}");
         let answer = builder.send(to, leader, &fields);
         if (to + round).is_multiple_of(5) {
-            // Overtaken for ever: still on its way at the end.
+            // This response never arrives, so it is still under way at the end.
             continue;
         }
         builder.after(900).arrive(answer);

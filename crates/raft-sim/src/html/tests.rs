@@ -32,7 +32,7 @@ fn arrived(events: &[TraceEvent]) -> Vec<u64> {
     events.iter().filter_map(arrived).collect()
 }
 
-/// Both samples make a page; on request the pages are written, for eyes.
+/// Both samples make a page. With `WRITE_PAGES` set, the pages are written for inspection.
 #[test]
 fn the_pages_of_the_samples_can_be_looked_at() {
     for (name, report) in [("short", sample::short()), ("long", sample::long())] {

@@ -1,16 +1,13 @@
-//! The laws every [`Disk`] must keep.
+//! The rules every [`Disk`] must keep.
 //!
-//! * What a law shows is in its name; what it does to a disk happens below the root the subject
-//!   names, which is empty at first.
-//! * Laws of power losses are repeated [`ROUNDS`] times, because a loss may keep any part of what
+//! * The name of a rule says what it tests. A rule works only below the root directory that the
+//!   subject names, which is empty at first.
+//! * Rules of power losses are repeated [`ROUNDS`] times, because a loss may keep any part of what
 //!   was not synced: a subject lets another part survive each time.
 //! * A subject reports missing capabilities with [`Lacks`].
 //!
-//! The laws are those a log needs. Disks may lose more or less and still keep them; they may not
+//! The rules are those a log needs. Disks may lose more or less and still keep them; they may not
 //! lose what they reported as durable.
-//!
-//! Read next: `disk/files.rs`, `disk/names.rs`, `disk/room.rs` and `disk/power.rs`, the laws;
-//! `raft_storage::disk`, whose documentation they test.
 
 mod files;
 mod fixture;
@@ -32,14 +29,14 @@ use crate::disk::{CallFault, Crash, DiskHandle, DiskProfile, SimDisk};
 
 /// How the kit gets the disks it examines, and what it may do to them.
 ///
-/// There is one disk at a time: all methods but the first mean the one that was given last.
+/// There is one disk at a time: all methods but `blank` refer to the disk that was returned last.
 pub trait DiskSubject {
     /// An unused disk with an existing, durable, empty directory, to which the kit confines itself.
-    /// Called at least once for each law.
+    /// Called at least once for each rule.
     fn blank(&mut self) -> (Arc<dyn Disk>, PathBuf);
 
-    /// The disk after a power loss. What was pending survives or does not, each time in another
-    /// way; the same seed for everything makes a finding that can be had twice.
+    /// Returns the disk after a power loss. What was pending survives or does not, each time in
+    /// another way. A subject should use a fixed seed, so that a violation can be reproduced.
     ///
     /// # Errors
     ///
@@ -58,27 +55,27 @@ pub trait DiskSubject {
     ///
     /// # Errors
     ///
-    /// [`Lacks`], if that cannot be had.
+    /// [`Lacks`], if its syncs cannot be made to fail.
     fn fail_next_sync(&mut self) -> Result<(), Lacks>;
 
     /// Leaves space for this many more bytes, and no more than twice as many; `None` for plenty.
     ///
     /// # Errors
     ///
-    /// [`Lacks`], if its room cannot be limited.
+    /// [`Lacks`], if its free space cannot be limited.
     fn limit_room(&mut self, bytes: Option<u64>) -> Result<(), Lacks>;
 }
 
-/// Runs every law.
+/// Runs every rule.
 ///
 /// # Panics
 ///
-/// If laws are broken; the message lists them with the difference.
+/// If rules are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn DiskSubject) -> Report {
     judge(subject).assert_none_broken()
 }
 
-/// Runs every law, and reports those that are broken too.
+/// Runs every rule, and returns the report without panicking if some are broken.
 pub fn judge(subject: &mut dyn DiskSubject) -> Report {
     run_rules(RULES, subject)
 }
@@ -91,7 +88,7 @@ fn run_rules(rules: &[(&'static str, Rule)], subject: &mut dyn DiskSubject) -> R
     report
 }
 
-/// Repetitions of each law on power losses.
+/// Repetitions of each rule on power losses.
 pub const ROUNDS: u64 = 40;
 
 type Rule = for<'a, 'b> fn(&'a mut Fixture<'b>) -> RuleResult;
@@ -155,8 +152,9 @@ impl Simulated {
         Self { profile, ..Self::wrapped(|disk| Arc::new(disk)) }
     }
 
-    /// What is built on a simulated disk, here and after each power loss. Reads and writes below it
-    /// are carried out in part now and then, and blocks tear cleanly.
+    /// The disk that `wrap` builds on a simulated disk, at first and after each power loss. The
+    /// simulated disk sometimes reads and writes only a part of the data, and tears blocks without
+    /// garbage.
     pub fn wrapped(wrap: impl FnMut(DiskHandle) -> Arc<dyn Disk> + 'static) -> Self {
         let profile =
             DiskProfile { short: true, tears_to_garbage: false, ..DiskProfile::default() };

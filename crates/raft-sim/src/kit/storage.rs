@@ -1,15 +1,12 @@
-//! The laws for every [`Storage`] on a [`Disk`], with power losses.
+//! The rules for every [`Storage`] on a [`Disk`], with power losses.
 //!
-//! * The suite without power losses, `raft_storage::contract`, is the first law.
-//! * The power fails, and processes are killed, at every call of the disk, in random stories; and
-//!   in a small story in every possible way, up to a few choices.
+//! * The suite without power losses, `raft_storage::contract`, is the first rule.
+//! * The power fails, or the process is killed, at every call of the disk in some random scenarios.
+//!   In one small scenario the power fails in every possible way, up to a few choices.
 //! * The expected content is that of a `MemoryStorage` with the same writes.
 //!
-//! The disk is the simulated one, so a storage needs a way to be opened on a `Disk`, and nothing
-//! else. One that knows its own files only, and no `Disk`, runs `raft_storage::contract::check`.
-//!
-//! Read next: `storage/crash.rs` and `storage/fault.rs`, the laws; `raft_storage::Storage`, whose
-//! documentation they test.
+//! The disk is the simulated one, so a storage only needs a way to be opened on a `Disk`. A storage
+//! that does not use the trait `Disk` runs `raft_storage::contract::check` instead.
 
 mod crash;
 mod fault;
@@ -35,11 +32,11 @@ pub trait StorageSubject {
     ///
     /// # Errors
     ///
-    /// Why it cannot be opened, for people.
+    /// A description of why it cannot be opened.
     fn open(&mut self, disk: Arc<dyn Disk>) -> Result<Box<dyn Storage>, String>;
 
-    /// Whether this file, or the name of this file or directory, may not have anything pending when
-    /// a receipt is given. Default: all of them. Files that are only prepared may be left out.
+    /// Whether this file, or the name of this file or directory, must be durable when a receipt is
+    /// given. Default: all of them. Files that are only prepared may be left out.
     fn is_log(&self, path: &Path) -> bool {
         let _ = path;
         true
@@ -52,16 +49,16 @@ pub trait StorageSubject {
     }
 }
 
-/// Runs every law.
+/// Runs every rule.
 ///
 /// # Panics
 ///
-/// If laws are broken; the message lists them with the difference.
+/// If rules are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn StorageSubject) -> Report {
     judge(subject).assert_none_broken()
 }
 
-/// Runs every law, and reports those that are broken too.
+/// Runs every rule, and returns the report without panicking if some are broken.
 pub fn judge(subject: &mut dyn StorageSubject) -> Report {
     run_rules(RULES, subject)
 }

@@ -1,9 +1,8 @@
 //! What the searches have in common: the parts of a history, and what its unknown outcomes mean.
 //!
 //! * Operations with different keys are checked apart; a history is linearizable if each part is.
-//! * A write with an unknown outcome may take effect at any time after its invocation, or never. It
-//!   never *has to*: so a search does not look for its place, but uses it when nothing else
-//!   explains an answer.
+//! * A write with an unknown outcome may take effect at any time after its invocation, or never. So
+//!   a search uses it only when nothing else explains an answer.
 //! * Unknown reads prove nothing. Operations that were reported as not applied are left out: if one
 //!   of them did take effect, the answers of others cannot be explained.
 //! * The index that a node returned is ignored.
@@ -22,7 +21,7 @@ pub enum Verdict {
     Linearizable,
     /// The history is not linearizable.
     NotLinearizable {
-        /// The part of the state that is at odds.
+        /// The key of the part of the state whose operations contradict each other.
         key: Bytes,
         /// The numbers, ascending, of the operations that no order explains: all of this key up to
         /// the moment at which the last explanation failed.
@@ -85,7 +84,7 @@ pub(super) struct Part<'a> {
     pub(super) unknown: Vec<Call<'a>>,
 }
 
-/// Searches each part and makes the verdict. What is proved outweighs what is undecided.
+/// Searches each part and combines the results. A proven violation outweighs an undecided part.
 pub(super) fn check_parts<M: Model>(
     operations: &[Operation],
     model: &M,
@@ -131,17 +130,17 @@ fn parts<'a, M: Model>(operations: &'a [Operation], model: &M) -> BTreeMap<Bytes
     parts
 }
 
-/// Which unknown writes of a part were drawn on, ascending.
+/// The unknown writes of a part that an order uses, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UsedWrites(Vec<usize>);
 
 impl UsedWrites {
-    /// How many.
+    /// The number of used writes.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// These and one more; `None` if it is among them.
+    /// Returns this set with one more write; `None` if that write is used already.
     pub(super) fn with(&self, write: usize) -> Option<Self> {
         let place = self.0.binary_search(&write).err()?;
         let mut more = Vec::with_capacity(self.0.len() + 1);
@@ -174,7 +173,7 @@ impl MinimalSets {
         true
     }
 
-    /// All of them.
+    /// Returns all minimal sets.
     pub(super) fn into_ways(self) -> Vec<UsedWrites> {
         self.0
     }

@@ -1,12 +1,12 @@
-//! The search for an order: Wing and Gong's, with Lowe's memory of what was tried.
+//! The search for an order: Wing and Gong's algorithm with Lowe's memoization.
 //!
 //! A *situation* is the set of answered operations that have their place in the order, and the
 //! state after them. From each, the search tries every operation that may come next: one that no
 //! open operation precedes. It goes deep first, on a stack of its own, and remembers situations, so
 //! that each is tried once.
 //!
-//! * A read that fits is taken at once and alternatives are dropped: it changes nothing, and an
-//!   order that has it later is an order still with it here.
+//! * A read that fits is taken at once and alternatives are dropped. A read changes nothing, so any
+//!   order that has it later is still valid with it here.
 //! * Unknown writes are tried after everything else, fewest first.
 //!
 //! The effort is exponential in the number of operations open at one time, not in their total.
@@ -71,7 +71,7 @@ impl Placed {
     }
 }
 
-/// States by number: there are few, and situations name them often.
+/// Numbers the states, because there are few and situations refer to them often.
 struct States<'a, M: Model> {
     model: &'a M,
     numbers: BTreeMap<M::State, usize>,
@@ -94,12 +94,12 @@ impl<M: Model> States<'_, M> {
     }
 }
 
-/// A set of placed operations under examination, in all states it is reached in from below.
+/// A set of placed operations on the stack, with the states that unknown writes lead to.
 struct Frame {
     placed: Placed,
     /// The states to continue from, those that used the fewest unknown writes first.
     states: VecDeque<(usize, UsedWrites)>,
-    /// Where one more operation leads, the best last.
+    /// The situations that one more operation leads to, the one to try first at the end.
     next: Vec<(Placed, usize, UsedWrites)>,
 }
 
@@ -108,7 +108,7 @@ struct Search<'a, M: Model> {
     states: States<'a, M>,
     tried: BTreeMap<(Placed, usize), MinimalSets>,
     left: u64,
-    /// Up to when the best attempt came: something that returned then could not be placed.
+    /// How far the best attempt came: an operation that returned at this time could not be placed.
     until: u64,
     stack: Vec<Frame>,
 }

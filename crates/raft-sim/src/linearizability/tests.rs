@@ -1,7 +1,7 @@
 //! Both checkers against histories that are known to be valid or invalid, some of them from other
 //! checkers.
 //!
-//! `tests/stories.rs` has one small history per kind of violation; `tests/random.rs` plants them in
+//! `tests/cases.rs` has one small history per kind of violation; `tests/random.rs` plants them in
 //! large ones; `tests/brute.rs` compares the searches with a checker that tries every order.
 
 mod brute;

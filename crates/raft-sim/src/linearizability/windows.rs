@@ -1,10 +1,10 @@
-//! The same question for long histories: a sweep through time that forgets what is settled.
+//! The search for long histories: a sweep through time that forgets what is settled.
 //!
-//! Time is cut wherever an answered operation returns. A *stand* is one way in which everything up
-//! to a cut can be explained: the state, the open operations that already took effect, and the
-//! unknown writes used. The stands at a cut follow from those at the previous cut and the window
-//! between them alone, so nothing else is kept. All stands are carried over, not only one that
-//! fits, because a later answer may refute it.
+//! Time is cut wherever an answered operation returns. An *explanation* accounts for everything up
+//! to a cut: it has the state, the open operations that already took effect, and the unknown writes
+//! used. The explanations at a cut follow from those at the previous cut and the window between
+//! them alone, so nothing else is kept. All of them are carried over, because a later answer may
+//! refute any one.
 //!
 //! * An operation takes effect as late as possible: in the window in which one has to.
 //! * A read that fits is taken at once, and alternatives are dropped, as in `search.rs`.
@@ -18,18 +18,18 @@ use super::part::{Call, MinimalSets, Outcome, Part, UsedWrites, Verdict, check_p
 
 /// Checks a whole history key by key, window by window, from the initial state of the model.
 ///
-/// Decides the same question as [`search`](super::search()). At most `budget` stands are visited
-/// per window: memory does not depend on the length of the history, and time grows with it
-/// linearly.
+/// Decides the same question as [`search`](super::search()). At most `budget` intermediate states
+/// are visited per window: memory does not depend on the length of the history, and time grows with
+/// it linearly.
 pub fn windows<M: Model>(history: &History, model: &M, budget: u64) -> Verdict {
     check_parts(history.operations(), model, |part| sweep(part, model, budget))
 }
 
 /// The state, and the open operations that took effect.
 type Explanation<S> = (S, BTreeSet<usize>);
-/// A stand, and the unknown writes used to reach it.
+/// An explanation, and the unknown writes used to reach it.
 type Reached<S> = (Explanation<S>, UsedWrites);
-/// All of them, each stand with its cheapest ways.
+/// Explanations, each with the minimal sets of unknown writes that reach it.
 type Explanations<S> = BTreeMap<Explanation<S>, MinimalSets>;
 
 fn sweep<M: Model>(part: &Part<'_>, model: &M, budget: u64) -> Outcome {
@@ -82,15 +82,16 @@ struct Window<'a, M: Model> {
     open: &'a BTreeSet<usize>,
     due: usize,
     visited: Explanations<M::State>,
-    /// Stands from which the due operation is yet to be reached, by the number of unknown writes
-    /// used: the cheap ones first, so that most others need not be visited.
+    /// Explanations in which the due operation has not taken effect yet, by the number of unknown
+    /// writes used. Those with the fewest are expanded first, so that most others need not be
+    /// visited.
     waiting: BTreeMap<usize, Vec<Reached<M::State>>>,
     after: Explanations<M::State>,
     left: u64,
 }
 
 impl<M: Model> Window<'_, M> {
-    /// From all stands before the window to all stands after it.
+    /// Computes all explanations after the window from those before it.
     fn pass(&mut self, before: Explanations<M::State>) -> Result<Explanations<M::State>, Spent> {
         for (explanation, minimal) in before {
             for used in minimal.into_ways() {
@@ -106,7 +107,7 @@ impl<M: Model> Window<'_, M> {
         Ok(std::mem::take(&mut self.after))
     }
 
-    /// Records a stand: as one after the window, if the due operation has taken effect.
+    /// Records an explanation: as one after the window, if the due operation has taken effect.
     fn reach(
         &mut self,
         mut explanation: Explanation<M::State>,
@@ -124,7 +125,7 @@ impl<M: Model> Window<'_, M> {
         Ok(())
     }
 
-    /// Lets one more operation take effect, every one that can.
+    /// Extends an explanation by each operation that can take effect next.
     fn expand(
         &mut self,
         (state, effective): &Explanation<M::State>,

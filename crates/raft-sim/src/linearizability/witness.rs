@@ -1,5 +1,4 @@
-//! The log as the witness: it contains the order in which everything took effect, and this verifies
-//! it.
+//! The check with the log as a witness: the log has the order in which everything took effect.
 //!
 //! * A write is at its index; a read is at the index it returned, after the write there.
 //! * A write with an unknown outcome is in the log, with a return that never comes, or it does not
@@ -27,7 +26,8 @@ pub struct LogCommand {
     pub operation: Option<usize>,
 }
 
-/// Verifies a history against the committed log, from index 1 on, replayed by a fresh `machine`.
+/// Verifies a history against the committed log, from index 1 on, replayed by a fresh
+/// `state_machine`.
 ///
 /// 1. Every answered write is the one executed at its index, and was answered like the replay.
 /// 2. Every answered read was answered like the replay after its index.
@@ -36,7 +36,7 @@ pub struct LogCommand {
 ///
 /// # Errors
 ///
-/// A sentence for people that names the operations and the entry at odds.
+/// A message that names the operations and the entry that contradict each other.
 pub fn witness(
     history: &History,
     log: &[LogCommand],
@@ -45,7 +45,7 @@ pub fn witness(
     witness_with(&Texts::BYTES, history, log, state_machine)
 }
 
-/// The same; errors have commands and answers as these texts.
+/// Verifies a history as `witness` does, and formats commands and answers in errors with `texts`.
 pub(crate) fn witness_with(
     texts: &Texts,
     history: &History,
@@ -181,7 +181,7 @@ fn compare(context: Context<'_>, number: usize, replayed: &Bytes) -> Result<(), 
             };
             Err(format!("{} is answered {replayed} by the replay.", context.name(number)))
         }
-        // An answer as expected; and what was not answered cannot be wrong.
+        // The answer is as expected, or there is none that could be wrong.
         End::Answered { .. } | End::NotApplied { .. } | End::Unknown => Ok(()),
     }
 }
@@ -210,7 +210,7 @@ impl Latest<'_> {
                     self.context.name(before),
                 ));
             }
-            // It may have taken effect at any time, or it did while its predecessor was open.
+            // The operation never returned, or returned after its predecessors were invoked.
             End::Answered { .. } | End::NotApplied { .. } | End::Unknown => {}
         }
         if operation.invoked > latest {

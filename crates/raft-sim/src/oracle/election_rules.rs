@@ -1,5 +1,4 @@
-//! Rules of elections that keep no data safe but keep a working cluster undisturbed, checked from
-//! outside.
+//! Checks of the election rules that protect availability rather than data.
 //!
 //! * A candidate had a quorum of pre-votes (thesis §9.6).
 //! * A node that heard its leader, or granted its vote, less than the lower election timeout ago
@@ -23,37 +22,38 @@ use crate::simulation::network::machine_of;
 /// What a node received and sent in elections.
 #[derive(Clone, Debug, Default)]
 struct NodeElections {
-    /// When it last heard the leader of its term.
+    /// When the node last heard the leader of its term.
     heard: Option<Time>,
-    /// The same, or when it was asked for a vote that it then granted.
+    /// When the node last heard its leader, or received a request for a vote that it then granted.
     calmed: Option<Time>,
-    /// When a connection of it last broke: it may ask early.
+    /// When a connection of the node last broke, after which it may campaign early.
     alarmed: Option<Time>,
-    /// The vote it was last asked for.
+    /// The last request for its vote: the term, the candidate and the time.
     asked: Option<(Term, NodeId, Time)>,
     /// Its last round of pre-votes, and the nodes that granted them.
     pre_vote: Option<(Term, Epoch)>,
     promised: BTreeSet<NodeId>,
-    /// The newest term in which a quorum promised. Rounds of pre-votes may leave late, after the
-    /// votes that an earlier one led to.
+    /// The newest term in which a quorum granted its pre-votes. It is kept apart, because a later
+    /// round of pre-votes may leave before the requests for votes that an earlier round led to.
     won: Option<Term>,
-    /// The followers in its eyes, while it leads this term.
+    /// The progress of the followers as last seen, while the node leads with the term and
+    /// membership in `led`.
     progress: Vec<(NodeId, ProgressStatus)>,
     led: (Term, EntryId),
-    /// The newest session in which a leader sent to it; late messages of an earlier one are
-    /// dropped.
+    /// The newest replication session in which a leader sent to the node. The node drops late
+    /// messages of an earlier one.
     session: Option<(Term, Epoch)>,
-    /// When it last had a reason to begin its election timeout anew.
+    /// When the node last had a reason to restart its election timeout.
     began: Time,
-    /// It led or campaigned when it was seen last.
+    /// Whether the node led or campaigned when it was last checked.
     is_active: bool,
-    /// A pre-candidate of an earlier term that it has to answer at once.
+    /// A pre-candidate of an earlier term that the node has to answer at once.
     owes: Option<(NodeId, Epoch)>,
-    /// Its disk lost entries, so a leader takes its match index back.
+    /// Whether the node's disk lost entries, so that a leader may lower its match index.
     has_forgotten: bool,
 }
 
-/// What a node was before a message.
+/// The state of a node before it handles a message or a timeout.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Before {
     term: Term,
@@ -68,7 +68,7 @@ pub(crate) struct ElectionRules {
     nodes: Vec<NodeElections>,
     /// The lower end of election timeouts.
     timeout: std::time::Duration,
-    /// The upper end, as far as it may move.
+    /// The upper end of election timeouts, including adaptive ones.
     timeout_max: std::time::Duration,
     pre_vote: bool,
 }
@@ -82,15 +82,16 @@ impl ElectionRules {
         Self { nodes: vec![NodeElections::default(); nodes], timeout, timeout_max, pre_vote }
     }
 
-    /// A process begins or ends.
+    /// Resets the record of a node whose process begins or ends.
     pub(crate) fn forget(&mut self, node: NodeId, now: Time) {
-        // The write of a replica that has stopped still releases its request for votes.
+        // `won` is kept, because a write of a stopped replica can still release its request for
+        // votes.
         let NodeElections { has_forgotten, won, .. } = self.nodes[machine_of(node)];
         self.nodes[machine_of(node)] =
             NodeElections { began: now, has_forgotten, won, ..NodeElections::default() };
     }
 
-    /// A follower is due within the upper election timeout.
+    /// Checks that the deadline of a follower is within the longest election timeout.
     pub(crate) fn check_deadline(
         &mut self,
         node: NodeId,
@@ -115,7 +116,8 @@ impl ElectionRules {
         Err(Failure::on_node("impatience (§5.2)", node, text))
     }
 
-    /// A node that stops leading or campaigning waits for a new timeout, whatever the cause.
+    /// Notes the role of a node. When it stops leading or campaigning, its election timeout
+    /// restarts.
     pub(crate) fn note_role(&mut self, node: NodeId, state: &RaftState, now: Time) {
         let record = &mut self.nodes[machine_of(node)];
         let follows = matches!(state.role(), Role::Follower(_));
@@ -125,12 +127,13 @@ impl ElectionRules {
         record.is_active = !follows;
     }
 
-    /// A node that may not campaign has to wait for another timeout.
+    /// Notes that the election timeout of a node restarts, as when it may not campaign.
     pub(crate) fn restart_timeout(&mut self, node: NodeId, now: Time) {
         self.nodes[machine_of(node)].began = now;
     }
 
-    /// All immediate answers of a node were sent.
+    /// Checks that a node has answered the pre-candidate of an earlier term, once all its immediate
+    /// responses are sent.
     pub(crate) fn check_answered(&mut self, node: NodeId) -> Check {
         let Some((to, _)) = self.nodes[machine_of(node)].owes.take() else { return Ok(()) };
         let text = format!("{node} does not send the current term to pre-candidate {to}");
@@ -142,18 +145,19 @@ impl ElectionRules {
         self.nodes[machine_of(node)].has_forgotten |= has_forgotten;
     }
 
-    /// A connection broke.
+    /// Notes that a connection of the node broke.
     pub(crate) fn alarm(&mut self, node: NodeId, now: Time) {
         self.nodes[machine_of(node)].alarmed = Some(now);
     }
 
-    /// Whether this was less than a timeout ago, and nothing alarmed the node since.
+    /// Whether `moment` was less than the shortest election timeout ago, and no connection of the
+    /// node broke since.
     fn is_recent(&self, node: NodeId, moment: Option<Time>, now: Time) -> bool {
         let recently = moment.is_some_and(|moment| now.since(moment) < self.timeout);
         recently && self.nodes[machine_of(node)].alarmed < moment
     }
 
-    /// A message is about to be handled.
+    /// Captures the state of a node before it handles a message or a timeout.
     pub(crate) fn before(&self, node: NodeId, state: &RaftState, now: Time) -> Before {
         let role = match state.role() {
             Role::Leader(_) => RoleName::Leader,
@@ -164,7 +168,8 @@ impl ElectionRules {
         Before { term: state.current_term(), role, hears, leader: state.leader() }
     }
 
-    /// A message was handled: a vote request disturbed no node with a leader.
+    /// Checks a node that has handled a message: a request for votes must not disturb a node that
+    /// has a leader.
     pub(crate) fn check_received(
         &mut self,
         message: &Message,
@@ -177,7 +182,8 @@ impl ElectionRules {
             || matches!(&message.body, Body::RequestVote(ask) if !ask.transfer);
         let term = state.current_term();
         let leads = before.role == RoleName::Leader;
-        // A node that campaigns does not lead: its followers may answer.
+        // If the sender is the node's own leader, it has stopped leading, so the node may follow it
+        // into a new term.
         let is_led = before.leader != Some(message.from.node);
         let follows = before.role == RoleName::Follower && before.hears && is_led;
         if is_question && term > before.term && (leads || follows) {
@@ -200,8 +206,8 @@ impl ElectionRules {
         Ok(())
     }
 
-    /// A node that follows a candidate into its term votes for it, if and only if the candidate's
-    /// log is at least as up-to-date (§5.4.1).
+    /// Checks that a node that follows a candidate into its term votes for it if and only if the
+    /// candidate's log is at least as up-to-date (§5.4.1).
     fn check_vote_rule(message: &Message, before: Before, state: &RaftState) -> Check {
         let Body::RequestVote(ask) = &message.body else { return Ok(()) };
         let (node, from, term) = (message.to, message.from.node, message.term);
@@ -209,7 +215,7 @@ impl ElectionRules {
             return Ok(());
         }
         let (last, votes) = (state.log().last(), state.voted_for() == Some(from));
-        // A disk that waits to be added knows of no group.
+        // A blank node that waits to be added knows no group, so it gives no vote.
         let is_blank = state.membership().is_empty() && last == EntryId::ZERO;
         // A replica that may have forgotten promises refuses more than §5.4.1 asks.
         let may_refuse = is_blank || !state.has_voice();
@@ -254,7 +260,7 @@ impl ElectionRules {
         }
     }
 
-    /// Within a term that a node leads, what it knows of others only grows.
+    /// Checks that the match indexes of a leader only grow within one term and membership.
     fn check_progress(&mut self, node: NodeId, state: &RaftState) -> Check {
         let Role::Leader(leader) = state.role() else { return Ok(()) };
         let mut progress = leader.progress();
@@ -283,7 +289,7 @@ impl ElectionRules {
         Ok(())
     }
 
-    /// A message leaves a node.
+    /// Checks and notes a message that a node sends.
     pub(crate) fn check_sent(&mut self, message: &Message) -> Check {
         let (node, term) = (message.from.node, message.term);
         match &message.body {
@@ -332,7 +338,8 @@ impl ElectionRules {
         }
     }
 
-    /// A follower begins to campaign, which needs a reason.
+    /// Checks that a follower that begins to campaign has neither heard its leader nor voted
+    /// recently.
     pub(crate) fn check_campaign(&self, node: NodeId, now: Time) -> Check {
         if !self.is_recent(node, self.nodes[machine_of(node)].calmed, now) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What holds even after disks have forgotten: writes may be lost, but never silently.
+//! Checks that hold even after disks have lost data: writes may be lost, but never silently.
 //!
 //! Entry ids are not unique then, so each entry is identified by a hash of the whole log up to it.
 //!
@@ -21,7 +21,8 @@ use crate::simulation::network::machine_of;
 /// What the oracle knows of all logs that were ever written.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
-    /// Whether disks may forget in this world. Otherwise the hashes are not worth their time.
+    /// Whether disks may lose data unnoticed in this run. Otherwise these checks are skipped to
+    /// save time.
     pub(super) is_needed: bool,
     /// The log that each snapshot stands for.
     pub(super) snapshots: BTreeMap<SnapshotId, Prefix>,
@@ -35,7 +36,7 @@ pub(super) struct Histories {
     survivors: Option<Vec<(NodeId, Option<Incarnation>)>>,
 }
 
-/// The beginning of a log.
+/// A prefix of a log, as the terms and hashes of its entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prefix {
     pub(super) terms: Vec<Term>,
@@ -56,12 +57,12 @@ pub(super) fn chained(before: u64, term: Term, checksum: Checksum) -> u64 {
 }
 
 impl Oracle {
-    /// Disks may be wiped or set back in this world.
+    /// Turns these checks on, because disks may be wiped or set back in this run.
     pub(crate) const fn expects_forks(&mut self) {
         self.histories.is_needed = true;
     }
 
-    /// A node has written a snapshot of its own log.
+    /// Remembers the log that a node's new snapshot stands for.
     pub(crate) fn captured(&mut self, node: NodeId, snapshot: &SnapshotMeta) {
         let (image, len) = (&self.images[machine_of(node)], at(snapshot.last_included.index));
         if let (Some(terms), Some(hashes)) = (image.log.get(..len), image.hashes.get(..len))
@@ -72,7 +73,7 @@ impl Oracle {
         }
     }
 
-    /// A disk begins with a backup, which stands for the first entry.
+    /// Notes that a disk begins with a backup, which stands for the first entry.
     pub(crate) fn begins_from(&mut self, backup: &SnapshotMeta) {
         let (id, history) = (backup.last_included, backup.membership.history());
         let hash = history.map_or(0, |history| mix((history.id().get() >> 64) as u64));
@@ -92,7 +93,7 @@ impl Oracle {
         self.committed() > usize::from(self.memberships[0].history().is_some())
     }
 
-    /// A disk is about to be lost.
+    /// Remembers which initial members know of a commit, when the first disk is about to be lost.
     pub(super) fn note_survivors(&mut self) {
         let founders = self.memberships[0].members().keys();
         let disks = founders.map(|node| (*node, &self.images[machine_of(*node)]));
@@ -101,7 +102,7 @@ impl Oracle {
         self.histories.survivors.get_or_insert(holders);
     }
 
-    /// The empty disk of a node is replaced by an older copy of one of its disks.
+    /// Notes that the empty disk of a node is replaced by an older copy of one of its disks.
     pub(crate) fn goes_back(&mut self, node: NodeId, copy: Image) {
         self.histories.set_back.insert((node, copy.incarnation));
         self.images[machine_of(node)] = copy;
@@ -145,7 +146,8 @@ impl Oracle {
         Some(Past { term, last: images.map(Image::last).max()?, has_campaigned })
     }
 
-    /// A node leads a group that it has founded by the strict rule.
+    /// Checks a leader that has founded the group again by the unanimous rule: no initial member
+    /// may still have its data.
     pub(crate) fn check_founding(&self, node: NodeId) -> Check {
         let survives = |(node, disk): &&(NodeId, Option<Incarnation>)| {
             self.images[machine_of(*node)].incarnation == *disk && !self.has_forgotten(*node)
@@ -161,7 +163,8 @@ impl Oracle {
         }
     }
 
-    /// A write has changed the disk of a node, which held `before`.
+    /// Checks that a write neither mixes two logs nor gives up what the disk had to keep, which is
+    /// `before`.
     pub(super) fn check_history_is_kept(
         &mut self,
         node: NodeId,
@@ -188,7 +191,7 @@ impl Oracle {
         let Some((index, hash)) = before.committed else { return Ok(()) };
         let mut later_terms = image.log.get(index..).unwrap_or_default().to_vec();
         later_terms.dedup();
-        // Replicas compare only so many leaders, as `docs/server/RECOVERY.md` says.
+        // Replicas compare only the last `LEADERSHIPS_MAX` leaders; see `docs/server/RECOVERY.md`.
         if image.hashes.get(index) == Some(&hash) || later_terms.len() >= History::LEADERSHIPS_MAX {
             return Ok(());
         }
@@ -201,8 +204,8 @@ impl Oracle {
         (self.images[machine_of(leader)].hashes.get(index) != Some(&hash)).then_some(index + 1)
     }
 
-    /// A replica has concluded that it was removed: the group has been without it at some time
-    /// since it had its first entry.
+    /// Checks the conclusion of a replica that it was removed: the group must have been without it
+    /// at some time since it had its first entry.
     pub(crate) fn check_removal(&self, node: NodeId, born_at: Index) -> Check {
         let first = self.membership_at(born_at).id().index;
         let lists = |membership: &raft_core::Membership| membership.members().contains_key(&node);

@@ -1,4 +1,4 @@
-//! What the disk of a node surely holds, as the oracle knows it.
+//! What the disk of a node certainly holds, as the oracle knows it.
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ pub(crate) struct Image {
     pub(crate) hard: HardState,
     /// The terms of the entries, from the first on: also of those that only a snapshot holds.
     pub(crate) log: Vec<Term>,
-    /// The last entry that left the log.
+    /// The last entry that was compacted away.
     pub(crate) base: Index,
     /// The last entry that a snapshot covers.
     pub(crate) covered: Index,
-    /// The memberships that the log brought, ascending.
+    /// The memberships in the log, ascending.
     pub(crate) members: Vec<Membership>,
     /// The disk that made these promises.
     pub(crate) incarnation: Option<Incarnation>,
@@ -36,7 +36,7 @@ pub(crate) struct Image {
     pub(super) is_created: bool,
 }
 
-/// The commit hint is not a promise: a disk may have an older one.
+/// Ignores the commit hint, because it is not a promise and a disk may have an older one.
 impl PartialEq for Image {
     fn eq(&self, other: &Self) -> bool {
         let vote = |image: &Self| (image.hard.term, image.hard.voted_for);
@@ -51,7 +51,7 @@ impl PartialEq for Image {
     }
 }
 
-/// What a write changes.
+/// What a write changes on a disk, without its payloads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSummary {
     hard: HardState,
@@ -60,7 +60,7 @@ pub(crate) struct WriteSummary {
     terms: Vec<Term>,
     pub(crate) memberships: Vec<Membership>,
     payloads: Vec<(PayloadKind, Checksum)>,
-    /// Whether it deletes the replica, of which term and vote stay.
+    /// Whether the write deletes the replica, of which only term and vote stay.
     is_removal: bool,
 }
 
@@ -87,7 +87,7 @@ impl WriteSummary {
         self.is_removal
     }
 
-    /// The entries that two leaders do not write alike: all but no-ops.
+    /// The entries other than no-ops, which two leaders may write alike.
     pub(super) fn unique_entries(&self) -> impl Iterator<Item = (EntryId, Checksum)> {
         let entries = (0..).zip(self.terms.iter().zip(&self.payloads));
         entries.filter_map(|(at, (term, (kind, checksum)))| {
@@ -109,8 +109,8 @@ impl WriteSummary {
         }
     }
 
-    /// What it changes on a disk that holds this, after this term and vote were written, in the
-    /// notation of scripts: `term=4 vote=n2 10@4 11@4`.
+    /// Describes what the write changes on the disk `held`, whose term and vote are `before`, in
+    /// the notation of scripts: `term=4 vote=n2 10@4 11@4`.
     pub(crate) fn describe(&self, held: &Image, before: HardState) -> String {
         let (after, mut parts) = (self.hard, Vec::new());
         if after.term != before.term {
@@ -146,7 +146,8 @@ pub(super) fn membership(entry: &Entry) -> Option<Membership> {
 }
 
 impl Image {
-    /// `committed` are the terms of the committed log, which a snapshot represents.
+    /// Applies a write. `committed` has the terms of the committed log, which an installed snapshot
+    /// stands for.
     pub(super) fn write(&mut self, summary: &WriteSummary, committed: &[Term], known: &Histories) {
         if summary.is_removal {
             let hard = HardState { commit: Index::ZERO, ..self.hard };

@@ -9,7 +9,7 @@ use raft_core::{EntryId, Message, NodeId, RaftState, Role};
 use super::{Check, Failure, Image, Oracle};
 
 impl Oracle {
-    /// A leader that had time to choose its successor sends `TimeoutNow`.
+    /// Checks that a leader sends `TimeoutNow` only to a node whose disk holds its log.
     pub(crate) fn check_successor(&self, message: &Message, state: &RaftState) -> Check {
         if self.is_forked {
             return Ok(());
@@ -30,7 +30,7 @@ impl Oracle {
         Err(Failure::on_node("handover (thesis §3.10)", node, text))
     }
 
-    /// A node that becomes a voter by a change of this leader holds a part of the log.
+    /// Checks that every node that this leader makes a voter has a log that is not empty.
     pub(super) fn check_promotions(&self, node: NodeId, state: &RaftState) -> Check {
         let (Role::Leader(_), id) = (state.role(), state.membership().id()) else { return Ok(()) };
         let before = state.log().memberships().iter().rev().nth(1);

@@ -1,5 +1,5 @@
-//! The members of the group as the oracle knows them, derived from disks and never from a node; and
-//! quorums by simple counting.
+//! The memberships of a group as the oracle derives them from disks, and quorums by simple
+//! counting.
 //!
 //! * A disk other than the one that the membership records counts in no quorum.
 //! * Every node is in the membership that its log, or its snapshot, brought last (§6).
@@ -15,7 +15,7 @@ use raft_core::{
 use super::{Check, Failure, Image, Oracle, WriteSummary, at};
 use crate::simulation::network::machine_of;
 
-/// What a disk held before it was replaced: what it had promised counts while it is recorded.
+/// What a disk held before it was replaced. Its promises count as long as a membership records it.
 #[derive(Clone, Debug)]
 pub(super) struct LostDisk {
     pub(super) node: NodeId,
@@ -27,14 +27,14 @@ pub(super) struct LostDisk {
 /// A node that was added to the group.
 #[derive(Clone, Debug)]
 pub(super) struct Added {
-    /// The entry that did so, if it is committed.
+    /// The entry that added the node. It counts only once it is committed.
     id: EntryId,
     node: NodeId,
     /// Its earlier disks, which were lost.
     lost: Vec<Incarnation>,
 }
 
-/// Whether a majority of these nodes, of both halves while joint, is granted.
+/// Whether `granted` holds for a majority of the voters, in both halves of a joint membership.
 pub(crate) fn is_quorum(membership: &Membership, granted: impl Fn(NodeId) -> bool) -> bool {
     halves(membership).into_iter().all(|half| is_majority(half, &granted))
 }
@@ -55,13 +55,13 @@ pub(crate) fn recorded(membership: &Membership, node: NodeId) -> Option<Incarnat
 }
 
 impl Oracle {
-    /// A process begins with the disk of this incarnation.
+    /// Notes the incarnation of the disk with which a process begins.
     pub(crate) fn begins(&mut self, node: NodeId, incarnation: Incarnation) {
         self.images[machine_of(node)].incarnation = Some(incarnation);
     }
 
-    /// The disk of a node is a blank one from now on. The writes that were under way count as done,
-    /// because a copy of the disk may have them.
+    /// Notes that the disk of a node is blank from now on. The writes that were under way count as
+    /// done, because a copy of the disk may have them.
     pub(crate) fn wiped(&mut self, node: NodeId, under_way: &[WriteSummary]) {
         self.note_survivors();
         self.deletes(node);
@@ -75,7 +75,8 @@ impl Oracle {
         self.rounds.forget(node);
     }
 
-    /// A node is about to lose the log of its replica. What it has promised still counts.
+    /// Notes that a node is about to lose the log of its replica. What it has promised still
+    /// counts.
     pub(crate) fn deletes(&mut self, node: NodeId) {
         let was_member = self.possible().iter().any(|it| it.members().contains_key(&node));
         self.lost_disks.push(LostDisk {
@@ -85,7 +86,7 @@ impl Oracle {
         });
     }
 
-    /// A leader appended these changes.
+    /// Notes the learners that these changes add, each with the disks that it has lost before.
     pub(crate) fn adds(&mut self, id: EntryId, changes: &[Change]) {
         for change in changes {
             let Change::AddLearner { node, .. } = change else { continue };
@@ -99,8 +100,8 @@ impl Oracle {
         }
     }
 
-    /// The newest committed membership does not record a disk that was lost before its member was
-    /// added: other members would refuse its messages, and it could never vote.
+    /// Checks that the newest committed membership records no disk that was lost before its member
+    /// was added. Other members would refuse the messages of that member, and it could never vote.
     pub(super) fn check_no_lost_disk_is_recorded(&self, told_by: NodeId) -> Check {
         let newest = self.membership();
         let is_committed = |id: EntryId| {
@@ -162,7 +163,8 @@ impl Oracle {
         lost_disks.map(|lost_disk| &lost_disk.image).chain(self.images.get(machine_of(node)))
     }
 
-    /// Whether the recorded disk of a node voted so. Where none is recorded, any disk it had.
+    /// Whether the recorded disk of `voter` voted for `candidate` in this term. If none is
+    /// recorded, any of its disks counts.
     pub(super) fn has_voted(
         &self,
         membership: &Membership,
@@ -178,7 +180,7 @@ impl Oracle {
             && ballots.into_iter().any(|((_, _, disk), whom)| speaks(*disk) && *whom == candidate)
     }
 
-    /// A node is in the membership that its log brought last.
+    /// Checks that a node uses the last membership of its log.
     pub(super) fn check_membership(&mut self, node: NodeId, state: &RaftState) -> Check {
         let image = &self.images[machine_of(node)];
         let (present, log) = (state.membership(), state.log());
@@ -186,7 +188,7 @@ impl Oracle {
         let fault = |text: String| Err(Failure::on_node("membership", node, text));
         let is_here = |brought: &&Membership| {
             let id = brought.id();
-            // Of what left the log only the committed was ever in it.
+            // A compacted membership was in this log only if it is committed.
             let left = id.index <= log.base().index;
             log.holds(id) || left && self.memberships.iter().any(|known| known.id() == id)
         };
@@ -214,7 +216,8 @@ impl Oracle {
         Self::check_change_order(node, state)
     }
 
-    /// A leader changes the membership after it committed an entry of its term, one at a time.
+    /// Checks that a leader changes the membership only after it has committed an entry of its
+    /// term, and one change at a time.
     fn check_change_order(node: NodeId, state: &RaftState) -> Check {
         let (id, commit, term) =
             (state.membership().id(), state.commit_index(), state.current_term());
@@ -243,7 +246,7 @@ impl Oracle {
         }
     }
 
-    /// A snapshot covers committed entries and contains the membership at that point.
+    /// Checks that a snapshot covers only committed entries and has the membership at that point.
     pub(super) fn check_snapshot(&self, node: NodeId, snapshot: &SnapshotMeta) -> Check {
         if self.is_forked {
             return Ok(());
@@ -265,7 +268,8 @@ impl Oracle {
         Err(Failure::on_node("membership", node, text))
     }
 
-    /// Whether this refusal is right: some membership of the refusing node records another disk.
+    /// Whether `node` may refuse a peer, because one of its memberships records another disk for
+    /// it.
     pub(crate) fn may_refuse(
         &self,
         node: NodeId,
@@ -303,5 +307,5 @@ impl Oracle {
     }
 }
 
-/// No incarnation is above it.
+/// The greatest incarnation, as the end of a range.
 pub(super) const LAST: Option<Incarnation> = Some(Incarnation::new(u128::MAX));

@@ -1,4 +1,4 @@
-//! What reads see: nothing older than they were promised.
+//! Checks that a read sees nothing older than its mode allows.
 
 use std::time::Duration;
 
@@ -6,19 +6,20 @@ use raft_core::{Index, NodeId, RaftState, Role, Round, Term, Ticket};
 
 use super::{Check, Failure, Oracle, at};
 
-/// The state of the world when a read was invoked.
+/// The state of the group when a read was invoked.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReadStart {
     /// How many entries were committed.
     pub(super) commit_min: usize,
     /// The newest term that had a leader.
     pub(super) newest: Term,
-    /// If a leader was asked: its term, and the newest round of which a message had left.
+    /// If the read was sent to a leader: its term, and the newest round of which it had sent a
+    /// message.
     pub(super) led: Option<(Term, Option<Round>)>,
 }
 
 impl Oracle {
-    /// A client invokes a read: it has to see whatever is committed by now.
+    /// Notes what is committed when a read is invoked, because the read has to see all of it.
     pub(crate) fn note_read(&mut self, ticket: Ticket, state: &RaftState) {
         let newest = self.leaders.last_key_value().map_or(Term::ZERO, |(term, _)| *term);
         let term = state.current_term();
@@ -27,11 +28,11 @@ impl Oracle {
         self.asked.insert(ticket, ReadStart { commit_min: self.canonical.len(), newest, led });
     }
 
-    /// A read has its index, on a node in this term.
+    /// Checks the index of a linearizable read on a node in this term.
     ///
-    /// The leader was confirmed by a quorum, or held a lease, after the read was invoked, so until
-    /// then no node led in a later term: checked even if nothing was committed there, to which a
-    /// read index could be compared.
+    /// The leader was confirmed by a quorum, or held a lease, after the read was invoked. So no
+    /// node can have led in a later term before the read. This is checked separately, because that
+    /// node may not have committed anything that the index would miss.
     pub(crate) fn check_read(
         &mut self,
         (node, ticket): (NodeId, Ticket),
@@ -59,8 +60,8 @@ impl Oracle {
         Err(Failure::on_node("read index", node, text))
     }
 
-    /// A read may be old by no more than its reported age, and its requested one: it sees
-    /// everything that was committed by then.
+    /// Checks that a bounded read is no older than `age_max`, and sees everything that was
+    /// committed before the time `since`.
     pub(crate) fn check_bounded_read(
         &mut self,
         (node, ticket): (NodeId, Ticket),
@@ -87,7 +88,7 @@ impl Oracle {
         ))
     }
 
-    /// The world's time, before an event.
+    /// Sets the virtual time before an event, and notes how much is committed by then.
     pub(crate) fn set_time(&mut self, now: u64) {
         self.now = now;
         let committed = self.canonical.len();

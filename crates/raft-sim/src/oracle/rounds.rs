@@ -1,5 +1,4 @@
-//! Heartbeat rounds, by which leaders know that they still lead (thesis §6.4): the nodes that
-//! answered each, observed from outside.
+//! Checks of the heartbeat rounds by which leaders know that they still lead (thesis §6.4).
 //!
 //! * A read without a lease is answered after a quorum answered a round that was begun later.
 //! * With lease reads on, a node that answered a round votes for no other node than the leader of
@@ -22,7 +21,8 @@ pub(super) struct Rounds {
     sent: BTreeMap<(Term, Round), u64>,
     /// The newest round of a term that a node answered.
     answered: BTreeMap<(Term, NodeId), Round>,
-    /// When the newest round was sent that a node answered, of any term, and its leader.
+    /// For each node: when the newest round that it answered, of any term, was sent, and by which
+    /// leader.
     bound: BTreeMap<NodeId, (u64, NodeId)>,
     /// Nodes that campaigned because their leader sent `TimeoutNow`.
     transfer_targets: BTreeSet<(Term, NodeId)>,
@@ -32,7 +32,7 @@ const FIRST: Round = Round::new(0);
 const LAST: Round = Round::new(u64::MAX);
 
 impl Rounds {
-    /// The newest round of this term of which anything left.
+    /// The newest round of this term of which a message was sent.
     pub(super) fn newest(&self, term: Term) -> Option<Round> {
         let sent = self.sent.range((term, FIRST)..=(term, LAST));
         sent.last().map(|((_, round), _)| *round)
@@ -51,14 +51,14 @@ impl Rounds {
         }
     }
 
-    /// A disk that was exchanged promised nothing.
+    /// Releases a node from its promise, because its new disk has promised nothing.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.bound.remove(&node);
     }
 }
 
 impl Oracle {
-    /// A message leaves, and may be part of a round or break the promise of one.
+    /// Notes the round that a sent message belongs to, and checks that a vote breaks no lease.
     pub(super) fn track_rounds(&mut self, message: &Message) -> Check {
         let (node, to, term, now) = (message.from.node, message.to, message.term, self.now);
         let rounds = &mut self.rounds;
@@ -96,7 +96,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A voter is not bound by a lease.
+    /// Checks that no lease forbids `node` to vote for `to`.
     fn check_no_lease_binds(&self, node: NodeId, to: NodeId, term: Term) -> Check {
         let (Some(lease), Some((since, leader))) =
             (self.rounds.lease_ns, self.rounds.bound.get(&node))
@@ -115,8 +115,8 @@ impl Oracle {
         Err(Failure::on_node("promise of a lease (thesis §6.4.1)", node, text))
     }
 
-    /// A read of the leader's own callers, without a lease: a quorum answered a round of which no
-    /// message had left when the read was invoked.
+    /// Checks a read without a lease at the leader: a quorum must have answered a round that began
+    /// after the read was invoked.
     pub(crate) fn check_read_is_confirmed(
         &mut self,
         ticket: Ticket,

@@ -1,11 +1,11 @@
 //! Which commands reach a state machine: the rules of client sessions, written a second time.
 //!
-//! This shares nothing with `raft_core::SessionTable` but the marks in the log, and is as slow as
-//! it is plain. Read next: `linearizability/witness.rs`, which replays what is fresh.
+//! This shares nothing with `raft_core::SessionTable` but the session tags in the log, so that a
+//! mistake in one of them shows. It prefers simplicity to speed.
 
 use raft_core::{Index, Payload, SessionLimits};
 
-/// The sessions of a log that is read from its first entry on, the longest silent first.
+/// The sessions of a log that is read from its first entry on, the least recently used first.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     sessions_max: u64,

@@ -1,4 +1,4 @@
-//! Each oracle must be able to fail: here are the lies it has to notice.
+//! Each oracle must be able to fail: these tests give them violations to notice.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("ids begin at one")
 }
 
-/// An oracle over a group of so many voters.
+/// An oracle for a group of `nodes` voters.
 fn oracle(nodes: u64) -> Oracle {
     let members = (1..=nodes).map(|id| (node(id), Member::default())).collect();
     let count = usize::try_from(nodes).expect("a small number");
@@ -38,7 +38,7 @@ fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
     Message { from, to: node(to), term: Term::new(term), epoch: Epoch::ZERO, body }
 }
 
-/// What a disk gives back that holds these entries of term 1 and no vote.
+/// What a restart reads from a disk with these entries of term 1 and no vote.
 fn restored(entries: &[Entry]) -> Restored {
     let last = entries.last().map_or(EntryId::ZERO, |entry| entry.id);
     let terms = entries.first().map(|entry| (entry.id.index, entry.id.term));
@@ -137,7 +137,7 @@ fn different_states_at_one_index_are_noticed() {
     assert_fails(oracle.check_digest(node(2), Index::new(7), 2), "equal states");
 }
 
-/// What the disk of a node really does.
+/// Which writes of a node really become durable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Writes {
     Nothing,
@@ -145,7 +145,7 @@ enum Writes {
     All,
 }
 
-/// A node of one that is elected and commits, on a disk that may lie to it.
+/// Lets the only voter be elected and commit, on a disk whose receipts may be false.
 fn commit_alone(writes: Writes) -> Check {
     let config = RaftConfig::new(1, vec![]);
     let mut storage = MemoryStorage::new();

@@ -1,6 +1,4 @@
-//! Membership changes as scripts ask for them.
-//!
-//! Read next: `cluster.rs`.
+//! Parses the membership changes of scripts.
 
 use bytes::Bytes;
 use raft_core::{Change, ChangeRequest, EntryId, Incarnation, NodeId, Promotion};
@@ -8,7 +6,7 @@ use raft_core::{Change, ChangeRequest, EntryId, Incarnation, NodeId, Promotion};
 use super::command::Args;
 use super::notation;
 
-/// A request to the leader.
+/// The arguments of the command `change`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ChangeArgs {
     parts: Vec<Part>,
@@ -19,7 +17,7 @@ pub(super) struct ChangeArgs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Change(Change),
-    /// A node returns with its current disk.
+    /// Readmits a node with the disk that it has when the command runs.
     Readmit(NodeId),
 }
 

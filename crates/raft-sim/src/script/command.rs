@@ -1,17 +1,17 @@
 //! The language of scripts.
 //!
 //! ```text
-//! cluster nodes=3           starts so many nodes, whose disks know the members of the group;
+//! cluster nodes=3           starts this many nodes, whose disks know the members of the group;
 //!                           pre-vote=off, forwarding=off, inflight=1, message=100 and
 //!                           uncommitted=200 (bytes) change settings, and so do record=on
 //!                           (incarnations), snapshot-every=4 and keep=2 (entries), lease=1000
-//!                           (ppm of drift) and prefer=n2,n1; joining=2: so many nodes more that
+//!                           (ppm of drift) and prefer=n2,n1; joining=2: this many more nodes that
 //!                           wait to be added; founding=majority|unanimous: nodes ask before they
 //!                           found, and the log has a history
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting
-//! elect n1                  campaigns and settles, telling the end only
+//! elect n1                  campaigns and settles, printing only the end
 //! propose n1 "x" "y"        proposals of callers at a node; their tickets are counted from t1
 //! read n2 [lease|bounded=100ms]
 //!                           a read of a caller at a node, linearizable if nothing else is said
@@ -22,7 +22,7 @@
 //! transfer n1 [n2]          asks a leader to hand over
 //! snapshot n1               asks for a snapshot of what is applied
 //! deliver [n1→n2] [2|last|all]
-//!                           the oldest message arrives, or so many of them, or the newest one
+//!                           the oldest message arrives, or this many of them, or the newest one
 //! drop [n1→n2] [2|last|all] is lost instead
 //! duplicate n1→n2           doubles the oldest message on the link
 //! hold n1→n2, release n1→n2 `settle` passes over the link, or no more
@@ -34,7 +34,7 @@
 //! hold-apply n1, applied n1, release-apply n1
 //!                           the state machine is slow: only `applied n1` finishes its oldest job
 //! hold-capture n1, captured n1, capture-fails n1, release-capture n1
-//!                           a snapshot is written only when it is said, or cannot be
+//!                           a snapshot is written only on command, or cannot be
 //! hold-fetch n3, fetched n3, fetch-fails n3, release-fetch n3
 //!                           `settle` does not fetch what was offered; it arrives, or cannot be had
 //! crash n1, restart n1      loses memory and unfinished writes; starts from the disk
@@ -49,11 +49,9 @@
 //! inject n1@4 → n2 AppendEntries prev=9@4 [10@4] commit=9 round=3
 //!                           a hand-made message arrives, in the conversation that is going on
 //! status [n1], log n1, disk n1, members n1, wire
-//!                           tell what is; a bar in a log stands behind what is committed
-//! quietly …                 carries out a command and tells nothing
+//!                           print the state; a bar in a log stands behind what is committed
+//! quietly …                 carries out a command and prints nothing
 //! ```
-//!
-//! Read next: `stage.rs`.
 
 use std::time::Duration;
 
@@ -62,13 +60,13 @@ use raft_core::{EntryId, NodeId, ReadMode, Term};
 use super::change::ChangeArgs;
 use super::notation;
 
-/// From one node to another.
+/// A link from one node to another.
 pub(super) type Link = (NodeId, NodeId);
 
 /// Which messages of a link, or of the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Which {
-    /// The oldest so many.
+    /// This many of the oldest.
     Oldest(usize),
     /// The newest one.
     Newest,
@@ -76,7 +74,7 @@ pub(super) enum Which {
     All,
 }
 
-/// What a script can hold back at a node.
+/// The kinds of jobs that a script can hold back at a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JobKind {
     /// Writes to disks.
@@ -89,18 +87,18 @@ pub(crate) enum JobKind {
     Fetch,
 }
 
-/// What a script does with the lanes of a node.
+/// What a script does with the jobs of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum JobCommand {
-    /// Nothing happens there any more without a command.
+    /// Jobs of this kind wait for a command from now on.
     Hold(JobKind),
-    /// What waits there happens.
+    /// Jobs of this kind no longer wait for a command.
     Release(JobKind),
     /// The oldest job of the state machine is done.
     Applied,
-    /// The snapshot being written is published, or cannot be.
+    /// The snapshot being written is published, or fails.
     Captured { works: bool },
-    /// The snapshot being fetched is here, or cannot be had.
+    /// The snapshot being fetched arrives, or the fetch fails.
     Fetched { works: bool },
 }
 

@@ -1,7 +1,7 @@
 //! What a script controls instead of random choices: automatic steps wait for a command.
 //!
 //! Messages stay on the wire, writes and fetches stay in the queue of their disk, and no node wakes
-//! at its deadline. Everything else happens at once. Read next: `stage.rs`, the commands.
+//! at its deadline. Everything else happens at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +18,15 @@ use crate::simulation::network::Packet;
 pub(crate) struct Control {
     /// Messages under way, the oldest first.
     pub(super) wire: Vec<Packet>,
-    /// Links that `settle` passes over.
+    /// Links that `settle` skips.
     pub(super) links: BTreeSet<Link>,
-    /// Lanes that are held, by seat.
+    /// The kinds of jobs that are held, by machine.
     pub(super) held_jobs: BTreeSet<(usize, JobKind)>,
     /// The epoch of the last request, by link and name.
     pub(super) epochs: BTreeMap<(Link, &'static str), Epoch>,
-    /// The incarnation of each disk, by seat.
+    /// The incarnation of each disk, by machine.
     pub(crate) disks: Vec<Incarnation>,
-    /// Node, term and role as last reported, by seat.
+    /// Node, term and role as last reported, by machine.
     pub(super) names: Vec<String>,
     pub(crate) records_disks: bool,
     pub(super) tickets: u64,
@@ -51,13 +51,14 @@ impl Control {
     }
 }
 
-/// What a message belongs to: entries and offers of snapshots are one session of replication.
+/// The kind of request whose epoch a message uses. Appends and offers of snapshots share one
+/// replication session.
 fn session(name: &'static str) -> &'static str {
     let name = name.strip_suffix("Response").unwrap_or(name);
     if name == "InstallSnapshot" { "AppendEntries" } else { name }
 }
 
-/// The lane by which a script holds a job back.
+/// The kind by which a script can hold this job back, if any.
 fn kind_of(job: &DiskJob) -> Option<JobKind> {
     let DiskJob::Snapshot(job) = job else {
         return matches!(job, DiskJob::Write(_)).then_some(JobKind::Disk);
@@ -70,7 +71,8 @@ fn kind_of(job: &DiskJob) -> Option<JobKind> {
 }
 
 impl Simulation {
-    /// Takes an event that a script decides about; gives back what just happens.
+    /// Intercepts an event that only a command may trigger. Returns the event if it happens by
+    /// itself.
     pub(crate) fn hold_back(&mut self, event: Event) -> Option<Event> {
         let Some(script) = &mut self.script else { return Some(event) };
         match event {
@@ -82,7 +84,7 @@ impl Simulation {
             | Event::Ready { .. }
             | Event::ChunkRequested(_)
             | Event::ChunkReceived { .. } => Some(event),
-            // Commands let time pass, the state machine work, and processes start.
+            // Only commands let time pass, run the state machine and start processes.
             Event::Timer { .. }
             | Event::Drive { .. }
             | Event::Applied { .. }
@@ -104,7 +106,7 @@ impl Simulation {
         }
     }
 
-    /// Whether a script holds back what this node does there.
+    /// Whether a script holds back the jobs of this kind at this machine.
     pub(crate) fn is_held(&self, machine: usize, job_kind: JobKind) -> bool {
         self.script.as_ref().is_some_and(|script| script.held_jobs.contains(&(machine, job_kind)))
     }
@@ -121,14 +123,14 @@ impl Simulation {
         self.machines[machine].process_mut()?.disk_queue.remove(at)
     }
 
-    /// The oldest job of a disk that waits in this lane.
+    /// Takes the oldest waiting disk job of this kind.
     pub(super) fn take_job(&mut self, machine: usize, wanted: JobKind) -> Option<DiskJob> {
         let queue = &mut self.machines[machine].process_mut()?.disk_queue;
         let at = queue.iter().position(|job| kind_of(job) == Some(wanted))?;
         queue.remove(at)
     }
 
-    /// Whether a job waits in this lane.
+    /// Whether a disk job of this kind waits.
     pub(super) fn has_job(&self, machine: usize, wanted: JobKind) -> bool {
         let process = self.machines[machine].process();
         process.is_some_and(|p| p.disk_queue.iter().any(|job| kind_of(job) == Some(wanted)))

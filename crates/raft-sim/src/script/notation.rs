@@ -1,7 +1,7 @@
 //! How nodes, entries and messages look in scripts, and how they are read back.
 //!
 //! `n1@4` is a node at a term, `10@4` an entry: index, then term. Epochs are random and are not
-//! shown. Read next: `cluster.rs`.
+//! shown.
 
 use core::fmt::Write as _;
 
@@ -45,7 +45,7 @@ pub(super) fn list(ids: impl IntoIterator<Item = EntryId>) -> String {
     ids.join(" ")
 }
 
-/// A hand-made entry carries its own name.
+/// Creates an entry whose command is its own id as text.
 pub(super) fn entry(id: EntryId) -> Entry {
     Entry { id, payload: Payload::command(id.to_string()) }
 }
@@ -55,7 +55,7 @@ pub(crate) fn message(message: &Message) -> String {
     message_with(&Texts::BYTES, message)
 }
 
-/// The same with commands as these texts.
+/// Formats a message, and the commands in it with `texts`.
 pub(crate) fn message_with(texts: &Texts, message: &Message) -> String {
     let Message { from, to, term, body, .. } = message;
     // Entry zero is the report of a replica. It belongs to no term, and its nonce is random.
@@ -217,7 +217,7 @@ pub(super) fn membership(membership: &Membership) -> String {
     text
 }
 
-/// The name of a snapshot: equal on all nodes, for equal logs give equal states.
+/// The id of a snapshot. It is equal on all nodes, because equal logs give equal states.
 pub(super) fn snapshot_id(last_included: EntryId) -> SnapshotId {
     let EntryId { term, index } = last_included;
     SnapshotId::new(u128::from(term.get()) << 64 | u128::from(index.get()))

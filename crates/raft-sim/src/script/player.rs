@@ -1,7 +1,4 @@
-//! Carries out commands on a world that takes them instead of chance, and collects what they made
-//! happen.
-//!
-//! Read next: `control.rs`, what waits for commands; `story.rs`, the recorded lines.
+//! Executes the commands of a script on a simulation, and collects the events that they cause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +23,7 @@ use crate::simulation::network::{self, Packet};
 use crate::simulation::{Setup, Simulation};
 use crate::workload::Registers;
 
-/// What a script plays on. Empty until `cluster`.
+/// Plays a script. It has no simulation until the command `cluster`.
 #[derive(Default)]
 pub(super) struct Player {
     simulation: Option<Simulation>,
@@ -45,7 +42,7 @@ impl From<Failure> for String {
 }
 
 impl Player {
-    /// Carries out a command and returns the lines it made happen.
+    /// Executes a command and returns the lines of the events that it caused.
     pub(super) fn carry_out(&mut self, command: &Command) -> Outcome<Vec<String>> {
         if let Command::Cluster { settings } = command {
             self.simulation = Some(Simulation::scripted(Settings::parse(settings)?)?);
@@ -59,8 +56,7 @@ impl Player {
 }
 
 impl Simulation {
-    /// A world with this many nodes, whose disks hold the first membership before the script
-    /// begins.
+    /// Creates a simulation whose initial members have the first membership on their disks.
     fn scripted(settings: Settings) -> Outcome<Self> {
         let setup = Setup {
             state_machines: Arc::new(Arc::new(StateMachineChecks::new(InMemoryStateMachine::new))),
@@ -209,7 +205,7 @@ impl Simulation {
         self.print_status(node)
     }
 
-    /// Gives a node a disk of an earlier life, and starts it from there.
+    /// Gives a node a disk with this term, vote and log, and starts the node from it.
     fn give(&mut self, node: NodeId, hard: HardState, log: &[EntryId]) -> Outcome {
         let machine = self.find_machine(node)?;
         self.replace_disk(machine);
@@ -232,7 +228,7 @@ impl Simulation {
         self.restart(node)
     }
 
-    /// The disk is lost with everything else; the node starts with a new one.
+    /// Restarts a node with a new, blank disk.
     fn exchange_disk(&mut self, node: NodeId, joins: bool) -> Outcome {
         let machine = self.find_machine(node)?;
         self.replace_disk(machine);
@@ -249,7 +245,7 @@ impl Simulation {
         })
     }
 
-    /// The node starts from the copy of its disk.
+    /// Restarts a node from the copy of its disk.
     fn go_back(&mut self, node: NodeId) -> Outcome {
         let machine = self.find_machine(node)?;
         if self.machines[machine].copy.is_none() {
@@ -265,7 +261,7 @@ impl Simulation {
         Membership::bootstrap(nodes.map(|node| (node, Member::default())).collect())
     }
 
-    /// Memory and unfinished writes are lost.
+    /// Crashes a node, which loses its memory and its unfinished writes.
     fn end(&mut self, node: NodeId) -> Outcome {
         self.running(node)?;
         let machine = self.find_machine(node)?;
@@ -363,7 +359,7 @@ impl Simulation {
 
     // The network.
 
-    /// The places on the wire that are meant.
+    /// The positions on the wire of the messages that a command selects.
     fn pick(&mut self, link: Option<Link>, which: Which) -> Outcome<Vec<usize>> {
         let on = |(at, packet): (usize, &Packet)| {
             link.is_none_or(|link| link == (packet.from.node, packet.to)).then_some(at)
@@ -386,7 +382,7 @@ impl Simulation {
 
     fn arrive_next(&mut self, link: Option<Link>, which: Which) -> Outcome {
         for (gone, at) in self.pick(link, which)?.into_iter().enumerate() {
-            // What arrived before left its place; answers only come behind.
+            // Each delivery shifts the later positions by one. Responses are only added at the end.
             let at = at - gone;
             let message = opened(&self.script().wire[at]);
             self.line(format!("· {} arrives", notation::message(&message)));
@@ -429,7 +425,7 @@ impl Simulation {
         ensure(all == self.machines.len(), "every node is on one side")
     }
 
-    /// The message at this place of the wire arrives, or finds that it cannot.
+    /// Delivers the message at this position of the wire, or records why it is lost.
     fn deliver_at(&mut self, at: usize) -> Outcome {
         let packet = self.script().wire.remove(at);
         let message = opened(&packet);
@@ -443,12 +439,12 @@ impl Simulation {
         Ok(())
     }
 
-    /// A node receives a message.
+    /// Hands a message to its receiver.
     fn receive(&mut self, message: &Message) -> Outcome {
         self.act_on(message.to, |simulation, machine| simulation.deliver(machine, message))
     }
 
-    /// A message made by hand arrives, with the current epoch.
+    /// Delivers a hand-made message, with the current epoch.
     fn inject_message(&mut self, (node, to): Link, term: Term, words: &[String]) -> Outcome {
         let body = notation::body(words, &self.first_members())?;
         let machine = self.find_machine(node)?;
@@ -457,7 +453,7 @@ impl Simulation {
         self.receive(&Message { from: Peer { node, incarnation }, to, term, epoch, body })
     }
 
-    // The lanes.
+    // Jobs.
 
     /// Finishes the oldest write of a node, if there is one.
     fn persist(&mut self, node: NodeId) -> Outcome<bool> {
@@ -523,7 +519,7 @@ impl Simulation {
         Ok(waits)
     }
 
-    /// The snapshot that is being written is published, or cannot be.
+    /// Publishes the snapshot that is being written, or lets it fail.
     fn capture_ends(&mut self, node: NodeId, works: bool) -> Outcome {
         self.running(node)?;
         let job = self.take_job(self.find_machine(node)?, JobKind::Capture);
@@ -540,7 +536,7 @@ impl Simulation {
         })
     }
 
-    /// The snapshot that is being fetched is here, or cannot be had.
+    /// Completes the fetch of a snapshot, or lets it fail.
     fn fetch_ends(&mut self, node: NodeId, works: bool) -> Outcome {
         self.running(node)?;
         let job = self
@@ -555,7 +551,8 @@ impl Simulation {
                 Ok(())
             }
         })?;
-        // A peer that has not answered by now never will: the clock is stopped.
+        // No time passes here, so a fetch that is still unanswered has to be ended without its
+        // timeout.
         self.act_on(node, Self::fetch_breaks)
     }
 
@@ -586,7 +583,7 @@ impl Simulation {
         Err(format!("it does not settle within {STEPS_MAX} steps"))
     }
 
-    /// A node wakes up because its deadline passed.
+    /// Lets a node handle its deadline.
     fn wake_node(&mut self, node: NodeId) -> Outcome {
         self.act_on(node, |simulation, machine| {
             let (now, life) = (simulation.now, simulation.machines[machine].life);
@@ -618,8 +615,6 @@ impl Simulation {
         Err(format!("more than {STEPS_MAX} deadlines in {span:?}"))
     }
 
-    // What is.
-
     fn print_wire(&mut self) {
         let script = self.script();
         let messages = script.wire.iter().map(|packet| notation::message(&opened(packet)));
@@ -648,7 +643,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The log after its base, with a bar after what is committed.
+    /// Prints the log after its base, with a bar after what is committed.
     fn print_log(&mut self, node: NodeId) -> Outcome {
         let raft = self.running(node)?;
         let (log, commit) = (raft.state().log(), raft.state().commit_index());
@@ -664,7 +659,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// What a restart would find, and how many writes are not finished.
+    /// Prints what a restart would find, and how many writes are not finished.
     fn print_disk(&mut self, node: NodeId) -> Outcome {
         let machine = self.find_machine(node)?;
         let image = &self.group.oracle.images[machine];
@@ -679,7 +674,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The members of the group, as this node knows them.
+    /// Prints the membership that this node has.
     fn print_members(&mut self, node: NodeId) -> Outcome {
         let state = self.running(node)?.state();
         let membership = state.membership();
@@ -691,12 +686,12 @@ impl Simulation {
     }
 }
 
-/// The message inside a packet of a network that damages nothing.
+/// Decodes a packet. The network of a script damages none.
 fn opened(packet: &Packet) -> Message {
     network::open(packet).expect("nothing is damaged on the way")
 }
 
-/// Where a log begins, and what the newest snapshot covers, if it does not begin with the group.
+/// Describes where a log begins and what its snapshot covers; empty without a snapshot.
 fn begins(log: &Log) -> String {
     log.snapshot().map_or_else(String::new, |snapshot| {
         format!(" after={} snapshot={}", log.base(), snapshot.last_included)

@@ -1,6 +1,4 @@
 //! The settings of a script's cluster: the first line of every script.
-//!
-//! Read next: `stage.rs`.
 
 use raft_core::{Founding, Limits, NodeId, SnapshotPolicy};
 
@@ -63,7 +61,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// A rule of founding needs recorded disks.
+    /// Sets the rule of founding, which needs recorded disks.
     const fn set_founding(&mut self, founding: Founding) {
         (self.parameters.founding, self.records_disks) = (Some(founding), true);
     }
@@ -98,5 +96,5 @@ impl Settings {
     }
 }
 
-/// Writes that wait for commands: more than any script leaves open.
+/// Limit of the writes that wait for a command: more than any script leaves open.
 const WRITES_MAX: usize = 10_000;

@@ -1,7 +1,6 @@
-//! What a node does, as a line of a script.
+//! The transcript of a script: one line for each thing that a node does.
 //!
-//! The world calls this for every event; without a script, nothing is recorded. Read next:
-//! `notation.rs`.
+//! The simulation calls these methods in every run. Without a script they record nothing.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +11,26 @@ use super::notation;
 use crate::oracle::WriteSummary;
 use crate::simulation::Simulation;
 
-/// `n1@4`.
+/// The id and term of a node: `n1@4`.
 fn short(raft: &RaftNode) -> String {
     let status = raft.status();
     format!("{}@{}", status.id, status.term)
 }
 
-/// `n1@4 leader`.
+/// The id, term and role of a node: `n1@4 leader`.
 pub(super) fn name(raft: &RaftNode) -> String {
     format!("{} {}", short(raft), notation::role(&raft.status()))
 }
 
 impl Simulation {
-    /// Adds a line to the record, if a script is played.
+    /// Adds a line to the transcript, if a script is played.
     pub(super) fn line(&mut self, line: String) {
         if let Some(script) = &mut self.script {
             script.transcript.push(line);
         }
     }
 
-    /// The same of what a running node does: `n1@4 …`.
+    /// Adds a line about a running node, which begins with its id and term: `n1@4 …`.
     pub(crate) fn narrate(&mut self, machine: usize, does: impl FnOnce(&RaftNode) -> String) {
         if self.script.is_some()
             && let Some(process) = self.machines[machine].process()
@@ -41,7 +40,7 @@ impl Simulation {
         }
     }
 
-    /// A message leaves a node, or finds that its link is cut.
+    /// Records a sent message, or its loss on a cut link.
     pub(crate) fn narrate_message(&mut self, message: &Message, is_cut: bool) {
         let Some(script) = &mut self.script else { return };
         script.sends(message);
@@ -57,13 +56,13 @@ impl Simulation {
         self.line(format!("✗ {} is lost: {why}", notation::message(message)));
     }
 
-    /// How many messages a node did not listen to, by reason; nothing if no script is played.
+    /// How many messages a node has dropped, by reason; empty if no script is played.
     pub(crate) fn unheard(&self, machine: usize) -> BTreeMap<&'static str, u64> {
         let process = self.machines[machine].process().filter(|_| self.script.is_some());
         process.map(|process| process.raft.status().counters.dropped).unwrap_or_default()
     }
 
-    /// A node received a message, and perhaps dropped it.
+    /// Records that a node dropped a message, if one of its counters has changed since `before`.
     pub(crate) fn narrate_unheard(
         &mut self,
         machine: usize,
@@ -78,7 +77,7 @@ impl Simulation {
         }
     }
 
-    /// A write begins that only a command will finish.
+    /// Records the start of a write that only a command will finish.
     pub(crate) fn narrate_held_write(&mut self, machine: usize, persist: &Persist) {
         if self.is_held(machine, JobKind::Disk) && !persist.is_empty() {
             let before = self.writes(machine).next_back().map(Persist::hard_state);
@@ -88,7 +87,7 @@ impl Simulation {
         }
     }
 
-    /// The state machine applies entries, and callers are answered.
+    /// Records the entries that the state machine applies, and the callers that are answered.
     pub(crate) fn narrate_apply(&mut self, machine: usize, apply: &Apply) {
         if self.script.is_none() {
             return;
@@ -104,7 +103,7 @@ impl Simulation {
         }
     }
 
-    /// A node returned a notice to its host.
+    /// Records a notice of a node to its host.
     pub(crate) fn narrate_notice(&mut self, machine: usize, notice: &Notice) {
         let (Some(script), Some(process)) = (&mut self.script, self.machines[machine].process())
         else {

@@ -1,4 +1,4 @@
-//! The last look: what clients saw, judged twice.
+//! The checks at the end of a run: the answers that clients received must be linearizable.
 
 use super::Simulation;
 use crate::history::History;
@@ -7,18 +7,18 @@ use crate::model::Model;
 use crate::oracle::{Check, Failure};
 use crate::texts::Texts;
 
-/// Judges a history without knowing what nodes claim about it.
+/// Checks a history without the indexes that nodes claim for its operations.
 pub(crate) trait HistoryChecker: Send + Sync {
     /// # Errors
     ///
-    /// Why it is not linearizable, or could not be decided.
+    /// Why the history is not linearizable, or could not be decided.
     fn check(&self, history: &History, texts: &Texts) -> Result<(), String>;
 }
 
-/// A judge that searches for an order, by a model of the user's.
+/// A checker that searches for an order with the user's model.
 pub(crate) struct Search<M>(pub(crate) M);
 
-/// Stands visited per window before a judge gives up.
+/// The search gives up after this many explanations in one window. Its message calls them stands.
 const BUDGET: u64 = 200_000;
 
 impl<M: Model> HistoryChecker for Search<M> {
@@ -39,10 +39,10 @@ impl<M: Model> HistoryChecker for Search<M> {
 }
 
 impl Simulation {
-    /// The order of the log explains every answer; and so does some order that an independent
-    /// search finds.
+    /// Checks that the order of the log explains every answer and, given a model, that an
+    /// independent search finds such an order, too.
     pub(super) fn check_clients(&self) -> Check {
-        // Its clients were judged up to the fork.
+        // The history was checked up to the fork, and need not be linearizable after it.
         if self.group.oracle.is_forked {
             return Ok(());
         }
@@ -64,7 +64,7 @@ impl Simulation {
         }
     }
 
-    /// Reads that may be old were answered from a state that there was.
+    /// Checks that each bounded read returned the state at the index that it claims.
     fn check_old_reads(&self) -> Check {
         let mut reads: Vec<_> = self.group.old_reads.iter().collect();
         reads.sort_by_key(|read| read.index);
@@ -74,7 +74,7 @@ impl Simulation {
         for read in reads {
             while let Some(entry) = entries.next_if(|entry| entry.id.index <= read.index) {
                 let Some(command) = &entry.command else { continue };
-                // The witness reported a machine that halts.
+                // The witness has already reported a state machine that halts.
                 let _ = state_machine.apply(entry.id, command);
             }
             let expected = state_machine.query(&read.query);

@@ -1,11 +1,9 @@
-//! Clients: one operation at a time each, tried again where that is safe, given up after a while.
+//! Clients: each has one operation at a time, retries it where that is safe, and times out.
 //!
-//! * An operation that a node calls *not applied* is tried again, there or elsewhere.
-//! * After anything else the outcome of a write is unknown. It is tried again in a session only;
-//!   there also while an earlier attempt is under way.
-//! * Every ticket comes back once, or never after its process ended or its caller gave up.
-//!
-//! Read next: `sessions.rs`.
+//! * If a node reports an operation as *not applied*, the client retries it, at any node.
+//! * After any other failure the outcome of a write is unknown. Only a client with a session
+//!   retries then, and it may do so while an earlier attempt is under way.
+//! * A node returns every ticket once, unless its process ended or the client gave up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,13 +30,13 @@ const SECONDS: u64 = 1_000_000_000;
 /// A client of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
-    /// The node it usually uses.
+    /// The machine that the client currently sends to.
     machine: usize,
-    /// When it acts next.
+    /// When the client acts next.
     due: Option<u64>,
-    /// Its session, and the last serial it used there.
+    /// The id of the client's session, and the last serial used in it.
     pub(super) session: Option<(Index, u64)>,
-    /// The last command it proposed.
+    /// The last command that the client proposed.
     last: Option<LastCommand>,
     pub(super) current: Option<Current>,
 }
@@ -53,9 +51,9 @@ pub(super) struct Current {
     consistency: ReadMode,
     /// The attempt under way.
     pub(super) ticket: Option<Ticket>,
-    /// Where it is under way: seat and life.
+    /// The machine that accepted the attempt, and its `life` at that time.
     at: (usize, u64),
-    /// Its mark in the session of the client, if it was sent in one.
+    /// The session tag of the write, if it was sent in a session.
     pub(super) tag: Option<SessionTag>,
     /// Whether an abandoned attempt may have taken effect, or still may.
     pub(super) may_have_applied: bool,
@@ -70,11 +68,11 @@ pub(crate) struct OldRead {
     pub(crate) answer: Bytes,
 }
 
-/// The last client: it sends requests to every node of the core, until all have answered.
+/// The client of the liveness part. It sends a write and a read to every node of the core.
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) client: usize,
-    /// The remaining operations of a script, each with its node.
+    /// The remaining operations, each with its machine.
     pub(crate) script: VecDeque<(usize, Kind)>,
 }
 
@@ -88,7 +86,7 @@ impl Simulation {
         }
     }
 
-    /// A client acts at this moment, and not at any other that was planned.
+    /// Schedules the next action of a client, in place of any that was scheduled before.
     pub(super) fn wake(&mut self, client: usize, at: u64) {
         self.group.clients[client].due = Some(at);
         self.push(at, Event::Client { client, at });
@@ -107,7 +105,7 @@ impl Simulation {
         self.group.clients.iter().all(|client| client.current.is_none())
     }
 
-    /// A client acts: it begins an operation, or tries the present one again.
+    /// Lets a client begin an operation or retry the current one, unless the event is outdated.
     pub(super) fn on_client_due(&mut self, client: usize, at: u64) {
         if self.group.clients[client].due != Some(at) {
             return;
@@ -146,8 +144,8 @@ impl Simulation {
         self.group.probe.as_ref().is_some_and(|probe| probe.client == client)
     }
 
-    /// The node that this client uses now. Without forwarding, only leaders accept the writes of a
-    /// probe; the leader may be a bystander.
+    /// The machine that this client sends to now. Without forwarding, the probe sends its writes to
+    /// the leader, which may be a bystander.
     fn machine_for(&self, client: usize) -> usize {
         let Some(probe) = self.group.probe.as_ref().filter(|probe| probe.client == client) else {
             return self.group.clients[client].machine;
@@ -218,7 +216,7 @@ impl Simulation {
         ReadMode::Linearizable
     }
 
-    /// A question reaches a machine.
+    /// Hands the request of a client to the node of a machine.
     pub(super) fn on_request(&mut self, client: usize, ticket: Ticket, machine: usize) -> Check {
         let life = self.machines[machine].life;
         let payload = self.payload(client);
@@ -227,7 +225,7 @@ impl Simulation {
             return Ok(());
         }
         if self.machines[machine].process().is_none() {
-            // No process runs there: certainly not applied.
+            // No process runs on the machine, so the operation was certainly not applied.
             self.try_again(client);
             return Ok(());
         }
@@ -296,14 +294,14 @@ impl Simulation {
         Ok(accepted)
     }
 
-    /// The client whose attempt a ticket is, if it still waits for it.
+    /// The client that still waits for this ticket, if any.
     fn waits_for(&self, ticket: Ticket) -> Option<usize> {
         self.group.clients.iter().position(|client| {
             client.current.as_ref().is_some_and(|current| current.ticket == Some(ticket))
         })
     }
 
-    /// A ticket comes back to a process. Once only.
+    /// Notes that a node has returned a ticket, and fails if the ticket was not open.
     fn close_ticket(&mut self, machine: usize, ticket: Ticket) -> Check {
         let target = &mut self.machines[machine];
         let node = target.id;
@@ -317,7 +315,7 @@ impl Simulation {
         Err(Failure::on_node("answers", node, text))
     }
 
-    /// A client is answered.
+    /// Delivers the answer of a state machine to the client or operator that waits for it.
     pub(super) fn answer(&mut self, machine: usize, answer: &Answer) -> Check {
         self.close_ticket(machine, answer.ticket)?;
         let node = self.machines[machine].id;
@@ -338,7 +336,8 @@ impl Simulation {
         if let ReadMode::Bounded { .. } = current.consistency
             && current.kind == Kind::Read
         {
-            // It is not linearizable, and stays open in the history, where it proves nothing.
+            // A bounded read is not linearizable, so it stays open in the history and is checked
+            // separately.
             let query = current.input;
             self.group.old_reads.push(OldRead { node, index, query, answer: bytes });
         } else {
@@ -369,7 +368,7 @@ impl Simulation {
         format!("answers t{ticket} at {id}: {text}")
     }
 
-    /// A node reports that an attempt was not applied and never will be.
+    /// Handles the notice that an attempt was not applied and never will be.
     pub(super) fn refused(&mut self, machine: usize, ticket: Ticket) -> Check {
         self.close_ticket(machine, ticket)?;
         if let Some(client) = self.waits_for(ticket) {
@@ -378,7 +377,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// A node reports that the outcome of an attempt is unknown.
+    /// Handles the notice that the outcome of an attempt is unknown.
     pub(super) fn dropped(&mut self, machine: usize, ticket: Ticket) -> Check {
         self.close_ticket(machine, ticket)?;
         if let Some(client) = self.waits_for(ticket) {
@@ -387,12 +386,12 @@ impl Simulation {
         Ok(())
     }
 
-    /// A process ended with these open requests.
+    /// Handles the requests that were open when their process ended.
     pub(super) fn orphaned(&mut self, tickets: Vec<Ticket>) {
         for ticket in tickets {
             let Some(client) = self.waits_for(ticket) else { continue };
             match &mut self.group.clients[client].current {
-                // A read changes nothing: it may be repeated.
+                // A read changes nothing, so the client may repeat it.
                 Some(current) if current.kind == Kind::Read => {
                     current.ticket = None;
                     self.think(client);
@@ -402,7 +401,7 @@ impl Simulation {
         }
     }
 
-    /// A client tries again a little later.
+    /// Schedules another attempt after a short delay.
     pub(super) fn try_again(&mut self, client: usize) {
         if let Some(current) = &mut self.group.clients[client].current {
             current.ticket = None;
@@ -411,7 +410,7 @@ impl Simulation {
         self.wake(client, at);
     }
 
-    /// A client does something else before its next operation.
+    /// Schedules the next action of a client after a pause.
     pub(super) fn think(&mut self, client: usize) {
         let long = self.choices.chance(Site::Client, 3_000);
         let think_ns = if long { 20 * SECONDS } else { self.parameters.think_ns };
@@ -423,7 +422,7 @@ impl Simulation {
         self.wake(client, at);
     }
 
-    /// A client waited long enough.
+    /// Ends an operation that has timed out, if it is still the current one.
     pub(super) fn give_up(&mut self, client: usize, operation: usize) {
         let Some(current) = self.group.clients[client].current.take_if(|c| c.number == operation)
         else {
@@ -438,7 +437,7 @@ impl Simulation {
         self.think(client);
     }
 
-    /// A client abandons an operation and continues with the next one.
+    /// Makes a client give up its operation, if it has one, and continue with the next.
     pub(super) fn abandon(&mut self, client: usize) {
         if let Some(current) = &self.group.clients[client].current {
             self.give_up(client, current.number);
@@ -447,13 +446,14 @@ impl Simulation {
         }
     }
 
-    /// The host drops the ticket of an abandoned operation.
+    /// Tells the node to forget the ticket of an abandoned attempt.
     fn forget(&mut self, (machine, life): (usize, u64), ticket: Ticket) {
         let Some(target) = self.machines.get_mut(machine).filter(|it| it.life == life) else {
             return;
         };
         if let Some(process) = target.process_mut() {
-            // Only a proposal on its way to the leader can be given up. All others must come back.
+            // A node forgets only proposals that it forwarded. It still has to return all other
+            // tickets.
             let before = process.raft.forwarded_proposals();
             process.raft.forget(ticket);
             if process.raft.forwarded_proposals() < before {

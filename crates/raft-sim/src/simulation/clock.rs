@@ -1,6 +1,6 @@
-//! The clocks of a node: each goes at its own rate, and may stop with its machine or jump ahead.
+//! The clock of a machine, which runs at its own rate, and may stop or jump ahead.
 //!
-//! A world has one time; a node never sees it. Read next: `world.rs`.
+//! A simulation has one `global` time. A node sees only the `local` time of its clock.
 
 use raft_core::Time;
 
@@ -9,17 +9,17 @@ use raft_core::Time;
 pub(crate) struct NodeClock {
     global: u64,
     local: u64,
-    /// Nanoseconds of this clock in a million of the world.
+    /// Nanoseconds of this clock in a million nanoseconds of global time.
     rate: u64,
     is_frozen: bool,
-    /// How it went before: from when on, what it showed then, how fast it went.
+    /// The earlier periods, each with its global start, its local start and its rate.
     past: Vec<(u64, u64, u64)>,
 }
 
-/// Changes of a clock that are remembered.
+/// Limit of the earlier periods that a clock remembers.
 const PAST_MAX: usize = 256;
 
-/// A clock that goes right.
+/// The rate of a clock without drift.
 pub(crate) const TRUE_RATE: u64 = 1_000_000;
 
 impl NodeClock {
@@ -27,7 +27,7 @@ impl NodeClock {
         Self { global: 0, local: 0, rate: TRUE_RATE, is_frozen: false, past: Vec::new() }
     }
 
-    /// What it shows at a moment of the world.
+    /// The local time at a global time.
     pub(crate) fn at(&self, global: u64) -> Time {
         Time::from_nanos(self.nanos(global))
     }
@@ -41,7 +41,7 @@ impl NodeClock {
         self.local + u64::try_from(passed).unwrap_or(u64::MAX / 4)
     }
 
-    /// The moment of the world at which it will show this time at last; `None` for never.
+    /// The global time at which the clock will reach `local`; `None` for never.
     pub(crate) fn when(&self, local: Time) -> Option<u64> {
         if local == Time::NEVER || self.is_frozen {
             return None;
@@ -51,14 +51,14 @@ impl NodeClock {
         u64::try_from(left).ok().map(|left| self.global.saturating_add(left))
     }
 
-    /// The first moment of the world at which it showed this time, as far as it is remembered.
+    /// The first global time at which the clock showed `local`, as far as it remembers.
     pub(crate) fn first_at(&self, local: Time) -> u64 {
         let local = local.as_nanos();
         let rate = if self.is_frozen { 0 } else { self.rate };
         let present = (self.global, self.local, rate);
         let before = self.past.iter().chain([&present]).rev().find(|(_, then, _)| *then < local);
         let Some((global, then, rate)) = before else { return 0 };
-        // A clock that stood still, or jumped over it, showed it when it went on.
+        // If the clock stood still or jumped over `local`, the result is the end of that period.
         let left = u128::from(local - then) * u128::from(TRUE_RATE) / u128::from((*rate).max(1));
         let last = self.past.iter().chain([&present]).find(|(next, ..)| next > global);
         let end = last.map_or(u64::MAX, |(next, ..)| *next);
@@ -100,8 +100,8 @@ impl NodeClock {
 mod tests {
     use super::*;
 
-    /// A deadline is reached exactly at the computed time of the world, whatever the rate, and
-    /// never before.
+    /// A deadline is reached exactly at the computed global time, whatever the rate, and never
+    /// before.
     #[test]
     fn a_deadline_is_reached_at_the_computed_time() {
         for rate in [500_000, 999_999, TRUE_RATE, 1_999_999] {

@@ -1,6 +1,4 @@
-//! The disk lane: the writes and loads of all groups of a machine take turns on its one disk.
-//!
-//! Read next: `snapshots.rs`.
+//! The disk queue: the writes and loads of all groups of a machine take turns on its one disk.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +27,7 @@ impl Simulation {
             let now = self.machines[machine].clock.at(self.now);
             let process = self.machines[machine].process_mut().expect("it runs");
             process.writes += 1;
-            // A node measures from the last time it was given.
+            // The node dates the write by the last time that it was given, which is `touched_at`.
             process.written_since.push_back((process.touched_at, now));
             process.disk_queue.push_back(DiskJob::Write(persist));
         }
@@ -47,7 +45,7 @@ impl Simulation {
         Ok(is_busy)
     }
 
-    /// Log Matching is shown where entries are about to be written.
+    /// Checks Log Matching for the entries that a node is about to write.
     fn note_entries(&mut self, machine: usize, persist: &Persist) -> Check {
         let target = &self.machines[machine];
         let (id, Some(process)) = (target.id, target.process()) else { return Ok(()) };
@@ -65,7 +63,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Does the next job of the disk, if it is not busy. The groups take turns.
+    /// Begins the next job of the disk, if the disk is idle. The groups take turns.
     pub(super) fn begin_disk_work(&mut self, machine: usize) {
         let (before, count) = (self.group.position, self.group_count());
         let Some(host) = self.machines[machine].host_mut().filter(|host| host.disk_work.is_none())
@@ -102,8 +100,8 @@ impl Simulation {
         self.finish_later(machine, DiskWork::Deleted { result, summary: WriteSummary::removal() });
     }
 
-    /// Executes a job of the disk. Its result is known at once and delivered when its time has
-    /// come.
+    /// Executes a job of the disk. The result is computed at once, and delivered at the virtual
+    /// time at which the job ends.
     pub(crate) fn work_on_disk(&mut self, machine: usize, job: DiskJob) {
         let (id, target) = (self.group.id(), &mut self.machines[machine]);
         target.disk.begin_job(self.now);
@@ -149,11 +147,11 @@ impl Simulation {
         self.inject_armed_into_job(machine, job);
         let target = &mut self.machines[machine];
         let host = target.host_mut().expect("it asked for the write");
-        // As in production, the storage does what is due between two jobs; if that fails, the
-        // receipts of this one may be lost with the process.
+        // As in production, the storage does its idle work between two jobs. If that fails, the
+        // process ends and the receipts of this job are lost.
         let result = write(&mut host.storage, batch)
             .and_then(|written| host.storage.idle().map(|_| written));
-        // Now the log names these: the ones it named before may go.
+        // The log refers to the new snapshot now, so older snapshots may be deleted.
         for (position, summary) in writes.iter().filter(|_| result.is_ok()) {
             if let Some(snapshot) = summary.snapshot() {
                 host.snapshots.retain(group_id(*position), snapshot.id);
@@ -206,7 +204,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Writes are durable: the oracle records them, promises leave, receipts go in.
+    /// Handles durable writes: the oracle checks them, their promises are sent, and the nodes get
+    /// their receipts.
     fn wrote(
         &mut self,
         machine: usize,
@@ -265,11 +264,12 @@ impl Simulation {
     }
 }
 
-/// Loads that may wait for a disk: one for each follower and one to apply.
+/// Limit of the loads that wait for a disk. A node needs one for each follower and one to apply.
 const LOADS_MAX: usize = 64;
 
 impl Machine {
-    /// The writes of all groups that wait, each up to its next load: one batch, one sync.
+    /// Takes the writes at the front of each group's queue, so that they share one batch and one
+    /// sync.
     fn waiting_writes(&mut self) -> Vec<(usize, Persist)> {
         let mut batch = Vec::new();
         for (position, replica) in self.replicas.iter_mut().enumerate() {

@@ -1,7 +1,7 @@
-//! The pump: what happened goes into a node, its lanes come out, jobs take their time.
+//! The driver: passes events to a node, takes its outputs, and lets its jobs take virtual time.
 //!
-//! The same steps as in the real host: pass in events, take messages, writes and applies, handle
-//! notices, set one timer. Between any two effects the power may fail. Read next: `disk_lane.rs`.
+//! The steps are those of the real host: pass in events, take messages, writes and applies, handle
+//! notices, and set one timer. The node may crash between any two effects.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ use crate::oracle::{Check, Failure};
 use crate::script::JobKind;
 use crate::trace::What;
 
-/// A node that still has output after so many pulls has no end of it.
+/// A node that still has output after this many pulls fails the check of progress.
 const PULLS_MAX: u32 = 10_000;
 
 impl Simulation {
-    /// Something happens to a node that runs.
+    /// Calls `act` on the node of a machine, if it runs, and then checks and drives the node.
     pub(crate) fn with_raft(
         &mut self,
         machine: usize,
@@ -36,13 +36,14 @@ impl Simulation {
         self.touched(machine)
     }
 
-    /// A node changed: the oracle looks, and its lanes are pulled now or a little later.
+    /// Checks a node that has changed, and drives it now or a little later.
     pub(crate) fn touched(&mut self, machine: usize) -> Check {
-        // A fault that begins now may move the clock.
+        // The clock is read first, because a fault that begins in `touched_at` may move it.
         self.touched_at(machine, self.machines[machine].clock.at(self.now))
     }
 
-    /// The same for a node that was given this time. Its clock may have jumped since.
+    /// Checks and drives a node that was last given the time `now`. Its clock may have jumped
+    /// since.
     pub(super) fn touched_at(&mut self, machine: usize, now: Time) -> Check {
         self.check_node(machine)?;
         self.inject_armed(machine)?;
@@ -61,7 +62,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// A follower that its host keeps from leading gives the others two election timeouts.
+    /// Checks that a follower that its host keeps from leading does not campaign for two election
+    /// timeouts.
     fn check_avoided_leading(&mut self, machine: usize) -> Check {
         let delay_min = 2 * Duration::from_nanos(self.parameters.election_max_ns());
         let (id, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));
@@ -80,7 +82,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The oracle checks a node.
+    /// Runs the checks on the state of a node.
     pub(super) fn check_node(&mut self, machine: usize) -> Check {
         self.detect_fork(machine)?;
         self.check_avoided_leading(machine)?;
@@ -103,7 +105,7 @@ impl Simulation {
         self.drive(machine)
     }
 
-    /// Pulls every lane until nothing comes out.
+    /// Takes all outputs of a node until it has none left, and then sets its timer.
     pub(super) fn drive(&mut self, machine: usize) -> Check {
         for _ in 0..PULLS_MAX {
             let mut is_busy = self.pull_notices(machine)?;
@@ -121,7 +123,8 @@ impl Simulation {
         Err(Failure::on_node("progress", id, format!("{id} produces output without end")))
     }
 
-    /// An effect of a node: if it was to crash after so many, it does. `true` then.
+    /// Counts an effect of a node towards its planned crash. Returns `true` if the node crashes
+    /// now.
     pub(crate) fn count_effect(&mut self, machine: usize) -> bool {
         let Some((left, crash)) = &mut self.machines[machine].effects_left else { return false };
         if *left > 0 {
@@ -205,8 +208,8 @@ impl Simulation {
         self.touched(machine)
     }
 
-    /// A replica has concluded that it was removed. A host of many groups deletes it then, and a
-    /// supervisor starts a server again with its data.
+    /// Checks the conclusion of a replica that it was removed. With many groups the replica is then
+    /// deleted, as a host of many groups does it.
     fn on_removed(&mut self, machine: usize) -> Check {
         let born_at = self.group.oracle.images[machine].born_at;
         // Without a report, version 0.1 cannot tell a failed addition from a removal.
@@ -228,7 +231,7 @@ impl Simulation {
         self.with_raft(machine, |raft, now| raft.handle_unreachable(now, peer))
     }
 
-    // The network lane.
+    // Messages.
 
     fn pull_messages(&mut self, machine: usize) -> Result<bool, Failure> {
         let Some(process) = self.machines[machine].process_mut() else { return Ok(false) };
@@ -240,7 +243,7 @@ impl Simulation {
         Ok(is_busy)
     }
 
-    /// A full queue drops these: the node is notified, as by the real host.
+    /// Notifies a node that a full link dropped its message, as the real host does.
     pub(super) fn unsent(&mut self, machine: usize, message: &Message) {
         let now = self.machines[machine].clock.at(self.now);
         let to = message.to;
@@ -255,7 +258,7 @@ impl Simulation {
         }
     }
 
-    // The application lane.
+    // The state machine.
 
     fn pull_application(&mut self, machine: usize) -> Result<bool, Failure> {
         let group = self.group.id();
@@ -284,7 +287,7 @@ impl Simulation {
         self.parameters.apply_ns == 0 && !self.is_held(machine, JobKind::Apply)
     }
 
-    /// Lets the state machine work, if something waits for it and it is not busy.
+    /// Begins the next job of the state machine, if there is one and the state machine is idle.
     pub(super) fn begin_application(&mut self, machine: usize) -> Check {
         if self.applies_at_once(machine) {
             while self.machines[machine].process().is_some_and(|p| !p.application_queue.is_empty())
@@ -407,7 +410,7 @@ impl Simulation {
                 self.refused(machine, ticket)
             }
             Notice::Dropped { ticket } => self.dropped(machine, ticket),
-            // The oracle compares memberships with what brought them.
+            // The oracle checks the membership itself, against the entry that brought it.
             Notice::MembershipChanged { ref membership } => {
                 self.hinder(machine, membership);
                 Ok(())
@@ -423,7 +426,8 @@ impl Simulation {
                 Ok(())
             }
             Notice::PeerRefused { peer, reason } => self.check_refusal(machine, peer, reason),
-            // What a script made by hand may be a lie.
+            // A script may inject forged messages, and after a fork the logs do contradict each
+            // other.
             Notice::Violation(_) if self.script.is_some() || self.group.oracle.is_forked => Ok(()),
             Notice::Violation(Violation::AcknowledgedLost { from, .. })
                 if self.group.oracle.has_forgotten(from) =>
@@ -437,7 +441,7 @@ impl Simulation {
         }
     }
 
-    /// A node refuses a peer: only for a disk that it knows to be another one.
+    /// Checks that a node refuses a peer only if one of its memberships records another disk.
     fn check_refusal(&mut self, machine: usize, peer: Peer, reason: RefusalReason) -> Check {
         let node = self.machines[machine].id;
         let Some(process) = self.machines[machine].process() else { return Ok(()) };
@@ -451,7 +455,7 @@ impl Simulation {
         Err(Failure::on_node("identity", node, text))
     }
 
-    /// A new leader exists: no other node may answer reads alone (thesis §6.4.1).
+    /// Checks that no node has a lease of an earlier term when a leader is elected (thesis §6.4.1).
     fn check_no_other_lease(&self, machine: usize, term: Term) -> Check {
         let others = self.machines.iter().filter(|other| other.id != self.machines[machine].id);
         for other in others.filter(|_| !self.group.oracle.is_forked) {
@@ -466,7 +470,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// A read has its index: it goes to the state machine.
+    /// Checks the index of a read, and queues the read for the state machine.
     fn on_read_ready(
         &mut self,
         machine: usize,
@@ -474,7 +478,8 @@ impl Simulation {
         (index, age): (Index, Duration),
     ) -> Check {
         let node = self.machines[machine].id;
-        // The message may have been caused by the first event since the last check.
+        // The notice may stem from the first event since the node was last driven, so the age
+        // counts from there.
         let then =
             self.machines[machine].process().map_or(Time::ZERO, |process| process.touched_at);
         let asked = Time::from_nanos(then.as_nanos().saturating_sub(nanos(age)));
@@ -492,12 +497,13 @@ impl Simulation {
             let process = self.machines[machine].process().expect("it was looked at above");
             self.group.oracle.check_read_is_confirmed(ticket, node, process.raft.state())?;
         }
-        // An index that a round confirmed in the meantime is as new as the request, not older.
+        // A bounded read that a heartbeat round has confirmed is as fresh as a linearizable one.
         let is_new = match self.group.oracle.check_read((node, ticket), index, term) {
             Err(failure) if !is_bounded => return Err(failure),
             checked => checked.is_ok() && age == Duration::ZERO,
         };
-        // A clock that was set back shows a moment twice: no age may be as old as that.
+        // Otherwise the read must see what was committed at `from`, the earliest moment that its
+        // age allows.
         if is_bounded && !is_new {
             let age_max = Duration::from_nanos(bound);
             self.group.oracle.check_bounded_read((node, ticket), (index, age), from, age_max)?;

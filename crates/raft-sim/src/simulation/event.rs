@@ -1,13 +1,11 @@
-//! What can happen in a world, as plain data: nothing here knows the world itself.
-//!
-//! Read next: `world.rs`, where it happens.
+//! The events of a simulation, as plain data.
 
 use raft_core::{Chunk, NodeId, SnapshotId, Ticket};
 
 use super::network::{Packet, machine_of};
 use crate::disk::Crash;
 
-/// What can happen next.
+/// Something that happens at a virtual time.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     Arrive(Packet),
@@ -36,7 +34,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// The machine that has to run for it to happen.
+    /// The machine that handles this event. While that machine is paused, the event waits.
     pub(super) fn machine(&self) -> Option<usize> {
         match self {
             Self::Arrive(packet) => Some(machine_of(packet.to)),
@@ -66,10 +64,10 @@ impl Event {
     }
 }
 
-/// A question for a chunk, or its answer.
+/// A request for a chunk of a snapshot. The response carries it, too.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkRequest {
-    /// The seat that fetches, in which life, and the number of the fetch there.
+    /// The machine that fetches. `life` and `fetch` identify its process and the fetch.
     pub(crate) from: usize,
     pub(crate) life: u64,
     pub(crate) fetch: u64,
@@ -79,15 +77,15 @@ pub(crate) struct ChunkRequest {
     pub(crate) chunk: u32,
 }
 
-/// A member that a script replaces as quickly as it can: it is removed, gets a blank disk, and is
-/// added again under its old id.
+/// The quick replacement of a member by the operator: the member is removed, gets a blank disk, and
+/// is added again under its old id.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Exchange {
     pub(super) machine: usize,
     pub(super) step: Step,
     /// Whether the member deletes only its replica, and comes back with the same disk.
     pub(super) keeps_disk: bool,
-    /// How often the script tries on.
+    /// How many attempts are left for this step.
     pub(super) tries: u32,
 }
 
@@ -106,8 +104,8 @@ pub(crate) enum Repair {
     /// The host of this node lets it lead again.
     Leading(usize),
     Swap,
-    /// Not the end of a fault, but its second half: a process is killed while its disk is opened or
-    /// closed.
+    /// Not the end of a fault, but its second half: a crash that was scheduled for later, such as
+    /// while a disk is opened or closed.
     Power {
         machine: usize,
         life: u64,

@@ -1,10 +1,10 @@
-//! The groups of a world. They share machines, disks, links and faults; each has its own replicas,
-//! clients, operator and oracles.
+//! The groups of a simulation, which share machines, disks, links and faults.
 //!
-//! The world works on one group at a time, which is in *focus*. An event belongs to the group that
-//! was in focus when it was planned, and what happens to a machine is done for each group in turn.
+//! Each group has its own replicas, clients, operator and oracles.
 //!
-//! Read next: `lanes.rs`.
+//! The simulation works on one group at a time, which is in *focus*. An event belongs to the group
+//! that was in focus when it was scheduled. What happens to a machine is done for each group in
+//! turn.
 
 use std::collections::BTreeMap;
 
@@ -19,25 +19,26 @@ use crate::history::History;
 use crate::oracle::{Check, ElectionRules, Oracle};
 use crate::trace::Trace;
 
-/// What a world has of one group, beside the replicas on its machines.
+/// The state of one group, except its replicas, which are in the machines.
 pub(crate) struct Group {
-    /// Its position among the groups of the world.
+    /// Its position among the groups of the simulation.
     pub(crate) position: usize,
     pub(crate) oracle: Oracle,
     pub(crate) election_rules: ElectionRules,
     pub(crate) state_machine_checker: Box<dyn StateMachineChecker>,
     pub(crate) history: History,
     pub(crate) clients: Vec<Client>,
-    /// Which operation a ticket is an attempt of.
+    /// For each ticket, the number of the operation that it is an attempt of.
     pub(crate) attempts: BTreeMap<Ticket, usize>,
     pub(crate) operations: u64,
-    /// What the operator waits for.
+    /// The membership changes whose answers the operator waits for.
     pub(crate) requested_changes: Vec<RequestedChange>,
-    /// Reads that may be answered from an older state, as they were answered.
+    /// The answered bounded reads, which are checked at the end of the run.
     pub(crate) old_reads: Vec<OldRead>,
     pub(crate) probe: Option<Probe>,
     pub(crate) liveness: Option<Liveness>,
-    /// For each disk that went back and does not know: since when, and how often it has answered.
+    /// For each follower that has not noticed that its disk went back: since when, and how many
+    /// responses its leader has received.
     pub(crate) unaware: BTreeMap<NodeId, (u64, u32)>,
     pub(crate) trace: Option<Trace>,
     pub(crate) is_finished: bool,
@@ -90,7 +91,7 @@ impl Simulation {
         [&self.group].into_iter().chain(&self.other_groups)
     }
 
-    /// Turns to another group.
+    /// Puts the group at this position in focus.
     pub(crate) fn focus(&mut self, position: usize) {
         if let Some(other) = self.other_groups.iter_mut().find(|other| other.position == position) {
             std::mem::swap(&mut self.group, other);
@@ -98,7 +99,8 @@ impl Simulation {
         }
     }
 
-    /// Does something in each group. After a failure, its group stays in focus for the report.
+    /// Calls `act` with each group in focus. After a failure, that group stays in focus for the
+    /// report.
     pub(crate) fn try_each_group(&mut self, mut act: impl FnMut(&mut Self) -> Check) -> Check {
         let before = self.group.position;
         for position in 0..self.group_count() {
@@ -109,7 +111,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// The same for something that cannot fail.
+    /// Calls `act` with each group in focus, and then restores the focus.
     pub(crate) fn each_group(&mut self, mut act: impl FnMut(&mut Self)) {
         _ = self.try_each_group(|simulation| {
             act(simulation);

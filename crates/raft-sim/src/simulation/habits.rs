@@ -1,10 +1,10 @@
-//! The habits of a careless operator: disks are wiped or set back without regard to quorums,
-//! backups are restored, and members leave and return.
+//! The habits of a careless operator, which may cost acknowledged writes.
 //!
-//! No habit is held back because the protocol could fail. Where Raft cannot keep its promises any
+//! The operator wipes disks or sets them back without regard to quorums, restores backups, and lets
+//! members leave and return.
+//!
+//! No habit is held back because the protocol could fail. When Raft cannot keep its guarantees any
 //! more, the group *forks*, and the weaker checks of `oracle/histories.rs` take over.
-//!
-//! Read next: `liveness.rs`.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ use crate::disk::{Crash, SimDisk};
 use crate::oracle::{Check, Failure, Image, WriteSummary};
 use crate::trace::What;
 
-/// A report may be lost, but not as often as so many answers arrive.
+/// After this many responses to its leader, a follower must have noticed that its disk went back.
+/// The limit allows for lost reports.
 const UNAWARE_ANSWERS_MAX: u32 = 20;
 
 /// A copy of a disk, as a volume snapshot takes it.
@@ -36,7 +37,7 @@ pub(crate) struct DiskCopy {
 /// The state from which a group is restored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backup {
-    /// The state of a new machine, which is the one that the checks of clients begin with.
+    /// The state of a new state machine, which is also where the checks of clients begin.
     Blank,
     Other,
 }
@@ -76,7 +77,7 @@ impl Simulation {
         Ok(is_done)
     }
 
-    /// Does something to a machine and, half of the time, to any number of others.
+    /// Calls `act` for a machine and, half of the time, for a random set of others.
     fn with_others(
         &mut self,
         machine: usize,
@@ -92,20 +93,21 @@ impl Simulation {
         Ok(true)
     }
 
-    /// An empty disk replaces the old one, and the node starts with the flags that it had at first.
+    /// Wipes a disk. The node restarts with the flags that it had at first.
     fn wipe_any(&mut self, machine: usize) {
         self.wipe_disk(machine, self.machines[machine].id.get() > self.parameters.nodes);
     }
 
-    /// An empty disk replaces the old one. The node founds its groups or waits to be added.
+    /// Wipes a disk. The node then waits to be added if `joins` is set, and founds its groups
+    /// otherwise.
     pub(crate) fn wipe_disk(&mut self, machine: usize, joins: bool) {
         self.end_if_version_0_1_cannot_tell(machine);
         self.replace_disk(machine);
         self.each_group(|simulation| simulation.machines[machine].joins = joins);
     }
 
-    /// Version 0.1 tells disks apart only once every member has recorded them, and promises nothing
-    /// otherwise. The run of such a world ends here, with what was checked so far.
+    /// Ends the run if the loss of this disk would go unnoticed. Version 0.1 tells disks apart only
+    /// once every member has recorded them, and promises nothing otherwise.
     fn end_if_version_0_1_cannot_tell(&mut self, machine: usize) {
         self.is_over |= !self.tells_disks_apart(machine);
     }
@@ -149,7 +151,7 @@ impl Simulation {
         self.machines[machine].copy = Some(DiskCopy { disk, incarnation, groups });
     }
 
-    /// A machine goes back to the copy of its disk, if there is one.
+    /// Sets the disk of a machine back to its copy, if there is one.
     pub(crate) fn set_back(&mut self, machine: usize) {
         let Some(copy) = self.machines[machine].copy.take() else { return };
         self.is_over |= !self.parameters.checks_from_the_start();
@@ -168,7 +170,7 @@ impl Simulation {
 
     // Backups.
 
-    /// Some worlds begin from backups: the same on all initial members, or not.
+    /// Lets some runs begin from backups, which may differ between the initial members.
     pub(super) fn restore_at_the_start(&mut self) -> Check {
         if !self.parameters.habits.contains(&Habit::Restore)
             || !self.parameters.checks_from_the_start()
@@ -236,7 +238,7 @@ impl Simulation {
             storage.persist(&[(id, write)]).map_err(|error| failed(error.to_string()))
         })?;
         drop(storage);
-        // The operator waits for the command, so no crash takes it back.
+        // The operator waits until the restore has finished, so no crash may undo it.
         disk.crash(disk.job_end(), Crash::Process);
         disk.begin_job(self.now);
         self.machines[machine].incarnation = Some(peer.incarnation);
@@ -245,8 +247,8 @@ impl Simulation {
 
     // Leaving and returning.
 
-    /// A member is removed, deletes its replica and is added again. Now and then it deletes the
-    /// replica without asking.
+    /// Removes a member, deletes its replica and adds it again. Now and then the replica is deleted
+    /// without the removal.
     fn leave(&mut self, machine: usize) -> Result<bool, Failure> {
         let may_force =
             self.machines[machine].process().is_some() && self.tells_disks_apart(machine);
@@ -257,7 +259,7 @@ impl Simulation {
         self.exchange(self.machines[machine].id, true)
     }
 
-    /// A member is exchanged, and then hindered whenever it passes an old membership.
+    /// Replaces a member, and marks it so that `hinder` disturbs it while it catches up.
     fn catch_up_slowly(&mut self, machine: usize) -> Result<bool, Failure> {
         self.machines[machine].is_hindered = true;
         let keeps_disk = self.choices.chance(Site::Operator, 500_000);
@@ -265,8 +267,8 @@ impl Simulation {
             || self.burst(machine, Burst::Slow))
     }
 
-    /// A node has adopted a membership. If that is an old one, the node may be cut off for long,
-    /// and restarted as soon as its disk has it.
+    /// Disturbs a marked node that has adopted an old membership: the node may be cut off for
+    /// several election timeouts, and may be killed a heartbeat later.
     pub(super) fn hinder(&mut self, machine: usize, membership: &Membership) {
         let is_old = membership.id().index < self.group.oracle.membership().last_change().index;
         if !is_old || !self.machines[machine].is_hindered || self.group.liveness.is_some() {
@@ -286,14 +288,15 @@ impl Simulation {
         }
     }
 
-    /// Whether a fault or the operator replaces this disk. They seldom do where that ends the run.
+    /// Whether a fault or the operator may replace this disk. If that would end the run, it is
+    /// allowed only rarely.
     pub(crate) fn may_lose_disk(&self, machine: usize) -> bool {
         self.tells_disks_apart(machine) || self.choices.chance(Site::Operator, 20_000)
     }
 
     // Forks.
 
-    /// Finds the moment from which Raft cannot keep its promises, before the node acts on it.
+    /// Detects the moment from which Raft cannot keep its guarantees, before the node acts on it.
     pub(super) fn detect_fork(&mut self, machine: usize) -> Check {
         let (node, oracle) = (self.machines[machine].id, &self.group.oracle);
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
@@ -326,8 +329,8 @@ impl Simulation {
         if votes_blindly || follows_blindly || reenters { self.fork() } else { Ok(()) }
     }
 
-    /// A leader hears from a follower that has lost what it acknowledged. That follower has to find
-    /// out, or it would keep its vote and never catch up.
+    /// Checks that a follower that has lost acknowledged entries finds out while it answers its
+    /// leader. Otherwise it would keep its vote and never catch up.
     pub(super) fn check_set_back_is_noticed(&mut self, machine: usize, message: &Message) -> Check {
         let node = message.from.node;
         if !matches!(message.body, Body::AppendEntriesResponse(_))
@@ -360,8 +363,8 @@ impl Simulation {
         ))
     }
 
-    /// From now on only the checks hold that need no single history. What clients saw so far is
-    /// judged first.
+    /// Marks the group as forked, which turns off the checks that need a single history. The
+    /// history of the clients so far is checked first.
     fn fork(&mut self) -> Check {
         self.check_clients()?;
         if !std::mem::replace(&mut self.group.oracle.is_forked, true) {
@@ -372,7 +375,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// A replica that the leader's log contradicts, while one of the two does not say so.
+    /// Describes a leader and a replica whose logs contradict each other, unless both report it.
     pub(super) fn unreported_fork(&self) -> Option<String> {
         let running =
             || self.machines.iter().filter_map(|machine| Some((machine, machine.process()?)));
@@ -381,7 +384,8 @@ impl Simulation {
         pairs.find_map(|((leader, leading), (other, following))| {
             let member = leading.raft.state().membership().members().get(&other.id)?;
             let is_heard = member.incarnation.is_none() || member.incarnation == other.incarnation;
-            // A refused handshake carries no report; the transports of both sides tell of it.
+            // A refused handshake carries no report, so such a pair is skipped. The transports of
+            // both sides report the refusal.
             let from = Peer { node: leader.id, incarnation: leader.incarnation? };
             let is_heard = is_heard && following.raft.admits(from);
             let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)?;

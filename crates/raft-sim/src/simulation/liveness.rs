@@ -1,8 +1,7 @@
-//! The end of a run: a core is healed, everything else stays in its worst state for ever, and the
-//! core must elect a leader, serve and come to rest.
+//! The end of a run: a core of machines is healed, and must elect a leader, serve and come to rest.
 //!
-//! Faults that heal everywhere hide livelocks; faults that never heal do not. Read next:
-//! `verdict.rs`, the final check of the answers of clients.
+//! All other machines stay in a bad state for ever, because healing every fault would hide
+//! livelocks.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,14 +21,14 @@ use crate::oracle::members::{is_quorum, recorded};
 use crate::oracle::{Check, Failure};
 use crate::trace::What;
 
-/// The second part of a run.
+/// The state of the liveness part of a run, for one group.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    /// The machines that work. Empty if too few disks are undamaged.
+    /// The healed machines. Empty if too few disks are undamaged.
     pub(crate) core: Vec<usize>,
     pub(crate) since: u64,
     pub(crate) deadline: u64,
-    /// What was committed halfway through a silence.
+    /// Without a core: how many entries were committed after half of the waiting time.
     quiet: Option<usize>,
     /// The machines outside the core that run and reach all others.
     bystanders: Vec<usize>,
@@ -39,11 +38,12 @@ pub(crate) struct Liveness {
 
 /// What a group needs in order to work.
 struct Needs {
-    /// The machines whose disks count.
+    /// The machines whose disks count in a quorum.
     able: Vec<usize>,
     /// Every membership that is or may yet be in force.
     possible: Vec<Membership>,
-    /// So many initial members all have to answer, because the group is not founded yet.
+    /// The number of initial members that must all answer because the group is not founded yet, or
+    /// zero.
     founders: u64,
 }
 
@@ -57,7 +57,7 @@ impl Needs {
     }
 }
 
-/// Within so many of the longest election timeouts the core must be at rest, having served.
+/// The core must have served and come to rest within this many of the longest election timeouts.
 pub(crate) const TIMEOUTS: u64 = 50;
 
 /// Additional time for a process to read its disk, and for a client to time out.
@@ -68,11 +68,11 @@ const GRACE_NS: u64 = 10_000_000_000;
 enum Frozen {
     Dead,
     CutOff,
-    /// It sends and does not receive: an old leader, or a candidate without end.
+    /// The machine sends and does not receive, so its node is an old leader or campaigns for ever.
     Deaf,
-    /// It receives and does not send.
+    /// The machine receives and does not send.
     Mute,
-    /// It runs without faults, reachable by all.
+    /// The machine runs without faults and is reachable by all.
     Bystander,
 }
 
@@ -165,7 +165,8 @@ impl Simulation {
         let disks = self.disks_of(&self.group);
         let able: Vec<usize> =
             disks.iter().filter(counts).map(|disk| machine_of(disk.node)).collect();
-        // A member cannot know that a silent one is empty, or that what it once held is gone.
+        // A member cannot know that an unreachable one is empty, or has lost its data, so it waits
+        // for all.
         let must_ask_all = self.parameters.founding == Some(Founding::Unanimous)
             || self.parameters.upgrades
             || oracle.has_lost_a_disk();
@@ -174,8 +175,8 @@ impl Simulation {
         (!oracle.is_forked && needs.is_met_by(&needs.able)).then_some(needs)
     }
 
-    /// Some machines that are enough for every group that can work. All machines run if a group has
-    /// forked, so that each side can find out.
+    /// Draws a set of machines that is enough for every group that can work. If a group has forked,
+    /// all machines run, so that each side can find out.
     fn draw_core(&self, needs: &[Option<Needs>]) -> Vec<usize> {
         if self.groups().any(|group| group.oracle.is_forked) {
             return (0..self.machines.len()).collect();
@@ -194,9 +195,11 @@ impl Simulation {
         core
     }
 
-    /// Every membership that is or may come into force without a request: those on disks and in
-    /// processes, those being written when a process ended, and those that follow by automatic
-    /// promotion, because a leader may still promote learners until it notices the missing nodes.
+    /// Every membership that is in force, or may come into force without a request.
+    ///
+    /// These are the memberships on disks and in processes, those being written when a process
+    /// ended, and those that follow by automatic promotion: a leader may still promote learners
+    /// until it notices the missing nodes.
     fn possible(&self) -> Vec<Membership> {
         let mut possible = self.group.oracle.possible();
         let newest = self.group.oracle.membership().id();
@@ -210,7 +213,8 @@ impl Simulation {
             }
         }
         let promoted = possible.iter().flat_map(|membership| {
-            // The leader promotes those learners together that have caught up: any of them.
+            // The leader promotes all learners that have caught up in one step, so every subset is
+            // possible.
             let plans = membership.promotions().iter().enumerate();
             let chosen = |set: u32| plans.clone().filter(move |(at, _)| set >> at & 1 == 1);
             let sets = 1..1 << membership.promotions().len();
@@ -258,7 +262,8 @@ impl Simulation {
         self.push(self.now, Event::Start { machine, life });
     }
 
-    /// Without a core every machine is started again: a damaged disk must be whole or refuse.
+    /// Restarts a machine because there is no core. A damaged disk must then return everything or
+    /// refuse to open.
     fn start_over(&mut self, machine: usize) {
         if !self.machines[machine].is_down() {
             self.crash(machine, Crash::Power, "is started again");
@@ -271,7 +276,8 @@ impl Simulation {
     fn freeze(&mut self, machine: usize) -> Frozen {
         use Frozen::{Bystander, CutOff, Dead, Deaf, Mute};
         let id = self.machines[machine].id;
-        // A node that lost entries has to get them back from the core.
+        // A damaged node is a bystander more often, because it then has to get its entries back
+        // from the core.
         let needs_repair =
             self.damage_rules.is_damaged(id) && self.choices.chance(Site::Core, 500_000);
         let how = *self.choices.pick(Site::Core, &[Dead, CutOff, Deaf, Mute, Bystander]);
@@ -300,7 +306,7 @@ impl Simulation {
         how
     }
 
-    /// The seat of a leader in the core.
+    /// The machine of the leader with the highest term in the core.
     pub(super) fn core_leader(&self) -> Option<usize> {
         let leads = |machine: &&usize| {
             let state = self.machines[**machine].process().map(|process| process.raft.state());
@@ -316,7 +322,8 @@ impl Simulation {
         process.map_or(Term::ZERO, |process| process.raft.state().current_term())
     }
 
-    /// Looks whether the core is at rest.
+    /// Finishes the group if its core is at rest, fails if the deadline has passed, and otherwise
+    /// checks again later.
     pub(super) fn check_liveness(&mut self) -> Check {
         let Some(liveness) = &self.group.liveness else { return Ok(()) };
         let (deadline, since) = (liveness.deadline, liveness.since);
@@ -338,8 +345,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// After a fork no service is demanded, but a leader that lacks committed entries and the
-    /// replica that has them must both say so.
+    /// Checks a group that has forked. No service is demanded, but a leader that lacks committed
+    /// entries and the replica that has them must both report it.
     fn check_after_fork(&mut self, since: u64, deadline: u64) -> Check {
         let unreported = self.unreported_fork();
         if let Some(text) = unreported.as_ref().filter(|_| self.now > deadline && self.all_run()) {
@@ -353,7 +360,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Whether no machine was frozen. A group may fork only after the others were.
+    /// Whether no machine was frozen. A group may fork only after the liveness part has frozen
+    /// some.
     fn all_run(&self) -> bool {
         let running = |it: &Liveness| {
             it.is_started_over || it.core.len() + it.bystanders.len() == self.machines.len()
@@ -361,8 +369,8 @@ impl Simulation {
         self.group.liveness.as_ref().is_some_and(running)
     }
 
-    /// Too few undamaged disks: no service is demanded. A halted node must name what it is missing,
-    /// and while too few nodes take part nothing may be committed.
+    /// Checks a group that has too few undamaged disks. No service is demanded, but a halted node
+    /// must name what it is missing, and nothing may be committed without a quorum.
     fn check_without_core(&mut self, since: u64, is_started_over: bool) -> Check {
         let half = 10 * self.election_max_ns() + self.parameters.patience_ns;
         let committed = self.group.oracle.committed();
@@ -406,7 +414,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// What the core still lacks; `None` if it is at rest, having served.
+    /// Describes what the core still lacks; `None` if it has served and is at rest.
     fn unmet(&mut self) -> Option<String> {
         self.skip_removed_members();
         if !self.are_clients_idle() {
@@ -439,8 +447,8 @@ impl Simulation {
             .or_else(|| self.unaware_of_removal(&core))
     }
 
-    /// A member outside the core that reaches it receives a copy of every damaged entry: the core
-    /// holds those that are committed, and replaces the others.
+    /// Describes a member in the core or among the bystanders that still misses an entry. The core
+    /// has a copy of every committed entry, and replaces the others.
     fn unrepaired(&self) -> Option<String> {
         let group = self.group.oracle.membership();
         let liveness = self.group.liveness.as_ref()?;
@@ -456,7 +464,8 @@ impl Simulation {
         missing.next()
     }
 
-    /// A removed replica that runs and knows a member of the core finds out that it was removed.
+    /// Describes a removed bystander that knows a member of the core and has not found out that it
+    /// was removed.
     fn unaware_of_removal(&self, core: &[usize]) -> Option<String> {
         let liveness =
             self.group.liveness.as_ref().filter(|_| self.parameters.checks_from_the_start())?;
@@ -477,7 +486,7 @@ impl Simulation {
         })
     }
 
-    /// The last client skips nodes that were removed in the meantime.
+    /// Drops the operations of the probe for nodes that were removed in the meantime.
     fn skip_removed_members(&mut self) {
         let members = self.members();
         let Some(probe) = &mut self.group.probe else { return };
@@ -488,7 +497,7 @@ impl Simulation {
         }
     }
 
-    /// What of a membership change has not come to its end.
+    /// Describes a membership change that has not finished.
     fn unsettled(&self, core: &[usize]) -> Option<String> {
         let group = self.group.oracle.membership();
         if group.is_joint() {
@@ -502,14 +511,14 @@ impl Simulation {
         waits.map(|(learner, _)| format!("{learner} keeps up, and is not promoted in {group}"))
     }
 
-    /// Whether all follow one leader, which may be outside the core.
+    /// Whether all nodes of the core follow one leader, which may be outside the core.
     fn is_led(&self, core: &[usize]) -> bool {
         let leader = |machine: &usize| self.machines[*machine].process()?.raft.state().leader();
         let first = core.first().and_then(leader);
         first.is_some() && core.iter().all(|machine| leader(machine) == first)
     }
 
-    /// What is not equal or not empty among the nodes of the core.
+    /// Describes work that is left on a node of the core, or a difference between the nodes.
     fn unrest(&self, core: &[usize]) -> Option<String> {
         let mut ends = Vec::new();
         for machine in core {
@@ -557,7 +566,8 @@ impl Simulation {
         })
     }
 
-    /// The time is up: a bug. Worse, if a committed entry is on no disk of the core.
+    /// Returns the failure for a core that missed its deadline: of durability if a committed entry
+    /// is on no disk of the core, and of liveness otherwise.
     fn fail_liveness(&mut self, unmet: &str) -> Check {
         let Some(liveness) = &self.group.liveness else { return Ok(()) };
         let canonical = self.group.oracle.canonical_terms();
@@ -565,7 +575,8 @@ impl Simulation {
             (self.machines[*machine].id, &self.group.oracle.images[*machine].log[..])
         });
         let logs: Vec<(NodeId, &[Term])> = logs.collect();
-        // A core is a quorum of undamaged disks, and whatever is committed was durable on a quorum.
+        // The core is a quorum of undamaged disks, so it overlaps every quorum that committed an
+        // entry.
         if let Some(index) = DamageRules::missing(canonical, &logs) {
             let text = format!("the committed entry {index} is on no disk of the core");
             return Err(Failure::new("durability", text));

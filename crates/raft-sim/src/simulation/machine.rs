@@ -1,7 +1,4 @@
-//! A machine of the world: its disk, its clock, and the process that may run on it.
-//!
-//! Read next: `world/process.rs`, which starts and ends processes, and `world/lanes.rs`, which
-//! pumps them.
+//! A simulated machine: its disk, its clock, and the process that may run on it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
@@ -21,36 +18,37 @@ use super::habits::DiskCopy;
 use crate::disk::{Crash, SimDisk};
 use crate::oracle::WriteSummary;
 
-/// A machine.
+/// A simulated machine. Elsewhere a `machine: usize` is an index into `Simulation::machines`.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Machine {
     pub(crate) id: NodeId,
     pub(crate) disk: SimDisk,
     pub(crate) clock: NodeClock,
-    /// Events of earlier lives are void.
+    /// Grows whenever a process starts or ends. Events that carry an earlier value are ignored.
     pub(crate) life: u64,
     pub(crate) stage: Stage,
-    /// What happened while the machine did nothing, by group; `None` unless it is paused.
+    /// The events that wait while the machine is paused, each with its group; `None` unless it is
+    /// paused.
     pub(crate) backlog: Option<Vec<(usize, Event)>>,
-    /// Effects until it crashes, if that is planned, and how.
+    /// A planned crash: the number of effects until then, and its kind.
     pub(crate) effects_left: Option<(u64, Crash)>,
     /// Numbers the starts of the operating system.
     pub(crate) boot: u64,
     /// Whether its disk got an identity.
     pub(crate) is_initialized: bool,
-    /// Why its last process ended without a request.
+    /// The error with which the last process halted, if it did.
     pub(crate) halted: Option<String>,
-    /// Calls that were made to fail, and writes refused for want of room, before this process.
+    /// The number of failed and refused disk calls at the last halt. Another halt needs a new one.
     pub(crate) excused: u64,
-    /// It takes no part any more.
+    /// Whether the machine stays down for the rest of the run.
     pub(crate) is_out: bool,
-    /// Another disk once had its id.
+    /// Whether the disk was ever replaced.
     pub(crate) was_replaced: bool,
-    /// Which disk it has, once that was read.
+    /// The incarnation of the disk, once a process has read it.
     pub(crate) incarnation: Option<Incarnation>,
-    /// It has another machine's disk.
+    /// Whether the machine has the disk of another machine.
     pub(crate) is_swapped: bool,
-    /// Whether it has left version 0.1 behind, in a world that upgrades.
+    /// Whether the machine was upgraded from version 0.1, in a run with upgrades.
     pub(crate) is_upgraded: bool,
     /// Whether it is cut off and restarted while it catches up.
     pub(crate) is_hindered: bool,
@@ -58,7 +56,7 @@ pub(crate) struct Machine {
     pub(crate) copy: Option<DiskCopy>,
     /// Its part of each group.
     pub(crate) replicas: Vec<Replica>,
-    /// The group in focus, whose replica the seat dereferences to.
+    /// The group in focus, whose replica the machine dereferences to.
     pub(crate) focus: usize,
 }
 
@@ -67,11 +65,11 @@ pub(crate) struct Replica {
     pub(crate) process: Option<Box<Process>>,
     /// Writes that were under way when a process ended, until the disk is read again.
     pub(crate) under_way: Vec<WriteSummary>,
-    /// A blank disk of it waits to be added, instead of beginning with the first members.
+    /// Whether the replica waits to be added when it starts empty, instead of founding the group.
     pub(crate) joins: bool,
     /// A leadership transfer was requested and has not happened yet.
     pub(crate) is_transferring: bool,
-    /// The commit index as last reported.
+    /// The commit index that was last recorded in the trace.
     pub(crate) traced_commit: Index,
     /// When it last ceased to lead.
     pub(crate) led_until: Option<u64>,
@@ -92,7 +90,7 @@ impl DerefMut for Machine {
     }
 }
 
-/// What a machine does.
+/// The state of the process of a machine.
 pub(crate) enum Stage {
     /// No process runs.
     Down,
@@ -115,7 +113,7 @@ pub(crate) struct Recovering {
 pub(crate) struct Host {
     pub(crate) storage: FileStorage,
     pub(crate) snapshots: Arc<SnapshotManager>,
-    /// What the disk does, and the group that it began with.
+    /// The current job of the disk, and the group that it was begun for.
     pub(crate) disk_work: Option<(usize, DiskWork)>,
     /// The groups whose replicas have stopped and wait to be deleted.
     pub(crate) deletions: VecDeque<usize>,
@@ -123,7 +121,7 @@ pub(crate) struct Host {
     pub(crate) turn: usize,
 }
 
-/// A node with what pumps it: the host's part of production, without its threads.
+/// A running node and the state of its driver: what the real host keeps, without its threads.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Process {
     pub(crate) raft: RaftNode,
@@ -138,22 +136,23 @@ pub(crate) struct Process {
     pub(crate) disk_queue: VecDeque<DiskJob>,
     /// Writes taken from the node and not durable yet.
     pub(crate) writes: usize,
-    /// The time of the last event before each of them was taken, and the time of taking it.
+    /// For each pending write: the time that the node was last given before it, and when it was
+    /// taken.
     pub(crate) written_since: VecDeque<(Time, Time)>,
     pub(crate) application_queue: VecDeque<ApplicationJob>,
     pub(crate) is_applying: bool,
-    /// When the timer event that counts will come.
+    /// The time of the valid timer event. Timer events with another time are ignored.
     pub(crate) timer: Option<u64>,
     pub(crate) is_drive_due: bool,
     pub(crate) leading: Leading,
-    /// When the first thing happened to it that its lanes do not show yet.
+    /// The node's time at its first event since it was last driven.
     pub(crate) touched_at: Time,
-    /// Callers that wait.
+    /// The tickets that the node has accepted and not returned.
     pub(crate) open: BTreeSet<Ticket>,
-    /// Of these, the ones that gave up: they may be answered, or never.
+    /// The open tickets whose callers gave up. The node need not return them.
     pub(crate) forgotten: BTreeSet<Ticket>,
     pub(crate) queries: BTreeMap<Ticket, Bytes>,
-    /// Of these, the ones that may be answered from an older state.
+    /// The tickets of the open bounded reads.
     pub(crate) bounded: BTreeSet<Ticket>,
 }
 
@@ -167,14 +166,14 @@ pub(crate) enum Leading {
     Left(Time),
 }
 
-/// What waits for the disk.
+/// A job that waits for the disk.
 pub(crate) enum DiskJob {
     Write(Persist),
     Load(Load),
     Snapshot(SnapshotJob),
 }
 
-/// What is to be done about a snapshot.
+/// A job of the disk that concerns a snapshot.
 pub(crate) enum SnapshotJob {
     Build(Capture, Box<dyn SnapshotSource>),
     Receive(Fetch),
@@ -183,7 +182,7 @@ pub(crate) enum SnapshotJob {
     Serve(ChunkRequest),
 }
 
-/// What was done about a snapshot.
+/// The result of a `SnapshotJob`.
 pub(crate) enum SnapshotWork {
     Captured(Box<Captured>),
     Opened(Box<Result<Receiver, SnapshotError>>, Fetch),
@@ -201,7 +200,7 @@ pub(crate) struct Fetching {
     pub(crate) receiver: Receiver,
 }
 
-/// What the disk is doing; its result is known and its time has not come.
+/// The result of the current job of a disk, which is delivered when the job ends in virtual time.
 pub(crate) enum DiskWork {
     Wrote {
         result: Result<Vec<Written>, StorageError>,
@@ -220,7 +219,7 @@ pub(crate) enum DiskWork {
     Snapshot(SnapshotWork),
 }
 
-/// What waits for the state machine.
+/// A job that waits for the state machine.
 pub(crate) enum ApplicationJob {
     Apply(Apply),
     Capture(Capture),

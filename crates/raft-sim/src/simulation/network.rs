@@ -5,8 +5,6 @@
 //!   since.
 //! * A packet with a wrong checksum is counted and dropped; its bytes are decoded anyway, because
 //!   the codec must not panic.
-//!
-//! Read next: `nemesis.rs`, which breaks links.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{decode_message, encode_message};
@@ -40,7 +38,7 @@ pub struct NetworkProfile {
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) number: u64,
-    /// The position of its group in the world.
+    /// The position of the message's group in the simulation.
     pub(crate) group: usize,
     pub(crate) from: Peer,
     pub(crate) to: NodeId,
@@ -52,7 +50,7 @@ pub(crate) struct Packet {
 #[derive(Clone, Debug, Default)]
 struct Link {
     is_cut: bool,
-    /// What its way takes longer than others, always.
+    /// A constant delay of this link, in addition to that of the profile.
     length_ns: u64,
     /// Nothing arrives before this moment.
     clogged_until: u64,
@@ -60,7 +58,7 @@ struct Link {
     /// When the last message arrives.
     last: u64,
     under_way: u32,
-    /// Until when what happens more often.
+    /// This field and the following ones are the ends of the bursts of each kind.
     loses_until: u64,
     doubles_until: u64,
     keeps_until: u64,
@@ -80,10 +78,10 @@ pub(crate) enum Burst {
     Clog,
 }
 
-/// The fate of a message that is sent.
+/// What happens to a message that is sent.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
-    /// Arrivals: when, and what.
+    /// The packets that will arrive, each with its time.
     pub(crate) arrivals: Vec<(u64, Packet)>,
     /// The number of the message, also if it never arrives.
     pub(crate) number: u64,
@@ -104,13 +102,13 @@ pub(crate) struct Network {
     buffer: BytesMut,
 }
 
-/// Messages kept for later.
+/// Limit of the messages that are kept to be sent again.
 const KEPT_MAX: usize = 64;
 
-/// During a burst this happens to so many messages in a million.
+/// The probability of a fault during its burst, in a million.
 const BURST_CHANCE: u64 = 300_000;
 
-/// What a slow link takes longer: up to 300 ms.
+/// Maximum additional delay on a slow link.
 const SLOW_NS: u64 = 300_000_000;
 
 impl Network {
@@ -140,7 +138,7 @@ impl Network {
         Bytes::copy_from_slice(&self.buffer)
     }
 
-    /// Whether a link takes another message.
+    /// Whether a link has capacity for another message.
     pub(crate) fn has_room(&mut self, from: NodeId, to: NodeId) -> bool {
         let capacity = self.profile.capacity;
         self.link(from, to).under_way < capacity
@@ -162,7 +160,7 @@ impl Network {
         let lost = choices.chance(Site::Loss, often(link.loses_until, profile.loss));
         let cut = link.is_cut;
         let doubled = choices.chance(Site::Double, often(link.doubles_until, profile.double));
-        // Heartbeats are frequent and rarely matter: messages that change something are preferred.
+        // Heartbeats are frequent and rarely matter, so other messages are kept more often.
         let worth = if is_heartbeat(message) { 1 } else { 8 };
         let kept = choices.chance(Site::Keep, worth * often(link.keeps_until, profile.keep));
         let damaged = choices.chance(Site::Corrupt, often(link.corrupts_until, profile.corrupt));
@@ -190,7 +188,7 @@ impl Network {
         sent
     }
 
-    /// When something that is not a message of the protocol arrives; `None` if it is lost.
+    /// Draws the arrival time of a chunk or of the request for it; `None` if it is lost.
     pub(crate) fn travel(
         &mut self,
         now: u64,
@@ -236,7 +234,7 @@ impl Network {
         (at, overtakes)
     }
 
-    /// A packet leaves the network. `false` if its link was cut in the meantime.
+    /// Takes an arriving packet off its link. Returns `false` if the link was cut in the meantime.
     pub(crate) fn arrived(&mut self, packet: &Packet) -> bool {
         let link = self.link(packet.from.node, packet.to);
         link.under_way = link.under_way.saturating_sub(1);
@@ -266,7 +264,7 @@ impl Network {
         !std::mem::replace(&mut self.link(from, to).is_cut, true)
     }
 
-    /// Makes the way from one node to another take longer, always.
+    /// Sets the constant additional delay of a link.
     pub(crate) fn lengthen(&mut self, from: NodeId, to: NodeId, nanos: u64) {
         self.link(from, to).length_ns = nanos;
     }
@@ -275,7 +273,7 @@ impl Network {
         self.link(from, to).is_cut = false;
     }
 
-    /// Makes something frequent on a link, until then.
+    /// Makes one kind of fault frequent on a link until the time `until`.
     pub(crate) fn burst(&mut self, (from, to): (NodeId, NodeId), what: Burst, until: u64) {
         let link = self.link(from, to);
         let target = match what {
@@ -290,7 +288,7 @@ impl Network {
         *target = until.max(*target);
     }
 
-    /// Every link works, at its usual pace, and loses nothing.
+    /// Ends all faults of all links, and drops the kept messages.
     pub(crate) fn heal(&mut self, now: u64) {
         for link in &mut self.links {
             *link = Link { under_way: link.under_way, last: link.last, ..Link::default() };
@@ -302,7 +300,7 @@ impl Network {
     }
 }
 
-/// An append without entries, or the answer to any.
+/// Whether a message is an append without entries, or the response to any append.
 pub(crate) fn is_heartbeat(message: &Message) -> bool {
     matches!(&message.body, Body::AppendEntries(request) if request.slice.is_empty())
         || matches!(message.body, Body::AppendEntriesResponse(_))
@@ -313,7 +311,7 @@ pub(crate) fn open(packet: &Packet) -> Option<Message> {
     let body = packet.frame.slice(4..);
     let sum = packet.frame.first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
     let whole = sum == Some(Checksum::of(&body).get());
-    // The decoder must bear any bytes; what it makes of damaged ones is thrown away.
+    // Damaged bytes are decoded too, to check that the decoder does not panic.
     let decoded = decode_message(body, packet.from.incarnation);
     assert!(whole != packet.is_damaged, "a checksum tells what is damaged and what is not");
     if whole { Some(decoded.expect("the codec reads what it wrote")) } else { None }
@@ -327,7 +325,7 @@ fn damage(packet: &Packet, choices: &Choices) -> Packet {
     Packet { frame: bytes.into(), is_damaged: true, ..packet.clone() }
 }
 
-/// Nodes are numbered from one.
+/// The index of a node's machine. Node ids begin at one.
 pub(crate) fn machine_of(node: NodeId) -> usize {
     usize::try_from(node.get() - 1).expect("a simulation has few nodes")
 }

@@ -1,12 +1,10 @@
-//! An operator: adds and removes members, hands leadership over, exchanges machines, takes
+//! The operator, which changes members, transfers leadership, replaces machines and takes
 //! snapshots.
 //!
-//! * It uses the membership of the node it sends to, as people do, and is wrong now and then.
-//! * An answered change is in effect: the log has the requested membership (the oracle *membership
+//! * The operator goes by the membership of the node that it sends to, which may be outdated.
+//! * Once a change is answered, the log must have the requested membership (the oracle *membership
 //!   change*).
-//! * It stops when the storm does. Its unfinished changes have to complete without it.
-//!
-//! Read next: `liveness.rs`.
+//! * The operator stops when the storm ends. Unfinished changes have to complete without it.
 
 use raft_core::{
     Change, ChangeError, ChangeRequest, EntryId, Membership, NodeId, Promotion, RaftNode, Role,
@@ -29,12 +27,12 @@ pub(crate) struct RequestedChange {
     changes: Vec<Change>,
 }
 
-/// A script gives up after so many tries of a step.
+/// The operator gives up a step of an exchange after this many attempts.
 const EXCHANGE_TRIES: u32 = 50;
 
 const MILLIS: u64 = 1_000_000;
 
-/// Wishes that are remembered: older ones are of no interest any more.
+/// Limit of the requested changes that are remembered. The oldest is dropped first.
 const REQUESTED_CHANGES_MAX: usize = 64;
 
 /// What an operator does.
@@ -56,7 +54,7 @@ impl Simulation {
         }
     }
 
-    /// The operator does something, and plans the next.
+    /// Carries out a random action of the operator, and schedules the next.
     pub(super) fn operate(&mut self) -> Check {
         if self.group.liveness.is_some() {
             return Ok(());
@@ -94,7 +92,7 @@ impl Simulation {
         }
     }
 
-    /// Mostly the leader.
+    /// Draws the machine that the operator sends to: mostly that of the newest leader.
     fn operator_target(&self) -> usize {
         let leads = |machine: &usize| {
             let process = self.machines[*machine].process();
@@ -109,7 +107,7 @@ impl Simulation {
         newest.filter(|_| !self.choices.chance(Site::Operator, 200_000)).unwrap_or(any)
     }
 
-    /// A machine outside the group is switched on, before or after it is added.
+    /// Switches on a spare machine, which may or may not have been added yet.
     fn boot(&mut self) {
         let spare = (0..self.machines.len()).filter(|machine| self.machines[*machine].joins);
         let spare: Vec<usize> = spare.filter(|machine| self.machines[*machine].is_down()).collect();
@@ -121,7 +119,7 @@ impl Simulation {
 
     // Changes.
 
-    /// Asks a node for a change of the membership that it shows.
+    /// Requests a random change of the membership that this node has.
     fn change(&mut self, machine: usize) -> Check {
         let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let present = process.raft.state().membership().clone();
@@ -133,7 +131,8 @@ impl Simulation {
         self.ask_for(machine, &present, changes)
     }
 
-    /// The same, as a fault that was aimed at this node.
+    /// Requests a random change as a fault aimed at this node. Returns whether the node accepted
+    /// it.
     pub(crate) fn change_at(&mut self, machine: usize) -> Result<bool, Failure> {
         let before = self.group.requested_changes.last().map(|requested| requested.ticket);
         self.change(machine)?;
@@ -165,7 +164,8 @@ impl Simulation {
         if members.is_empty() {
             return Ok(());
         }
-        // A disk has the replicas of all groups, so only one of them is exchanged there.
+        // A disk holds the replicas of all groups, so with many groups the disk stays and only one
+        // replica is replaced.
         let node = *self.choices.pick(Site::Operator, &members);
         if self.exchange(node, self.group_count() > 1)? { Ok(()) } else { self.change(machine) }
     }
@@ -202,7 +202,8 @@ impl Simulation {
         }
     }
 
-    /// The next step of an exchange, as soon as the one before has come about.
+    /// Takes the next step of an exchange, or tries again later if the previous step has not taken
+    /// effect.
     pub(super) fn continue_exchange(&mut self, exchange: Exchange) -> Check {
         let node = self.machines[exchange.machine].id;
         let is_member = |group: &Membership| group.members().contains_key(&node);
@@ -215,7 +216,7 @@ impl Simulation {
                 if exchange.keeps_disk {
                     self.delete_replica(exchange.machine);
                 } else if !self.machines[exchange.machine].is_swapped {
-                    // Some start the empty disk with the flags that the machine always had.
+                    // Sometimes an initial member starts on its empty disk with its original flags.
                     let joins = node.get() > self.parameters.nodes
                         || self.choices.chance(Site::Members, 700_000);
                     self.wipe_disk(exchange.machine, joins);
@@ -293,7 +294,7 @@ impl Simulation {
         Ok(id)
     }
 
-    /// Added machines are switched on, mostly soon.
+    /// Schedules the start of the added machines that are down.
     fn add_machines(&mut self, changes: &[Change]) {
         for change in changes {
             let Change::AddLearner { node, .. } = change else { continue };
@@ -382,7 +383,7 @@ impl Simulation {
         Ok(begun)
     }
 
-    /// A change is answered: it came about.
+    /// Checks that an answered membership change is in effect.
     pub(super) fn change_took_effect(&mut self, node: NodeId, answer: &Answer) -> Check {
         let Some(at) = self
             .group
@@ -402,9 +403,9 @@ impl Simulation {
             let member = committed.members().get(&node);
             match change {
                 Change::AddLearner { .. } => member.is_some(),
-                // A learner that is promoted in the same step may replace it.
+                // A learner that is promoted in the same step may replace this member.
                 Change::UpdateAddress { .. } => true,
-                // One that is promoted with it may take its place.
+                // Another learner of the same request may have replaced this one.
                 Change::Promote { .. } if member.is_none() => requested.changes.len() > 1,
                 Change::Promote { .. } => committed.voters().contains(&node),
                 Change::Demote { .. } => !committed.voters().contains(&node),

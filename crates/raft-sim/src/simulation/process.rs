@@ -1,6 +1,4 @@
 //! Start, end, pause and resumption of processes.
-//!
-//! Read next: `clients.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -25,13 +23,13 @@ use crate::disk::Crash;
 use crate::oracle::{Check, Failure};
 use crate::trace::{ProcessState, What};
 
-/// The cluster of every world.
+/// The cluster id of every simulation.
 pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1u128);
 
 /// Where every machine keeps its log.
 const ROOT: &str = "/data";
 
-/// Every so many commands, on average, a machine is replaced by its own snapshot.
+/// A state machine is replaced by its own snapshot once in this many commands, on average.
 const ROUND_TRIP_PERIOD: u64 = 50;
 
 const MILLIS: u64 = 1_000_000;
@@ -118,7 +116,8 @@ impl Simulation {
         Ok(Recovering { host, groups })
     }
 
-    /// A state machine that is what the newest snapshot of the log holds.
+    /// Creates a state machine, and restores it from the newest snapshot of the log if there is
+    /// one.
     fn recover_state_machine(
         &self,
         node: NodeId,
@@ -137,7 +136,7 @@ impl Simulation {
         recover(Some((meta, &mut *source)))
     }
 
-    /// What a blank disk is called: scripts number them.
+    /// The incarnation for a blank disk: the number that a script gave it, or a random one.
     pub(super) fn new_incarnation(&mut self, machine: usize) -> Incarnation {
         let numbered = self.script.as_ref().map(|script| script.disks[machine]);
         numbered.unwrap_or_else(|| {
@@ -145,7 +144,8 @@ impl Simulation {
         })
     }
 
-    /// 64 bits no two processes share, whatever is chosen.
+    /// Draws 64 random bits. A counter is mixed in, so that the results differ even if all choices
+    /// are zero.
     fn entropy(&mut self) -> u64 {
         self.tickets += 1;
         let chosen = self.choices.choose(Site::Entropy, u64::MAX);
@@ -165,13 +165,13 @@ impl Simulation {
                 Ok(u128::from(high) << 64 | u128::from(low))
             }),
             unix_ns: Box::new(|| 0),
-            // No two starts of any machines share one.
+            // The boot id is unique over all machines and their boots.
             boot_id: (u128::from(self.machines[machine].boot) << 64) | (machine as u128 + 1),
             process: u32::try_from(self.machines[machine].life).unwrap_or(u32::MAX),
         }
     }
 
-    /// A disk did not open: that needs a cause, and the node stays down until an operator acts.
+    /// Handles a disk that did not open, which is a failure unless a fault explains it.
     fn cannot_start(&mut self, machine: usize, error: &StartError) -> Check {
         let is_foreign = matches!(error, StartError::Identify(IdentifyError::Foreign { .. }));
         if self.machines[machine].is_swapped && is_foreign {
@@ -186,7 +186,7 @@ impl Simulation {
         }
     }
 
-    /// Its disk is read: the process takes part.
+    /// Lets a process take part, now that it has read its disk.
     pub(super) fn ready(&mut self, machine: usize, life: u64) -> Check {
         let target = &mut self.machines[machine];
         if target.life != life {
@@ -216,7 +216,7 @@ impl Simulation {
             simulation.start_replica(machine, restored, applier)
         })?;
         self.record_process(machine, ProcessState::Up, "takes part");
-        // What was sent to the process before may reach this one.
+        // Messages that were sent to the previous process may reach this one.
         let knows_late =
             self.parameters.faults.contains(&Fault::Late) && self.group.liveness.is_none();
         if knows_late && self.choices.chance(Site::Keep, 400_000) {
@@ -230,7 +230,7 @@ impl Simulation {
         })
     }
 
-    /// The replica of the group in focus takes part, with what its disk gave.
+    /// Starts the replica of the group in focus from what its disk returned.
     fn start_replica(&mut self, machine: usize, restored: Restored, applier: Applier) -> Check {
         let target = &mut self.machines[machine];
         let under_way = std::mem::take(&mut target.under_way);
@@ -281,8 +281,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// The replica of the group in focus stops, and its data is deleted, as a host of many groups
-    /// does it. It then starts again and waits to be added.
+    /// Stops the replica of the group in focus and deletes its data, as a host of many groups does.
+    /// The replica then starts again and waits to be added.
     pub(crate) fn delete_replica(&mut self, machine: usize) {
         if self.machines[machine].process().is_none() {
             return;
@@ -296,7 +296,7 @@ impl Simulation {
         self.begin_disk_work(machine);
     }
 
-    /// The deletion of a replica is durable.
+    /// Starts an empty replica, now that the deletion of the old one is durable.
     pub(super) fn replica_deleted(&mut self, machine: usize) -> Check {
         let (node, id) = (self.machines[machine].id, self.group.id());
         let host = self.machines[machine].host_mut().expect("its process runs");
@@ -341,10 +341,10 @@ impl Simulation {
             .filter(|_| !self.parameters.upgrades || self.machines[machine].is_upgraded)
     }
 
-    /// A process ends without warning.
+    /// Ends a process without warning.
     pub(crate) fn crash(&mut self, machine: usize, crash: Crash, why: &str) {
         let target = &mut self.machines[machine];
-        // The disk first: what a dying process still wants to write never happens.
+        // The disk crashes first, so that the storage cannot write anything when it is dropped.
         target.disk.crash(self.now, crash);
         target.boot += u64::from(crash == Crash::Power);
         if let Some(backlog) = target.backlog.take() {
@@ -360,7 +360,7 @@ impl Simulation {
         self.record_process(machine, ProcessState::Down, why);
     }
 
-    /// Everything in memory is lost; callers receive no answer.
+    /// Drops everything that a process has in memory. Its callers receive no answer.
     fn end_process(&mut self, machine: usize) {
         let target = &mut self.machines[machine];
         target.life += 1;
@@ -369,7 +369,7 @@ impl Simulation {
         self.machines[machine].stage = Stage::Down;
     }
 
-    /// All replicas of a machine stop. The disk may or may not finish what it is writing.
+    /// Stops all replicas of a machine. The disk may or may not finish what it is writing.
     fn stop_replicas(&mut self, machine: usize) {
         self.each_group(|simulation| {
             let target = &mut simulation.machines[machine];
@@ -388,7 +388,7 @@ impl Simulation {
         self.orphaned(process.open.iter().copied().collect());
     }
 
-    /// A process ends because its disk failed. That needs a cause.
+    /// Ends a process after an error of its disk, and checks that a fault explains the error.
     pub(super) fn halt(&mut self, machine: usize, error: &str) -> Check {
         let (node, text) = (self.machines[machine].id, error.to_owned());
         let counts = self.machines[machine].disk.counts();
@@ -400,7 +400,7 @@ impl Simulation {
             let text = format!("the disk of {node} has no fault, but its process reports: {text}");
             return Err(Failure::on_node("recovery", node, text));
         }
-        // A file, or a directory above the log.
+        // The error must name a path: of a file, or of a directory above the log.
         if !text.contains('/') {
             let text = format!("{node} stops and does not name the place: {text}");
             return Err(Failure::on_node("damage", node, text));
@@ -409,12 +409,12 @@ impl Simulation {
         self.end_process(machine);
         self.record_process(machine, ProcessState::Down, &text);
         self.machines[machine].halted = Some(text);
-        // A supervisor starts it again, also where that is of no use.
+        // A supervisor restarts the process, even if it will fail again.
         self.start_later(machine);
         Ok(())
     }
 
-    /// A supervisor notices that a process has ended.
+    /// Schedules a restart after a random delay, as a supervisor would.
     pub(crate) fn start_later(&mut self, machine: usize) {
         let (now, life) = (self.now, self.machines[machine].life);
         let least = if self.machines[machine].halted.is_some() { 200 * MILLIS } else { MILLIS };
@@ -422,8 +422,8 @@ impl Simulation {
         self.push(at, Event::Start { machine, life });
     }
 
-    /// A process is asked to stop: the job of its disk is finished, then the disk is closed.
-    /// `false` if there is none.
+    /// Stops a process cleanly: the job of its disk is finished, then the storage is closed.
+    /// Returns `false` if no process runs.
     pub(crate) fn stop(&mut self, machine: usize) -> bool {
         let job = Phases::default().with(Phase::Stopping);
         self.inject_armed_into_job(machine, job);
@@ -442,7 +442,7 @@ impl Simulation {
         target.life += 1;
         target.effects_left = None;
         let life = target.life;
-        // Dropping closes; an error is of no consequence, as in production.
+        // Dropping closes the storage. As in production, an error is ignored.
         drop(storage);
         let done = target.disk.job_end().max(self.now);
         self.count_job(machine, job);
@@ -458,12 +458,12 @@ impl Simulation {
         }
         target.stage = Stage::Down;
         target.life += 1;
-        // Its lock is released with it.
+        // The end of the process releases its lock on the directory.
         target.disk.crash(self.now, Crash::Process);
         self.start_later(machine);
     }
 
-    /// A machine does nothing until it is resumed, and does not notice.
+    /// Suspends a machine until the time `until`. If `freezes` is set, its clock stops, too.
     pub(crate) fn pause(&mut self, machine: usize, until: u64, freezes: bool) {
         let target = &mut self.machines[machine];
         if target.is_paused() {
@@ -477,7 +477,7 @@ impl Simulation {
         self.push(until, Event::Resume { machine });
     }
 
-    /// A paused machine resumes: all waiting events happen at once.
+    /// Resumes a paused machine. All events that waited for it happen at once.
     pub(crate) fn resume(&mut self, machine: usize) {
         let target = &mut self.machines[machine];
         let Some(backlog) = target.backlog.take() else { return };

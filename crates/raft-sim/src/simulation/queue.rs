@@ -1,4 +1,4 @@
-//! What will happen, ordered by its moment; ties are broken by choice, then by age.
+//! The queue of future events, ordered by time, then by a random tie-breaker, then by age.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,7 +12,7 @@ pub(crate) struct Queue<E> {
     pushed: u64,
 }
 
-/// Numbers of events fit below the tie.
+/// The tie-breaker is shifted above the sequence number of an event, so that it sorts first.
 const TIE_SHIFT: u32 = 48;
 
 impl<E> Queue<E> {
@@ -20,7 +20,7 @@ impl<E> Queue<E> {
         Self { heap: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), pushed: 0 }
     }
 
-    /// Lets something happen at a moment; among equals a lower tie comes first.
+    /// Schedules an event. Among events at the same time, a lower `tie` comes first.
     pub(crate) fn push(&mut self, at: u64, tie: u64, event: E) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -31,7 +31,7 @@ impl<E> Queue<E> {
         self.heap.push(Reverse((at, tie << TIE_SHIFT | self.pushed, slot)));
     }
 
-    /// The next event and its moment.
+    /// Takes the next event and its time.
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
         let Reverse((at, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
@@ -48,7 +48,7 @@ impl<E> Queue<E> {
 mod tests {
     use super::*;
 
-    /// Moments first, then ties, then age.
+    /// Events are ordered by time, then by tie-breaker, then by age.
     #[test]
     fn moments_then_ties_then_age() {
         let mut queue = Queue::new();

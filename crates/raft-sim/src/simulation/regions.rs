@@ -1,12 +1,9 @@
-//! Five nodes in three regions, farther apart in one direction than in the other: without faults,
-//! one leader has to be elected and to stay.
+//! Five nodes in three regions, without faults: one leader has to be elected and to stay.
 //!
-//! In half of these worlds the outer regions never reach each other: only the node in the middle
-//! reaches all others, and for every leader there is a node that does not hear it. Pre-votes
-//! (thesis §9.6) and the refusal of votes while a leader is heard (§4.2.3) keep that node from
-//! disturbing.
-//!
-//! Read next: `../network.rs`.
+//! The delay between two regions depends on the direction. In half of the runs the outer regions
+//! never reach each other, and only the node in the middle reaches all others. Pre-votes (thesis
+//! §9.6) and the refusal of votes while a leader is heard (§4.2.3) keep the nodes that do not hear
+//! the leader from disturbing it.
 
 use raft_core::{Founding, NodeId, Role};
 
@@ -16,25 +13,25 @@ use crate::choice::Site;
 use crate::faults::parameters::Parameters;
 use crate::oracle::{Check, Failure};
 
-/// Nodes of these worlds.
+/// The number of nodes.
 pub(crate) const NODES: u64 = 5;
 
-/// In which region each of them is.
+/// The region of each node.
 const REGIONS: [usize; 5] = [0, 0, 1, 2, 2];
 
 /// The region that reaches both others.
 const MIDDLE: usize = 1;
 
-/// After so many of the longest election timeouts one leader is found.
+/// A leader must be elected within this many of the longest election timeouts.
 const SETTLED: u64 = 10;
 
-/// Messages lost or damaged, in a million.
+/// Limit of the messages that are lost, and of those that are damaged, in a million.
 const LOSS_MAX: u64 = 10_000;
 
 const MILLIS: u64 = 1_000_000;
 
 impl Parameters {
-    /// The same world, with nothing in it that may cost a leader its office.
+    /// Returns these parameters without the settings that could make a leader step down.
     pub(crate) fn without_disturbance(mut self) -> Self {
         let profile = self.network;
         self.network = NetworkProfile {
@@ -49,13 +46,13 @@ impl Parameters {
 }
 
 impl Simulation {
-    /// Every way from one region to another has its own length; some do not exist.
+    /// Draws the delay from each region to each other one, and cuts the links that do not exist.
     pub(super) fn draw_regions(&mut self) {
         if !self.setup.fixed.is_regional {
             return;
         }
         let is_bridge = self.choices.chance(Site::Swarm, 500_000);
-        // The strict rule waits, as it must, for initial members that can never be reached.
+        // The unanimous rule would wait for ever for the initial members that cannot be reached.
         if is_bridge && self.parameters.founding == Some(Founding::Unanimous) {
             self.parameters.founding = Some(Founding::Majority);
         }
@@ -80,12 +77,12 @@ impl Simulation {
         }
     }
 
-    /// When a leader has to be found, all nodes having started.
+    /// The time by which all nodes have started and a leader must be elected.
     fn settled_ns(&self) -> u64 {
         2 * self.parameters.fault_ns + SETTLED * self.parameters.election_max_ns()
     }
 
-    /// A node has begun to lead.
+    /// Fails if a node becomes leader after the first election should have settled.
     pub(super) fn check_stable_leader(&mut self, node: NodeId) -> Check {
         if !self.setup.fixed.is_regional || self.now < self.settled_ns() {
             return Ok(());
@@ -94,8 +91,8 @@ impl Simulation {
         Err(Failure::on_node("one stable leader (thesis §9.6)", node, text))
     }
 
-    /// There are no faults to end: a leader existed for the time it took to find it, and commits
-    /// proposals. The run continues until that is certain.
+    /// Ends the run at twice `settled_ns`, and checks that a leader has committed proposals by
+    /// then.
     pub(super) fn end_regions(&mut self) -> Check {
         if self.now < 2 * self.settled_ns() {
             return Ok(());
@@ -104,7 +101,7 @@ impl Simulation {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process());
         let leads = processes.any(|process| {
             let state = process.raft.state();
-            // The no-op and the record of the disks are not all.
+            // The bound shows that more is committed than the no-op and the records of the disks.
             matches!(state.role(), Role::Leader(_)) && state.commit_index().get() > NODES
         });
         if leads {

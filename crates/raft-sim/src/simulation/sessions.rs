@@ -1,11 +1,8 @@
-//! Clients with sessions: a write whose outcome is unknown is sent again until it is answered, and
-//! sometimes without a reason.
+//! Clients with sessions, which repeat a write with an unknown outcome until it is answered.
 //!
-//! * The wish for a session goes before the first write, with the same patience.
-//! * A session that was evicted is followed by another. The write is repeated there, unless an
+//! * A client opens its session before its first write, within the timeout of that write.
+//! * If a session was evicted, the client opens another. It repeats the write there, unless an
 //!   earlier attempt may have been applied.
-//!
-//! Read next: `oracle/sessions.rs`, which checks what may take effect; then `liveness.rs`.
 
 use bytes::Bytes;
 use raft_core::{Payload, SessionError, SessionTag};
@@ -22,7 +19,8 @@ impl Simulation {
         self.parameters.sessions.is_some() && !self.is_probe(client)
     }
 
-    /// What a client proposes for its write.
+    /// The payload that a client proposes next: its command, or first the request to open a
+    /// session.
     pub(super) fn payload(&mut self, client: usize) -> Payload {
         let limits = self.parameters.sessions.filter(|_| self.has_sessions(client));
         let client = &mut self.group.clients[client];
@@ -42,7 +40,7 @@ impl Simulation {
         current.tag.map_or_else(Payload::no_op, |tag| Payload::in_session(tag, command))
     }
 
-    /// Some do not wait for the end of an attempt before the next.
+    /// Sometimes lets a client with a session repeat a write before the current attempt has ended.
     pub(super) fn maybe_retry_early(&mut self, client: usize) {
         let is_safe = self.group.clients[client].current.as_ref().is_some_and(|c| c.tag.is_some());
         if is_safe && self.choices.chance(Site::Session, 200_000) {
@@ -51,12 +49,13 @@ impl Simulation {
         }
     }
 
-    /// The outcome of an attempt is unknown: with a session the client may try again.
+    /// Handles an attempt whose outcome is unknown. Only a client with a session tries again.
     pub(super) fn on_unknown_outcome(&mut self, client: usize) {
         let has_sessions = self.has_sessions(client);
         match &mut self.group.clients[client].current {
             Some(current) if has_sessions => {
-                // A session may be wished for twice: the first is silent until it makes room.
+                // Opening a session twice is harmless: the first one stays unused until it is
+                // evicted.
                 current.may_have_applied |= current.tag.is_some();
                 self.try_again(client);
             }
@@ -67,7 +66,8 @@ impl Simulation {
         }
     }
 
-    /// The answer to the operation of a client, if this is one.
+    /// Returns the result of a client's operation, or `None` if the answer only opened a session or
+    /// is a session error.
     pub(super) fn accept(&mut self, client: usize, answer: &Answer) -> Option<Bytes> {
         let has_sessions = self.has_sessions(client);
         let asker = &mut self.group.clients[client];

@@ -1,9 +1,7 @@
-//! Snapshots: built and received on the disk of a machine, one job after the other, and carried
-//! over the network chunk by chunk.
+//! Snapshots: built and received as jobs of a disk, and sent over the network chunk by chunk.
 //!
-//! The transport of chunks is up to the host, so the world has its own: a request for a chunk and
-//! its answer each take the time of a message, are lost where a link is cut, and end the fetch if
-//! they do not arrive. Read next: `lanes.rs`, whose disk lane does the jobs.
+//! The host is responsible for the transport of chunks, so the simulation has its own. A request
+//! and its response each take the time of a message and may be lost, which ends the fetch.
 
 use std::sync::Arc;
 
@@ -19,7 +17,7 @@ use crate::oracle::{Check, Failure};
 use crate::script::JobKind;
 
 impl Simulation {
-    /// A snapshot that was offered is to be fetched.
+    /// Queues the fetch of an offered snapshot, if the node wants one.
     pub(super) fn pull_fetch(&mut self, machine: usize) -> bool {
         let Some(process) = self.machines[machine].process_mut() else { return false };
         let Some(fetch) = process.raft.take_fetch() else { return false };
@@ -30,7 +28,7 @@ impl Simulation {
         true
     }
 
-    /// A job of the disk for snapshots. Its result is delivered when its time has come.
+    /// Executes a snapshot job on the disk. The caller schedules the delivery of the result.
     pub(super) fn work_on_snapshot(&mut self, machine: usize, job: SnapshotJob) -> DiskWork {
         let (node, group) = (self.machines[machine].id, self.group.id());
         let process = self.machines[machine].process_mut().expect("it asked for the work");
@@ -103,7 +101,7 @@ impl Simulation {
         }
     }
 
-    /// Asks for the first chunk that is missing, or publishes what is whole.
+    /// Requests the first missing chunk, or publishes the snapshot if it is complete.
     fn ask_for_chunk(&mut self, machine: usize) {
         let (life, from) = (self.machines[machine].life, self.machines[machine].id);
         let Some(process) = self.machines[machine].process_mut() else { return };
@@ -126,7 +124,7 @@ impl Simulation {
         self.push(until, Event::ChunkTimeout { machine, life, fetch, asked });
     }
 
-    /// A peer receives a request for a chunk: its disk reads it.
+    /// Queues the read of a chunk that a peer has requested.
     pub(super) fn on_chunk_request(&mut self, request: ChunkRequest) {
         let machine = machine_of(request.to);
         if let Some(process) = self.machines[machine].process_mut() {
@@ -142,7 +140,7 @@ impl Simulation {
         }
     }
 
-    /// A chunk arrives, or the answer that there is none.
+    /// Handles the response to a request for a chunk; `None` if the peer could not read it.
     pub(super) fn on_chunk(&mut self, request: &ChunkRequest, chunk: Option<Chunk>) -> Check {
         let machine = request.from;
         if self.machines[machine].life != request.life {
@@ -158,7 +156,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// A request was not answered in time: the connection is closed.
+    /// Ends the fetch if this request is still unanswered.
     pub(super) fn on_chunk_timeout(
         &mut self,
         machine: usize,
@@ -174,7 +172,7 @@ impl Simulation {
         if is_late { self.fetch_breaks(machine) } else { Ok(()) }
     }
 
-    /// What was fetched so far is thrown away, if anything was.
+    /// Ends the current fetch as failed, if there is one, and drops what it has received.
     pub(crate) fn fetch_breaks(&mut self, machine: usize) -> Check {
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let Some(Fetching { fetch, .. }) = process.fetch.take() else { return Ok(()) };
@@ -187,9 +185,9 @@ impl Simulation {
         self.with_raft(machine, |raft, now| raft.handle_fetched(now, fetch.into_failed()))
     }
 
-    // The application lane.
+    // The state machine.
 
-    /// Freezes the state machine; the disk writes what it was.
+    /// Takes a snapshot of the state machine, and queues the job that writes it.
     pub(super) fn capture(&mut self, machine: usize, capture: Capture) -> Check {
         let id = self.machines[machine].id;
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
@@ -204,12 +202,12 @@ impl Simulation {
             self.narrate(machine, |_| format!("begins a snapshot of {last}"));
         }
         self.begin_disk_work(machine);
-        // In a script a snapshot is there before anything else is applied, unless it is held.
+        // In a script a snapshot is finished before anything else is applied, unless it is held.
         let life = self.machines[machine].life;
         if self.script.is_some() { self.disk_done(machine, life) } else { Ok(()) }
     }
 
-    /// The state machine becomes what an installed snapshot holds.
+    /// Restores the state machine from an installed snapshot.
     pub(super) fn restore(
         &mut self,
         machine: usize,
@@ -241,8 +239,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// A snapshot cannot be restored: a failed disk is named with the place, any other error is one
-    /// of the state machine.
+    /// Handles a snapshot that cannot be restored. An error that names a path comes from the disk;
+    /// any other is a failure of the state machine.
     pub(super) fn on_unreadable_snapshot(&mut self, machine: usize, text: &str) -> Check {
         if text.contains('/') {
             return self.halt(machine, text);

@@ -1,6 +1,4 @@
 //! What must hold after a crash or a fault, and how a workload continues.
-//!
-//! Read next: `enumerate.rs`, what a crash may leave.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +10,7 @@ use raft_storage::{FileOptions, FileStorage, Storage, StorageError};
 
 use super::workload::{State, Step, Workload, Write, identity, read_state};
 
-/// Every call takes so long, and a sync twice that: no two changes happen at one moment.
+/// The duration of a call, so that no two changes happen at one moment. A sync takes twice as long.
 pub(crate) const CALL_NS: u64 = 1_000;
 
 /// A disk for this workload whose calls happen one after the other.
@@ -37,7 +35,7 @@ pub(crate) fn open(
     open_in(disk, workload.options, environment)
 }
 
-/// The same in a given environment.
+/// Opens the storage in a given environment.
 pub(crate) fn open_in(
     disk: &SimDisk,
     options: FileOptions,
@@ -46,12 +44,13 @@ pub(crate) fn open_in(
     FileStorage::open_with(Arc::new(disk.handle()), environment, "/srv/node", options)
 }
 
-/// Dies at the end of the job.
+/// Kills the process at the end of the job.
 pub(crate) fn kill(disk: &SimDisk) {
     disk.crash(disk.job_end(), Crash::Process);
 }
 
-/// The power fails at the end of the job, and nothing that was pending survives.
+/// Returns a copy of the disk after a power loss at the end of the job that nothing pending
+/// survives.
 pub(crate) fn lose_all_pending(disk: &SimDisk) -> SimDisk {
     let lose = Choice { site: Site::PowerLoss, number: 1, value: 1 };
     let disk = disk.fork(Choices::replay(&[lose]));
@@ -64,7 +63,7 @@ pub(crate) fn lose_all_pending(disk: &SimDisk) -> SimDisk {
 pub(crate) struct Allowed {
     /// How many writes may be there.
     pub(crate) writes: RangeInclusive<usize>,
-    /// Whether it surely has its owner.
+    /// Whether the disk must have its identity.
     pub(crate) owned: bool,
 }
 
@@ -81,8 +80,8 @@ impl Checker {
         Self { workload, writes, states }
     }
 
-    /// Opens a disk after a crash: that works, and what is there is allowed. Says how many writes
-    /// are there.
+    /// Checks that a disk opens after a crash and holds what is allowed. Returns the storage and
+    /// the number of writes in it.
     pub(crate) fn open(
         &self,
         disk: &SimDisk,
@@ -106,7 +105,7 @@ impl Checker {
         (storage, writes)
     }
 
-    /// Carries on with the writes that are missing, call by call.
+    /// Writes the rest of the workload, call by call.
     pub(crate) fn write_rest(&self, storage: &mut FileStorage, mut done: usize) {
         storage.initialize(identity()).unwrap();
         let mut before = 0;
@@ -120,7 +119,7 @@ impl Checker {
         }
     }
 
-    /// One call with these writes.
+    /// Persists these writes of the workload in one call.
     pub(crate) fn persist(
         &self,
         storage: &mut FileStorage,
@@ -130,8 +129,8 @@ impl Checker {
         storage.persist(&batch)
     }
 
-    /// Opens a disk after a crash, carries on to the end, and finds everything there: now, after a
-    /// clean stop, and if the power fails instead.
+    /// Opens a disk after a crash and writes the rest of the workload. Checks that everything is
+    /// there: at once, after a clean stop, and after a power loss instead.
     pub(crate) fn finish(
         &self,
         disk: &SimDisk,
@@ -149,7 +148,7 @@ impl Checker {
         let (_, _) = self.open(disk, life + 100, &all, &|| format!("{}, clean stop", context()));
     }
 
-    /// What was believed, and a first write after it, are there even if the power fails next.
+    /// Checks that what a start restored, and the first write after it, survive a power loss.
     pub(crate) fn holds_what_it_believes(
         &self,
         disk: &SimDisk,
@@ -175,7 +174,7 @@ impl Checker {
     }
 }
 
-/// A step that was done, and all that a crash inside of it needs.
+/// A finished step, with everything that is needed to crash inside it.
 pub(crate) struct Done<'a> {
     pub(crate) disk: &'a SimDisk,
     pub(crate) storage: Option<&'a FileStorage>,
@@ -183,9 +182,9 @@ pub(crate) struct Done<'a> {
     pub(crate) step: usize,
     /// The moments before its first change, after each, and after the last call.
     pub(crate) moments: Vec<u64>,
-    /// What a crash inside of it may leave.
+    /// What a crash inside the step may leave.
     inside: Allowed,
-    /// The same once it returned.
+    /// What a crash after the step may leave.
     after: Allowed,
 }
 
@@ -196,7 +195,7 @@ impl Done<'_> {
     }
 }
 
-/// The moments of the job that differ, with those given, ascending.
+/// The times at which the job changed the disk, together with `given`, ascending.
 pub(crate) fn moments(disk: &SimDisk, given: &[u64]) -> Vec<u64> {
     let mut moments = disk.job_changes();
     moments.extend_from_slice(given);
@@ -205,7 +204,7 @@ pub(crate) fn moments(disk: &SimDisk, given: &[u64]) -> Vec<u64> {
     moments
 }
 
-/// Runs the workload without faults and shows each step when it is done.
+/// Runs the workload without faults and calls `visit` after each step.
 pub(crate) fn each_step(checker: &Checker, disk: &SimDisk, mut visit: impl FnMut(&Done<'_>)) {
     let mut storage: Option<FileStorage> = None;
     let (mut life, mut written, mut owned) = (0, 0, false);

@@ -1,28 +1,26 @@
-//! What a crash may leave: all of it where that is little, and a sample where it is not.
-//!
-//! Read next: `once.rs`.
+//! The disks that a crash may leave: all of them if they are few, and a sample otherwise.
 
 use std::collections::BTreeSet;
 
 use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
 
-/// How hard to look.
+/// How many outcomes of a crash are tried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Effort {
-    /// At most so many ways are tried one after the other.
+    /// Limit of the outcomes that are enumerated in order.
     pub(crate) ways: usize,
-    /// If there are more, so many are drawn.
+    /// Number of random outcomes that are tried if there are more than `ways`.
     pub(crate) sample: u64,
 }
 
-/// Whether more is tried than there is time for in an ordinary run.
+/// Whether `RAFT_CRASH_POINTS=all` asks for more outcomes than an ordinary run has time for.
 pub(crate) fn is_all() -> bool {
     std::env::var_os("RAFT_CRASH_POINTS").is_some_and(|value| value == "all")
 }
 
-/// Shows every different disk that a crash at this moment may leave. Says whether these were all.
-/// With `RAFT_CRASH_POINTS=all` it tries twenty times as much.
+/// Calls `visit` with every different disk that a crash at the time `at` may leave. Returns whether
+/// these were all. With `RAFT_CRASH_POINTS=all` it tries twenty times as many.
 pub(crate) fn each_outcome(
     disk: &SimDisk,
     (at, crash): (u64, Crash),
@@ -55,8 +53,8 @@ pub(crate) fn each_outcome(
     false
 }
 
-/// Every pending name is lost and every pending block torn, to garbage where the disk may do that:
-/// eleven is no multiple of anything there is to choose among.
+/// Choices that lose every pending name and tear every pending block, to garbage where the disk may
+/// do that. Eleven leaves the greatest remainder among 2, 3 and 4 choices.
 fn worst() -> Choices {
     Choices::bytes(vec![11; 1 << 12])
 }

@@ -1,6 +1,4 @@
 //! One fault at every call, a restart, and a power loss after it.
-//!
-//! Read next: `snapshots.rs`.
 
 use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
@@ -10,7 +8,8 @@ use super::checker::{Allowed, Checker, kill, open, profile};
 use super::enumerate::{Effort, each_outcome};
 use super::workload::{Step, all, identity};
 
-/// Runs the workload up to the first error. What the disk may hold then; `None` if there was none.
+/// Runs the workload up to the first error. Returns what the disk may hold then, and the error;
+/// `None` if there was none.
 pub(crate) fn run_until_error(
     checker: &Checker,
     disk: &SimDisk,
@@ -37,8 +36,7 @@ pub(crate) fn run_until_error(
             (Step::Idle, Some(storage)) => storage.idle().map(drop),
             (Step::Close, _) => storage.take().unwrap().close(),
             (Step::Kill, _) => {
-                // An armed fault stays armed, so this process is not killed; the next one takes
-                // over.
+                // A kill would clear the armed fault, so the storage is only dropped.
                 drop(storage.take());
                 Ok(())
             }
@@ -54,8 +52,8 @@ pub(crate) fn run_until_error(
     None
 }
 
-/// After a fault: the next process starts once the cause is gone, with the system or without having
-/// restarted, and the power may fail at once.
+/// Checks the recovery from a fault, once after a power loss and once after a restart of the
+/// process alone.
 fn recovers(checker: &Checker, disk: &SimDisk, allowed: &Allowed, context: &dyn Fn() -> String) {
     disk.begin_job(disk.job_end());
     let effort = Effort { ways: 4, sample: 2 };
@@ -68,8 +66,8 @@ fn recovers(checker: &Checker, disk: &SimDisk, allowed: &Allowed, context: &dyn 
     checker.finish(disk, 50, allowed, context);
 }
 
-/// Arms the fault for the first such call, the second and so on, as long as it strikes. Says how
-/// often it did.
+/// Lets the first call of this kind fail, then the second, and so on. Returns how many calls there
+/// were.
 fn fail_each_call(checker: &Checker, profile: DiskProfile, (fault, seed): (CallFault, u64)) -> u64 {
     for after in 0.. {
         let disk = SimDisk::new(profile, Choices::random(seed << 32 | after));
@@ -91,9 +89,8 @@ fn fail_each_call(checker: &Checker, profile: DiskProfile, (fault, seed): (CallF
     unreachable!("every workload ends");
 }
 
-/// One call fails, each in its turn: a sync, and some pages are on the disk, others dropped now or
-/// later; a write, in the middle; an opening; a read. That is the end for this process, and nothing
-/// acknowledged is lost.
+/// One call fails, each in its turn: a sync, a write, an opening or a read. The error is final for
+/// this process, and nothing acknowledged is lost.
 #[test]
 fn one_error_of_the_disk_is_the_end_and_loses_nothing() {
     let synced = [(false, 1), (true, 2), (true, 3)].map(|kind| (CallFault::Sync, kind));

@@ -1,6 +1,4 @@
 //! One crash at every call.
-//!
-//! Read next: `twice.rs`.
 
 use raft_sim::choice::Choices;
 use raft_sim::disk::{Crash, SimDisk};
@@ -38,8 +36,8 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
     assert!(complete * 10 > points * 8, "of {points} points {complete} were tried completely");
 }
 
-/// The same with sectors of 512 bytes, torn at any byte, reads and writes carried out in part; what
-/// a power loss leaves is drawn.
+/// Nothing acknowledged is lost with sectors of 512 bytes that tear at any byte, and with partial
+/// reads and writes. The outcomes of a power loss are sampled.
 #[test]
 fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
     let effort = Effort { ways: 0, sample: 4 };
@@ -58,8 +56,8 @@ fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
     }
 }
 
-/// The power fails at any call of a life in which segments are recycled, prepared and used again,
-/// with time to rest between writes or without.
+/// The power fails at any call while segments are recycled, prepared and used again, with or
+/// without idle time between writes.
 #[test]
 fn a_power_failure_at_any_call_of_recycling_loses_nothing() {
     let effort = Effort { ways: 0, sample: 4 };

@@ -1,4 +1,4 @@
-//! Bugs that the enumeration found, one story each.
+//! Bugs that the enumeration found, one test each.
 
 use std::path::Path;
 
@@ -152,8 +152,8 @@ fn a_failed_sync_of_several_batches_is_a_torn_tail() {
     assert!(outcomes[1..].iter().all(|count| *count > 0), "all happened: {outcomes:?}");
 }
 
-/// An entry rots, and the power fails while a copy is written in its place: the entry is missing as
-/// before, or back, and surely back once that was said.
+/// An entry is damaged, and the power fails while a copy is written in its place. The entry is then
+/// still missing or back, and certainly back once the write has returned.
 #[test]
 fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
     let checker = Checker::new(named("log"));

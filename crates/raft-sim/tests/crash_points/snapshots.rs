@@ -1,6 +1,4 @@
-//! Snapshots on a disk that fails and forgets: what was said to be here is here, whole.
-//!
-//! Read next: `syncs.rs`.
+//! Snapshots on a disk that fails and loses power: a snapshot that was reported as stored is whole.
 
 use std::sync::Arc;
 
@@ -35,7 +33,7 @@ fn manager(disk: &SimDisk) -> Arc<SnapshotManager> {
     Arc::new(manager.unwrap())
 }
 
-/// Builds the first snapshot of a blank disk, of a state of so many bytes.
+/// Builds the first snapshot of a blank disk, from a state of about `bytes` bytes.
 fn build(disk: &SimDisk, bytes: usize) -> (SnapshotMeta, SnapshotManager) {
     let mut state_machine = InMemoryStateMachine::new();
     state_machine.apply(EntryId::ZERO, &[b"key\0", &vec![7; bytes][..]].concat()).unwrap();
@@ -78,9 +76,9 @@ impl Offered {
         assert!(read == data, "{context}: other data");
     }
 
-    /// Whenever the process dies or the power fails in the present job: the snapshot is here whole
-    /// or not at all, and surely once that was said. A fetch brings it otherwise, from whatever is
-    /// left, and leaves nothing else.
+    /// Checks every crash in the present job: the snapshot is there whole or not at all, and
+    /// certainly once the job has returned. A fetch then completes it from whatever is left, and
+    /// leaves no other files.
     fn survives_every_crash(&self, disk: &SimDisk) {
         let points = moments(disk, &[disk.job_end()]);
         assert!(points.len() > 10, "only {} calls change something", points.len());
@@ -125,9 +123,8 @@ fn a_reception_survives_a_power_failure_at_any_call() {
     offered.survives_every_crash(&disk);
 }
 
-/// One call fails, and only that one; the fetch begins again in the same process, or in the next
-/// one, and comes to its end. Then the power fails. What was said to be durable is, although pages
-/// look clean after a sync that failed.
+/// One call fails, and the fetch is repeated in the same process or in the next one. The snapshot
+/// then survives a power loss, although pages look clean after a failed sync.
 #[test]
 fn a_failed_sync_is_never_believed() {
     let offered = Offered::new();
@@ -151,8 +148,8 @@ fn a_failed_sync_is_never_believed() {
     }
 }
 
-/// A large snapshot becomes durable bit by bit: with one sync at its end the log would have to wait
-/// until the disk has written all of it.
+/// A large snapshot is synced in parts. With one sync at its end, the log would have to wait until
+/// the disk has written all of it.
 #[test]
 fn a_large_snapshot_is_synced_while_it_is_written() {
     let synced = |mebibytes: usize| {

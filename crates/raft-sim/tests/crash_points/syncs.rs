@@ -1,6 +1,7 @@
-//! What a receipt means in each sync mode: what the end of a process costs, what the end of the
-//! power costs, and that a disk which may have forgotten something says so. And how many syncs a
-//! receipt takes.
+//! What a receipt guarantees in each sync mode, and how many syncs it takes.
+//!
+//! The tests show what a killed process and a power loss cost, and that a disk that may have lost
+//! acknowledged writes reports it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,7 +41,7 @@ fn fresh(options: FileOptions) -> (SimDisk, FileStorage) {
     (disk, storage)
 }
 
-/// Appends an entry of so many bytes.
+/// Appends an entry of `bytes` bytes.
 fn write(storage: &mut FileStorage, index: u64, bytes: usize) {
     storage.persist(&[append(0, (1, 0), &[(index, bytes)]).persist()]).unwrap();
 }
@@ -77,8 +78,8 @@ fn the_end_of_a_process_costs_nothing() {
     }
 }
 
-/// After a power failure a disk that was acknowledged ahead does not open, whatever is left of it,
-/// and says what to do. One whose machine cannot tell its starts apart never trusts it.
+/// After a power loss, a disk that acknowledged unsynced writes does not open, and the error says
+/// what to do. Without a boot id, every unclean stop counts as a power loss.
 #[test]
 fn after_a_power_failure_it_does_not_open() {
     for (options, word) in late(full()).into_iter().zip(["normal", "none"]) {
@@ -135,7 +136,7 @@ fn a_change_to_full_makes_the_past_durable() {
     }
 }
 
-/// In mode `normal` entries wait for their sync, and what a vote or a membership rests on does not.
+/// In mode `normal` the sync of entries is deferred, but that of a vote or a membership is not.
 #[test]
 fn a_vote_and_a_membership_wait_for_nothing() {
     let [normal, none] = late(full());
@@ -226,8 +227,8 @@ fn a_call_costs_one_write_and_one_sync() {
     assert_eq!(storage.stats().batches, 101, "with the Checkpoint of the segment");
 }
 
-/// A segment that ends in time for the next to be prepared costs the write that ends it one sync;
-/// and once segments are recycled, nothing is filled.
+/// If the next segment was prepared in time, the write that begins it costs one sync. Once segments
+/// are recycled, no more zeros are written.
 #[test]
 fn a_prepared_segment_costs_the_write_one_sync() {
     let (disk, mut storage) = fresh(full());
@@ -240,7 +241,7 @@ fn a_prepared_segment_costs_the_write_one_sync() {
         disk.begin_job(disk.job_end());
         let entry = append(0, (1, index - 1), &[(index, 1_000)]);
         storage.persist(&[entry.persist()]).unwrap();
-        // A Checkpoint came with it.
+        // A second batch is the Checkpoint of a new segment.
         if storage.stats().batches == batches + 2 && index > 50 {
             assert_eq!(disk.counts().syncs, synced + 1, "entry {index}");
             rotations += 1;

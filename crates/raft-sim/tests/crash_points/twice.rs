@@ -1,9 +1,8 @@
 //! A second crash: at every call of the recovery from the first, and of the first write after it.
 //!
-//! A process that dies leaves things in memory that the next one reads, and that a power loss takes
-//! away later. What was believed must have been made durable before.
-//!
-//! Read next: `faults.rs`.
+//! A killed process leaves unsynced data in the cache of the operating system. The next process
+//! reads it, and must make it durable before relying on it, because a power loss could still take
+//! it away.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +14,8 @@ use super::checker::{Allowed, Checker, each_step, moments, profile};
 use super::enumerate::{Effort, each_outcome, is_all};
 use super::workload::{Step, identity, named};
 
-/// A process dies or the power fails at any call; the power fails again at any call of the next
-/// life, up to its first acknowledgement. What the next life believed and acknowledged is there.
+/// A process dies or the power fails at any call, and the power fails again at any call of the next
+/// process, up to its first acknowledgement. What that process restored and acknowledged is there.
 #[test]
 fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
     for name in ["log", "batches", "rolls", "lives, close together"] {
@@ -41,8 +40,8 @@ fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
     }
 }
 
-/// What a process leaves that dies at any call is not relied on by the next one, nor by the one
-/// after that: whatever they believe and acknowledge survives the loss of all that was pending.
+/// A process dies at any call. What the next one restores and acknowledges survives the loss of
+/// everything that was pending.
 #[test]
 fn what_a_dead_process_left_in_memory_is_made_durable_first() {
     for name in ["log", "batches", "rolls", "lives", "snapshots"] {
@@ -60,8 +59,8 @@ fn what_a_dead_process_left_in_memory_is_made_durable_first() {
     }
 }
 
-/// Recovers, writes once, and lets the power fail at the calls of both: at every fourth, another
-/// one for each `turn`, unless all are wanted.
+/// Recovers, writes once, and lets the power fail at the calls of both. Unless all are wanted, only
+/// every fourth call is tried, and `turn` selects which.
 fn second_life(
     checker: &Checker,
     disk: &SimDisk,

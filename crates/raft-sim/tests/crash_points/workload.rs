@@ -1,6 +1,4 @@
 //! Small workloads: what a node asks of its storage, call by call.
-//!
-//! Read next: `judge.rs`.
 
 use raft_core::{
     Base, ClusterId, Entry, EntryId, GroupId, HardState, Identity, Incarnation, Index, Member,
@@ -8,7 +6,7 @@ use raft_core::{
 };
 use raft_storage::{Alignment, FileOptions, MemoryStorage, Storage};
 
-/// A write as plain data: it is made many times.
+/// A write as plain data, so that it can be made many times.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) group: GroupId,
@@ -29,13 +27,13 @@ impl Write {
 pub(crate) enum Step {
     /// The process starts.
     Open,
-    /// The disk gets its owner.
+    /// The disk gets its identity.
     Initialize,
-    /// One call.
+    /// One call of `persist`.
     Persist(Vec<Write>),
-    /// Nothing is asked for a while.
+    /// The storage does its idle work.
     Idle,
-    /// The process stops well.
+    /// The process stops cleanly.
     Close,
     /// The process dies between two calls.
     Kill,
@@ -46,12 +44,12 @@ pub(crate) enum Step {
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
     pub(crate) options: FileOptions,
-    /// A sector is written again, and the disk must not turn it into garbage in the meantime.
+    /// Whether the log writes sectors again, so that the disk must not tear them to garbage.
     pub(crate) rewrites: bool,
     pub(crate) steps: Vec<Step>,
 }
 
-/// What both groups are.
+/// The content of both groups.
 pub(crate) type State = [Restored; 2];
 
 pub(crate) const GROUPS: [GroupId; 2] = [GroupId::new(0), GroupId::new(7)];
@@ -66,7 +64,7 @@ impl Workload {
         calls.flatten().cloned().collect()
     }
 
-    /// The model: what is true after so many writes, from none to all.
+    /// The expected content after each number of writes, from none to all.
     pub(crate) fn states(&self) -> Vec<State> {
         let mut model = MemoryStorage::new();
         model.initialize(identity()).unwrap();
@@ -79,7 +77,7 @@ impl Workload {
     }
 }
 
-/// What a storage gives back.
+/// Restores both groups from a storage.
 pub(crate) fn read_state(storage: &mut impl Storage) -> State {
     GROUPS.map(|group| storage.restore(group).unwrap())
 }
@@ -214,7 +212,8 @@ fn snapshots() -> Vec<Step> {
     ]
 }
 
-/// Segments die, and are prepared and written again; with time to rest between the calls, or none.
+/// Segments become obsolete, and are prepared and written again, with or without idle time between
+/// the calls.
 pub(crate) fn recycling(rests: bool) -> Workload {
     let mut steps = Vec::new();
     for index in 1..=24 {
@@ -229,7 +228,7 @@ pub(crate) fn recycling(rests: bool) -> Workload {
     workload("recycling", small(Alignment::Page), steps)
 }
 
-/// All of them.
+/// All workloads but `recycling`.
 pub(crate) fn all() -> Vec<Workload> {
     let (pages, eights) = (small(Alignment::Page), small(Alignment::Eight));
     vec![
@@ -244,7 +243,7 @@ pub(crate) fn all() -> Vec<Workload> {
     ]
 }
 
-/// The one of this name.
+/// The workload with this name.
 pub(crate) fn named(name: &str) -> Workload {
     all().into_iter().find(|workload| workload.name == name).unwrap()
 }

@@ -1,6 +1,4 @@
-//! Laws of files: what was written is what is read.
-//!
-//! Read next: `names.rs`.
+//! Rules of files: what was written is what is read.
 
 use std::io;
 
@@ -9,7 +7,7 @@ use raft_storage::disk::OpenMode;
 use super::super::{RuleResult, broken, ensure};
 use super::fixture::{Fixture, pattern, same};
 
-/// Whatever is written, wherever, over whatever: it is what is read, and nothing else changed.
+/// Reads return what was written last at any offset, and a write changes no other bytes.
 pub(super) fn what_was_written_is_read_at_any_offset(fixture: &mut Fixture<'_>) -> RuleResult {
     let mut file = fixture.create("file")?;
     let mut model: Vec<u8> = Vec::new();
@@ -86,7 +84,7 @@ pub(super) fn reads_and_writes_make_progress(fixture: &mut Fixture<'_>) -> RuleR
     Ok(())
 }
 
-/// What was jumped over is zeros.
+/// A write beyond the end leaves zeros in the gap.
 pub(super) fn holes_read_as_zeros(fixture: &mut Fixture<'_>) -> RuleResult {
     let mut file = fixture.create("file")?;
     file.write(0, &pattern(1, 10))?;
@@ -111,7 +109,7 @@ pub(super) fn create_empties_what_had_the_name(fixture: &mut Fixture<'_>) -> Rul
     same(&found, &expected, "a created file that something was written to")
 }
 
-/// Nothing is opened, renamed or removed that is not there, and nothing comes to be by that.
+/// Opening, renaming or removing a missing file fails with `NotFound`, and creates no file.
 pub(super) fn a_missing_file_is_not_found(fixture: &mut Fixture<'_>) -> RuleResult {
     let (disk, path, other) = (fixture.disk(), fixture.path("missing"), fixture.path("other"));
     let asked = [
@@ -146,7 +144,7 @@ pub(super) fn allocated_room_is_zeros_and_never_less(fixture: &mut Fixture<'_>) 
     file.must_hold(8998, &[0, pattern(2, 2)[0], pattern(2, 2)[1], 0], "what is in use now")
 }
 
-/// To read from the medium gives the same, synced or not.
+/// Dropping the cache changes no content, whether it is synced or not.
 pub(super) fn dropping_the_cache_changes_nothing(fixture: &mut Fixture<'_>) -> RuleResult {
     let mut file = fixture.create("file")?;
     file.write(0, &pattern(1, 9000))?;
@@ -162,5 +160,5 @@ pub(super) fn dropping_the_cache_changes_nothing(fixture: &mut Fixture<'_>) -> R
     Ok(())
 }
 
-/// Enough to meet a part, where parts are rare.
+/// Enough rounds to meet a partial read or write even on a disk that rarely makes one.
 const ROUNDS: usize = 100;

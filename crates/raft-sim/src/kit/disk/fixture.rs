@@ -1,4 +1,4 @@
-//! What laws of disks are written with: a disk, its root, and calls that must succeed.
+//! The fixture for the rules of disks: a disk, its root, and calls that must succeed.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use raft_storage::disk::{Disk, DiskFile, OpenMode};
 use super::super::{Finding, RuleResult, broken, ensure};
 use super::DiskSubject;
 
-/// A disk under examination.
+/// A disk under test.
 pub(super) struct Fixture<'a> {
     pub(super) subject: &'a mut dyn DiskSubject,
     pub(super) root: PathBuf,
@@ -22,7 +22,7 @@ impl<'a> Fixture<'a> {
         Self { subject, root, disk: Some(disk) }
     }
 
-    /// Goes on with another blank disk.
+    /// Replaces the disk by a blank one.
     pub(super) fn renew(&mut self) {
         self.disk = None;
         let (disk, root) = self.subject.blank();
@@ -105,13 +105,13 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    /// Writes all of it, in as many pieces as the disk likes.
+    /// Writes all bytes, in as many calls as the disk needs.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> RuleResult {
         self.try_write(offset, bytes)?
             .map_err(|error| broken(format_args!("cannot write to {}: {error}", self.name)))
     }
 
-    /// The same; the inner error is that of the disk.
+    /// Writes all bytes. The outer error is a broken rule, the inner one an error of the disk.
     pub(super) fn try_write(
         &mut self,
         offset: u64,
@@ -135,7 +135,7 @@ impl Handle {
         Ok(Ok(()))
     }
 
-    /// What is there, up to the end of the file.
+    /// Reads `len` bytes, or fewer at the end of the file.
     pub(super) fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, Finding> {
         let mut bytes = vec![0xee; len];
         let mut done = 0;
@@ -183,14 +183,14 @@ impl Handle {
         allocated.map_err(|error| broken(format_args!("cannot allocate {bytes} bytes: {error}")))
     }
 
-    /// The file must hold these bytes here.
+    /// Checks that the file holds these bytes at `offset`.
     pub(super) fn must_hold(&self, offset: u64, expected: &[u8], when: &str) -> RuleResult {
         let found = self.read(offset, expected.len())?;
         same(&found, expected, format_args!("{when}, {} from {offset} on", self.name))
     }
 }
 
-/// Two contents must be the same.
+/// Checks that two contents are equal.
 pub(super) fn same(found: &[u8], expected: &[u8], what: impl std::fmt::Display) -> RuleResult {
     let differs = found.iter().zip(expected).position(|(found, expected)| found != expected);
     if let Some(at) = differs {

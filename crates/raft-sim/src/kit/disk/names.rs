@@ -1,6 +1,4 @@
-//! Laws of names: directories, renames, removals and locks.
-//!
-//! Read next: `room.rs`.
+//! Rules of names: directories, renames, removals and locks.
 
 use std::io;
 
@@ -79,7 +77,7 @@ pub(super) fn a_removed_file_is_gone(fixture: &mut Fixture<'_>) -> RuleResult {
     same(&found, &pattern(3, 10), "a file with the name of a removed one")
 }
 
-/// One process holds it; the next gets it when the first releases it. Other locks are free.
+/// One process holds a lock; the next gets it when the first releases it. Other locks are free.
 pub(super) fn a_lock_is_exclusive_until_it_is_dropped(fixture: &mut Fixture<'_>) -> RuleResult {
     for _ in 0..2 {
         let held = lock(fixture, "LOCK")?;

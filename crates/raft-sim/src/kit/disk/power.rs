@@ -1,14 +1,14 @@
-//! Laws of power losses: what was reported as durable is there afterwards.
+//! Rules of power losses: what was reported as durable is there afterwards.
 //!
-//! Writes in progress may survive or not: the laws only demand that no bytes appear that were never
-//! written. Read next: `kit/storage.rs`.
+//! Writes in progress may survive or not: the rules only demand that no bytes appear that were
+//! never written.
 
 use super::super::{Finding, RuleResult, ensure};
 use super::ROUNDS;
 use super::fixture::{Fixture, pattern, same};
 use super::names::lock;
 
-/// Runs a story on as many empty disks as there are rounds.
+/// Runs a scenario on `ROUNDS` empty disks.
 fn repeat(
     fixture: &mut Fixture<'_>,
     mut scenario: impl FnMut(&mut Fixture<'_>, u64) -> RuleResult,
@@ -36,7 +36,7 @@ pub(super) fn what_was_synced_survives_a_power_loss(fixture: &mut Fixture<'_>) -
             expected.truncate(3000);
             expected.extend(pattern(2, 13_384));
         }
-        // Far away, so that no block is shared, however large blocks are.
+        // This write is far away, so that it shares no block with the synced bytes.
         file.write(FAR, &pattern(3, 9000))?;
         fixture.create("other")?.write(0, &pattern(3, 9000))?;
         fixture.lose_power()?;
@@ -106,7 +106,7 @@ pub(super) fn what_was_never_written_is_never_read(fixture: &mut Fixture<'_>) ->
     })
 }
 
-/// New names, and those of a directory below.
+/// New names survive, also those in a subdirectory.
 pub(super) fn names_survive_once_their_directory_is_synced(
     fixture: &mut Fixture<'_>,
 ) -> RuleResult {
@@ -154,8 +154,8 @@ pub(super) fn a_removed_file_stays_away_once_its_directory_is_synced(
     })
 }
 
-/// Before the directory is synced it has its old name or its new one; what had the new one is
-/// replaced whole or not at all.
+/// Until its directory is synced, a renamed file has its old name or its new one. A file that had
+/// the new name is replaced whole or not at all.
 pub(super) fn a_renamed_file_is_found_under_one_of_both_names(
     fixture: &mut Fixture<'_>,
 ) -> RuleResult {
@@ -178,7 +178,7 @@ pub(super) fn a_renamed_file_is_found_under_one_of_both_names(
     })
 }
 
-/// A failed sync returns an error; after a successful one, its writes survive.
+/// A sync that fails must return an error. If it reports success, its writes have to survive.
 pub(super) fn a_failed_sync_is_not_followed_by_a_false_success(
     fixture: &mut Fixture<'_>,
 ) -> RuleResult {
@@ -218,7 +218,7 @@ pub(super) fn what_is_synced_after_a_failed_sync_survives(fixture: &mut Fixture<
     })
 }
 
-/// The process that held it is gone.
+/// A power loss releases a lock, because the process that held it is gone.
 pub(super) fn a_lock_does_not_survive_a_power_loss(fixture: &mut Fixture<'_>) -> RuleResult {
     let held = lock(fixture, "LOCK")?;
     fixture.lose_power()?;
@@ -229,7 +229,7 @@ pub(super) fn a_lock_does_not_survive_a_power_loss(fixture: &mut Fixture<'_>) ->
     Ok(())
 }
 
-/// Farther apart than blocks are long.
+/// An offset that is larger than any block.
 const FAR: u64 = 1 << 16;
 
 /// A byte that no pattern has: it belongs to a file that is gone.

@@ -1,6 +1,4 @@
-//! Laws of room: how much there is, and what happens without.
-//!
-//! Read next: `power.rs`.
+//! Rules of free space: how much there is, and what happens without it.
 
 use std::io;
 
@@ -19,7 +17,7 @@ pub(super) fn free_bytes_are_plausible(fixture: &mut Fixture<'_>) -> RuleResult 
     Ok(())
 }
 
-/// What is free is what can be written, and less after it was.
+/// The reported free space is close to the limit, and shrinks with a write.
 pub(super) fn free_bytes_shrink_with_the_room(fixture: &mut Fixture<'_>) -> RuleResult {
     fixture.subject.limit_room(Some(SPACE))?;
     let before = free(fixture)?;
@@ -70,5 +68,5 @@ fn free(fixture: &Fixture<'_>) -> Result<u64, Finding> {
     free.map_err(|error| broken(format_args!("cannot say what is free: {error}")))
 }
 
-/// Small enough to be filled at once.
+/// The free space in these rules, small enough to be filled at once.
 const SPACE: u64 = 1 << 18;

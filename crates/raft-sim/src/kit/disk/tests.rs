@@ -1,5 +1,4 @@
-//! The simulated disk and the real one keep every law. Read next: `tests/broken.rs`, those that do
-//! not.
+//! The simulated disk and the real one keep every rule.
 
 mod broken;
 
@@ -42,8 +41,8 @@ impl DiskSubject for Real {
 const NO_SWITCH: &str = "a process cannot switch its own machine off";
 const NO_QUOTA: &str = "the free space of a real disk is shared";
 
-/// The simulated disk keeps every law, whatever its blocks, with reads and writes in part or whole,
-/// and in all its ways to fail a sync.
+/// The simulated disk keeps every rule, whatever its blocks, with reads and writes in part or
+/// whole, and in all its ways to fail a sync.
 #[test]
 fn the_simulated_disk_keeps_every_rule() {
     for (block_bytes, short, failed_sync_shows_old) in
@@ -61,7 +60,7 @@ fn the_simulated_disk_keeps_every_rule() {
     }
 }
 
-/// A simulated disk that tears to garbage keeps every law but that on bytes that were never
+/// A simulated disk that tears to garbage keeps every rule but that on bytes that were never
 /// written.
 #[test]
 fn garbage_in_torn_blocks_is_said_and_breaks_nothing_else() {
@@ -70,7 +69,7 @@ fn garbage_in_torn_blocks_is_said_and_breaks_nothing_else() {
     assert_eq!(report.not_run, not_run, "{report}");
 }
 
-/// The real disk keeps every law that can be tested without a power switch.
+/// The real disk keeps every rule that can be tested without a power switch.
 #[test]
 fn the_real_disk_keeps_every_rule_that_can_be_tested() {
     let report = check(&mut Real(Vec::new()));

@@ -1,7 +1,7 @@
-//! Laws of crashes at every call of the disk.
+//! Rules of crashes at every call of the disk.
 //!
-//! All of them check the same crashes: a story runs once, then its disk is reset to a moment, in
-//! many ways. Read next: `fault.rs`.
+//! All these rules check the same crashes: a scenario runs once, and then copies of its disk are
+//! crashed at every call, in many ways.
 
 use super::super::{Finding, RuleResult, broken};
 use super::fixture::{Fixture, Run, TICK, run_scenario, writes_in};
@@ -12,7 +12,7 @@ use crate::disk::{Crash, SimDisk};
 
 /// A crash, and what was found after it.
 pub(super) struct CrashResult {
-    /// Which crash it was, for people.
+    /// The name of the crash in reports.
     name: String,
     /// How many writes were acknowledged before it.
     acknowledged: usize,
@@ -21,14 +21,14 @@ pub(super) struct CrashResult {
 }
 
 struct Found {
-    /// How many writes are there; an error is what is there instead.
+    /// How many writes are there; the error describes other content.
     writes: Result<usize, String>,
     stored: StoredState,
-    /// What one more process finds.
+    /// What a second process finds.
     again: Result<StoredState, String>,
     /// What is found after one more power loss.
     later: Result<StoredState, String>,
-    /// The result of another write.
+    /// The result of the next write.
     next_write: Result<(), String>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn a_torn_tail_is_not_taken_for_damage(fixture: &mut Fixture<'_>) -> 
     each(fixture, |crashed| crashed.opened.as_ref().map(|_| ()).map_err(Clone::clone))
 }
 
-/// What there was a receipt for is there.
+/// Every write with a receipt survives.
 pub(super) fn what_was_acknowledged_survives(fixture: &mut Fixture<'_>) -> RuleResult {
     each_found(fixture, |crashed, found| {
         let (there, acknowledged) = (found.writes.as_ref().ok(), crashed.acknowledged);
@@ -60,8 +60,8 @@ pub(super) fn opening_again_changes_nothing(fixture: &mut Fixture<'_>) -> RuleRe
     each_found(fixture, |_, found| same(found, &found.again, "opened again"))
 }
 
-/// Writes that a killed process left unsynced and the next one found in memory: restoring them
-/// makes them durable first.
+/// A process may restore writes that its killed predecessor left unsynced. It must make them
+/// durable first.
 pub(super) fn what_was_restored_survives_the_next_power_loss(
     fixture: &mut Fixture<'_>,
 ) -> RuleResult {
@@ -88,7 +88,7 @@ fn each_found(
     fixture: &mut Fixture<'_>,
     check: impl Fn(&CrashResult, &Found) -> Result<(), String>,
 ) -> RuleResult {
-    // What cannot be opened is another law's business.
+    // A disk that does not open breaks `a_torn_tail_is_not_taken_for_damage` instead.
     each(fixture, |crashed| crashed.opened.as_ref().map_or(Ok(()), |found| check(crashed, found)))
 }
 
@@ -108,7 +108,7 @@ fn each(
     Ok(())
 }
 
-/// The crashes of a random story, or of the small one, which is the last.
+/// The crashes of a random scenario, or of the small one, which is the last.
 fn crashes(fixture: &mut Fixture<'_>, number: u64) -> Result<Vec<CrashResult>, Finding> {
     let mut crashes = Vec::new();
     if number < SCENARIOS as u64 {
@@ -139,7 +139,7 @@ fn crashes(fixture: &mut Fixture<'_>, number: u64) -> Result<Vec<CrashResult>, F
     Ok(crashes)
 }
 
-/// A finished story, on a disk that can be reset to any moment of it.
+/// A finished scenario, on a disk that can be reset to any moment of it.
 struct FinishedScenario {
     scenario: Scenario,
     disk: SimDisk,
@@ -154,7 +154,7 @@ impl FinishedScenario {
         disk.begin_job(disk.job_end());
         let began = disk.job_end();
         let run = run_scenario(&disk, storage.as_mut(), &scenario);
-        // Before the storage is dropped, which may write.
+        // The disk is copied before the storage is dropped, because dropping may write.
         let frozen = disk.fork(Choices::replay(&[]));
         match &run.error {
             None => Ok(Self { scenario, disk: frozen, run, began }),
@@ -162,13 +162,13 @@ impl FinishedScenario {
         }
     }
 
-    /// Before the first call, and after each.
+    /// The times before the first call and after each call.
     fn moments(&self) -> impl Iterator<Item = u64> + use<> {
         let ticks = usize::try_from(TICK).expect("small");
         (self.began..=self.disk.job_end()).step_by(ticks)
     }
 
-    /// What comes after a crash at this moment.
+    /// Crashes a copy of the disk at the time `at`, and examines what is left.
     fn crash(
         &self,
         fixture: &mut Fixture<'_>,
@@ -184,7 +184,7 @@ impl FinishedScenario {
         CrashResult { name, acknowledged, opened }
     }
 
-    /// Checks a second time, in two ways, and continues in the third.
+    /// Reads the disk again, with and without another power loss, and tries one more write.
     fn examine(
         &self,
         fixture: &mut Fixture<'_>,
@@ -201,7 +201,7 @@ impl FinishedScenario {
         Found { writes, stored, again, later, next_write }
     }
 
-    /// Runs the rest of the story from this write on, each write in a call of its own.
+    /// Writes the next write of the scenario, and checks that it survives a power loss.
     fn write_next(
         &self,
         fixture: &mut Fixture<'_>,
@@ -223,18 +223,18 @@ impl FinishedScenario {
     }
 }
 
-/// Number of random stories. A few, because every moment of each is tried.
+/// Number of random scenarios. A few, because every moment of each is tried.
 const SCENARIOS: usize = 4;
 
-/// Calls in a random story.
+/// Calls in a random scenario.
 const CALLS: usize = 10;
 
 /// How many choices of a power loss are tried in every way; those after them are the mildest.
 const DEPTH: usize = 4;
 
-/// Blocks are torn at multiples of so many bytes, once in each way at every moment: anywhere, or as
-/// a log aligns its parts.
+/// Blocks are torn at multiples of these sizes, each once at every moment: at any byte, or as a log
+/// aligns its parts.
 const TEARS: [usize; 2] = [1, 8];
 
-/// The same in the small story: few places, so that all can be tried.
+/// In the small scenario blocks are torn at multiples of this size, so that all ways can be tried.
 const TEAR_BYTES: usize = 128;

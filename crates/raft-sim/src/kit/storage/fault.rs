@@ -1,6 +1,4 @@
-//! Laws of disks that fail, are full or decay, and of the errors in these cases.
-//!
-//! Read next: `crash.rs`.
+//! Rules of disks that fail, are full or decay, and of the errors in these cases.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -83,7 +81,7 @@ pub(super) fn an_error_is_final(fixture: &mut Fixture<'_>) -> RuleResult {
 }
 
 /// Whichever call failed: acknowledged writes survive, even if the power fails right after, and
-/// nothing exists that the story did not write.
+/// nothing exists that the scenario did not write.
 pub(super) fn what_was_acknowledged_survives_errors(fixture: &mut Fixture<'_>) -> RuleResult {
     each_error(fixture, |fixture, end| {
         end.disk.crash(end.disk.job_end(), Crash::Power);
@@ -91,7 +89,7 @@ pub(super) fn what_was_acknowledged_survives_errors(fixture: &mut Fixture<'_>) -
     })
 }
 
-/// The end of a story, with or without an error.
+/// The state at the end of a scenario, with or without an error.
 struct End {
     scenario: Scenario,
     disk: SimDisk,
@@ -100,7 +98,7 @@ struct End {
 }
 
 impl End {
-    /// Runs a random story on a disk prepared like this.
+    /// Runs a random scenario on a disk that `disturb` has prepared.
     fn run(
         fixture: &mut Fixture<'_>,
         seed: u64,
@@ -114,7 +112,7 @@ impl End {
         Ok(Self { scenario, disk, storage, run })
     }
 
-    /// What was acknowledged must be there for a new process.
+    /// Checks that a new process finds everything that was acknowledged.
     fn must_be_kept(&self, fixture: &mut Fixture<'_>) -> RuleResult {
         let acknowledged = self.run.acknowledged();
         let found = fixture.read_back(&self.disk).map_err(broken)?;
@@ -125,7 +123,7 @@ impl End {
     }
 }
 
-/// Runs a story once for each failing call, and checks the result.
+/// Runs a scenario once for each failing call, and checks the result.
 fn each_error(
     fixture: &mut Fixture<'_>,
     check: impl Fn(&mut Fixture<'_>, &mut End) -> RuleResult,
@@ -252,7 +250,7 @@ pub(super) fn damage_is_not_taken_for_a_torn_tail(fixture: &mut Fixture<'_>) -> 
     Ok(())
 }
 
-/// Says where something was found.
+/// Puts the place of a violation in front of its description.
 fn named(finding: Finding, place: impl std::fmt::Display) -> Finding {
     match finding {
         Finding::Broken(how) => broken(format_args!("{place}: {how}")),
@@ -260,22 +258,22 @@ fn named(finding: Finding, place: impl std::fmt::Display) -> Finding {
     }
 }
 
-/// Random stories, and calls in each.
+/// Random scenarios, and calls in each.
 const SCENARIOS: u64 = 4;
 const CALLS: usize = 10;
 
-/// Calls that fail, one after the other: more than a story makes of a kind.
+/// Number of calls that are made to fail, one in each run: more than a scenario makes of one kind.
 const FAULTS: u64 = 40;
 
-/// Rooms to be filled, from none on, and how much larger each is.
+/// Number of limits of free space that are tried, from zero on, and the step between them.
 const SPACE_STEPS: u64 = 24;
 const SPACE_STEP: u64 = 3_000;
 
-/// Calls that fail while a disk is opened.
+/// Number of calls of each kind that are made to fail while a disk is opened.
 const OPENINGS: u64 = 8;
 
-/// Ways in which the power fails at each call of an initialization.
+/// Number of ways in which the power fails at each call of an initialization.
 const OWNERS: u64 = 8;
 
-/// Number of stories whose disk is damaged.
+/// Number of scenarios whose disk is damaged.
 const DAMAGES: u64 = 30;

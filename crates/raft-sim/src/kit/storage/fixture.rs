@@ -1,4 +1,4 @@
-//! Lives of a storage on a simulated disk, and how they end.
+//! The fixture for the rules of storages: opens them on simulated disks and runs scenarios.
 //!
 //! Calls are distinguished by time: each takes one [`TICK`], so a crash may be put between any two.
 
@@ -17,7 +17,7 @@ use crate::disk::{Crash, DiskProfile, SimDisk};
 /// A subject, and what is known of its crashes so far.
 pub(super) struct Fixture<'a> {
     pub(super) subject: &'a mut dyn StorageSubject,
-    /// The crashes of each story so far: several laws check them.
+    /// The crashes of each scenario so far: several rules check them.
     pub(super) crashes: Vec<Vec<super::crash::CrashResult>>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Fixture<'a> {
         self.subject.open(Arc::new(disk.handle()))
     }
 
-    /// The same, where nothing keeps it from being opened.
+    /// Opens a disk that has no fault, so that an error breaks the rule.
     pub(super) fn must_open(&mut self, disk: &SimDisk) -> Result<Box<dyn Storage>, Finding> {
         self.open(disk).map_err(|error| broken(format_args!("cannot be opened: {error}")))
     }
@@ -63,7 +63,7 @@ impl<'a> Fixture<'a> {
         Ok((disk, storage))
     }
 
-    /// What is found on a disk by a new process.
+    /// Reads everything on a disk as a new process.
     pub(super) fn read_back(&mut self, disk: &SimDisk) -> Result<StoredState, String> {
         let mut storage = self.open(disk)?;
         let found = storage.identity();
@@ -71,15 +71,15 @@ impl<'a> Fixture<'a> {
             return Err(format!("the identity is {found:?}"));
         }
         let stored = StoredState::read(storage.as_mut());
-        // The process is killed: one that is dropped cleanly could still write.
+        // The process is killed first, because a storage that is dropped cleanly could still write.
         disk.crash(disk.job_end(), Crash::Process);
         stored
     }
 }
 
-/// What a life came to.
+/// The result of running a scenario.
 pub(super) struct Run {
-    /// How many writes were acknowledged, and since when.
+    /// For each receipt: its time, and the number of writes acknowledged by then.
     pub(super) receipts: Vec<(u64, usize)>,
     /// Number of requested writes.
     pub(super) asked: usize,
@@ -87,7 +87,7 @@ pub(super) struct Run {
     pub(super) error: Option<StorageError>,
 }
 
-/// Runs a story on a storage until it fails.
+/// Runs a scenario on a storage until it fails.
 pub(super) fn run_scenario(disk: &SimDisk, storage: &mut dyn Storage, scenario: &Scenario) -> Run {
     let mut run = Run { receipts: vec![(0, 0)], asked: 0, error: None };
     for call in &scenario.calls {
@@ -109,14 +109,14 @@ impl Run {
         self.acknowledged_at(u64::MAX)
     }
 
-    /// The same, at this moment.
+    /// How many writes were acknowledged at the time `at`.
     pub(super) fn acknowledged_at(&self, at: u64) -> usize {
         let before = self.receipts.iter().rev().find(|(since, _)| *since <= at);
         before.map_or(0, |(_, writes)| *writes)
     }
 }
 
-/// How many of the story's writes exist; an error describes other content.
+/// How many of the scenario's writes exist; an error describes other content.
 pub(super) fn writes_in(stored: &StoredState, scenario: &Scenario) -> Result<usize, String> {
     let found = scenario.states.iter().rposition(|state| state == stored);
     found.ok_or_else(|| format!("no write ends with what is there: {}", stored.describe()))

@@ -1,4 +1,4 @@
-//! Stories: calls that nodes might make, and what must be there after each write.
+//! Scenarios: calls that nodes might make, and what must be there after each write.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) struct Scenario {
     pub(super) states: Vec<StoredState>,
 }
 
-/// A write as plain data: it is made for several storages.
+/// A write as plain data, so that it can be given to several storages.
 #[derive(Clone)]
 pub(super) struct Write {
     group: GroupId,
@@ -36,7 +36,7 @@ impl Write {
 }
 
 impl Scenario {
-    /// A random story with this many calls, on both groups.
+    /// A random scenario with this many calls, on both groups.
     pub(super) fn random(seed: u64, calls: usize) -> Self {
         let choices = Choices::random(seed);
         let mut logs = GROUPS.map(Log::new);
@@ -92,7 +92,7 @@ impl Log {
         last.unwrap_or_else(|| self.base.index.get())
     }
 
-    /// Something a node might write now.
+    /// Draws a write that a node might make now.
     fn write(&mut self, choices: &Choices) -> Write {
         if !self.created {
             return self.create();
@@ -135,7 +135,7 @@ impl Log {
         self.with(None, entries)
     }
 
-    /// A leader of a later term knows better.
+    /// Replaces the entries from `from` on, as for a leader of a later term.
     fn replace(&mut self, from: u64, sizes: &[u64]) -> Write {
         self.state.term = self.state.term.next();
         self.state.voted_for = None;

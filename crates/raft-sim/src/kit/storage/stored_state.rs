@@ -1,20 +1,20 @@
-//! What a storage remembers, as one value to compare.
+//! Everything that a storage holds, as one value to compare.
 
 use raft_core::{Entry, GroupId, Restored};
 use raft_storage::Storage;
 
-/// Everything in both groups of the kit.
+/// The content of both groups of the kit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredState([StoredGroup; GROUPS.len()]);
 
-/// A group, with its whole log in the place of the tail a storage keeps at hand.
+/// The content of a group, with its whole log in place of the tail that a storage restores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct StoredGroup {
     restored: Restored,
     log: Vec<Entry>,
 }
 
-/// The groups that stories write to.
+/// The groups that scenarios write to.
 pub(super) const GROUPS: [GroupId; 2] = [GroupId::new(0), GroupId::new(7)];
 
 impl StoredState {
@@ -27,7 +27,7 @@ impl StoredState {
         Ok(stored)
     }
 
-    /// In a few words.
+    /// A short description, for reports.
     pub(super) fn describe(&self) -> String {
         let words = GROUPS.iter().zip(&self.0).map(|(group, StoredGroup { restored, log })| {
             let (state, base) = (restored.hard_state, restored.base);

@@ -1,4 +1,4 @@
-//! `FileStorage` keeps every law. Read next: `tests/broken.rs`, those that do not.
+//! `FileStorage` keeps every rule.
 
 mod broken;
 
@@ -13,7 +13,7 @@ use super::{RULES, StorageSubject, check};
 /// Files in small segments, so that there are several.
 struct Files {
     alignment: Alignment,
-    /// No two lives draw the same salts.
+    /// Counts the openings, so that each draws other salts.
     lives: u64,
 }
 
@@ -35,12 +35,12 @@ impl StorageSubject for Files {
     }
 
     fn trusts_torn_blocks(&self) -> bool {
-        // Eight bytes further, a sector is written again that has batches in it already.
+        // With an alignment of eight bytes, a sector that already holds batches is written again.
         self.alignment == Alignment::Eight
     }
 }
 
-/// `FileStorage` keeps every law, on whole pages and on shared ones.
+/// `FileStorage` keeps every rule, on whole pages and on shared ones.
 #[test]
 fn file_storage_keeps_every_law() {
     for alignment in [Alignment::Page, Alignment::Eight] {

@@ -1,8 +1,8 @@
-//! The searches against a checker that has no idea but to try every order of every subset.
+//! The searches against a checker that simply tries every order of every subset.
 
 use super::*;
 
-/// Whether some order explains the history: one map for all keys, no memory, no cleverness.
+/// Whether some order explains the history, without splitting by key and without memoization.
 fn brute<M: Model>(operations: &[Operation], model: &M) -> bool {
     let takes_part = |operation: &&Operation| match (&operation.end, operation.kind) {
         (End::Answered { .. }, _) | (End::Unknown, Kind::Write) => true,
@@ -162,7 +162,7 @@ fn the_searches_agree_with_brute_force_on_maps() {
     compare(1, &MapModel, inputs, &["", "a", "b"]);
 }
 
-/// The same state is reached by drawing on one unknown write or on two others, and it matters.
+/// One unknown write or two others may lead to the same state, and later answers depend on which.
 #[test]
 fn the_searches_agree_with_brute_force_on_sums() {
     compare(3, &Sum, [&["1", "2", "3"], &[""]], &["0", "1", "2", "3", "4", "5", "6"]);

@@ -1,4 +1,4 @@
-//! One small history per kind of violation, and its innocent twin where there is one.
+//! One small history per kind of violation, and a similar valid one where there is one.
 //!
 //! A line is an operation: `write x=a 1-2 = - @1` was invoked at 1 and answered at 2 with nothing
 //! before, applied at index 1; `?` ends with an unknown outcome, `not` with a claim that nothing
@@ -42,14 +42,14 @@ fn run(text: &str) -> Run {
     panic!("a case ends with a log");
 }
 
-/// The witness reports this, and the searches find no order.
+/// Asserts that the witness fails with the message `why`, and that the searches find no order.
 fn assert_refuted(text: &str, why: &str) {
     let run = run(text);
     run.assert_bad();
     assert_eq!(run.witness().unwrap_err(), why);
 }
 
-/// The witness reports this; the answers of clients alone are consistent.
+/// Asserts that the witness fails with the message `why`, although the searches find an order.
 fn assert_refuted_by_the_log_alone(text: &str, why: &str) {
     let run = run(text);
     assert_eq!(run.witness().unwrap_err(), why);
@@ -190,7 +190,7 @@ fn a_read_from_the_future_is_refuted() {
         "#0 (client 0 → n1 read \"x\" [1, 2] = \"a\" at 1) returned before #1 (client 0 → n1 write \
          \"x\\x00a\" [3, 4] = \"\" at 1) was invoked, but the log has them the other way round.",
     );
-    // Nor from a write with an unknown outcome.
+    // A later write with an unknown outcome does not explain the read either.
     assert_refuted(
         "read x 1-2 = a @1
          write x=a 3-?

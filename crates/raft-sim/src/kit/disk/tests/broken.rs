@@ -1,6 +1,6 @@
-//! Disks that break a law each, built on the simulated disk: the kit rejects every one.
+//! Disks that break a rule each, built on the simulated disk: the kit rejects every one.
 //!
-//! Without a flaw the same wrapper keeps every law, so that it is the flaw that is found.
+//! Without a flaw the wrapper keeps every rule, which shows that the kit finds the flaw itself.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -22,7 +22,7 @@ enum Flaw {
     RemembersLengths,
     /// Calls the end of a file an error.
     ErrsAtEnd,
-    /// Returns a larger count than it read.
+    /// Returns a smaller count than it read.
     SpillsOver,
     /// Fills holes with ones.
     FillsHoles,
@@ -32,13 +32,13 @@ enum Flaw {
     CreatesMissing,
     /// Allocates without writing zeros.
     AllocatesGarbage,
-    /// Drops no cache before a sync.
+    /// Fails to drop its cache while it has unsynced writes.
     InsistsOnCaches,
-    /// Makes no directory twice.
+    /// Fails to create a directory that exists.
     MakesOnce,
-    /// Lists in any order.
+    /// Lists in reverse order.
     ListsBackwards,
-    /// Lists what is below, too.
+    /// Lists the content of subdirectories, too.
     ListsBelow,
     /// Copies instead of renaming.
     CopiesToRename,
@@ -48,19 +48,19 @@ enum Flaw {
     SharesLocks,
     /// Writes nothing into locks.
     MuteLocks,
-    /// Believes that it is full.
+    /// Reports no free space.
     SaysNothingIsFree,
-    /// Believes that it is endless.
+    /// Reports unlimited free space.
     SaysAllIsFree,
-    /// Has another word for being full.
+    /// Returns another error when it is full.
     HidesBeingFull,
-    /// Makes room by dropping what is there.
+    /// Overwrites existing data when it is full.
     EatsItsOwn,
     /// Syncs nothing.
     SyncsNothing,
     /// Syncs only what the handle wrote.
     SyncsOwnWrites,
-    /// Does not count allocated room as something to sync.
+    /// Does not sync allocated space.
     SyncsNoLengths,
     /// Scrubs a place before it writes there.
     Scrubs,
@@ -72,13 +72,13 @@ enum Flaw {
     RemovesBeforeRenaming,
     /// Tries a failed sync again.
     RetriesSyncs,
-    /// Calls everything clean after a failed sync.
+    /// Syncs nothing after a failed sync, and reports success.
     GivesUpSyncing,
     /// Keeps locks of processes that are gone.
     KeepsLocks,
 }
 
-/// Each flaw with a law that finds it.
+/// Each flaw with a rule that finds it.
 const FLAWS: [(Flaw, &str); 30] = [
     (Flaw::Rounds, "what_was_written_is_read_at_any_offset"),
     (Flaw::RemembersLengths, "handles_of_a_file_see_the_same"),
@@ -112,14 +112,14 @@ const FLAWS: [(Flaw, &str); 30] = [
     (Flaw::KeepsLocks, "a_lock_does_not_survive_a_power_loss"),
 ];
 
-/// The wrapper without a flaw keeps every law, so it is not the wrapper that the others fail for.
+/// The wrapper without a flaw keeps every rule, so the other tests fail because of their flaws.
 #[test]
 fn the_wrapper_itself_breaks_nothing() {
     let report = check(&mut with(Flaw::None));
     assert_eq!(report.kept.len(), RULES.len(), "{report}");
 }
 
-/// Each flaw is found by the law it breaks, and every law finds one.
+/// Each flaw is found by the rule it breaks, and every rule finds one.
 #[test]
 fn every_broken_disk_is_rejected_by_the_name_of_its_rule() {
     for (flaw, rule) in FLAWS {

@@ -1,7 +1,7 @@
-//! Storages that break a law each, built around `FileStorage`: the kit rejects every one.
+//! Storages that break a rule each, built around `FileStorage`: the kit rejects every one.
 //!
-//! A flaw sits above it, below it, between it and its disk, or where it is opened. Without a flaw
-//! the same wrapper keeps every law, so that it is the flaw that is found.
+//! A flaw is above the storage, between it and its disk, or where it is opened. Without a flaw the
+//! wrapper keeps every rule, which shows that the kit finds the flaw itself.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,15 +25,15 @@ use super::Files;
 enum Flaw {
     /// No fault.
     None,
-    /// Hands out as many entries as there are.
+    /// Ignores the byte limit of reads.
     IgnoresLimits,
     /// Syncs no names.
     SyncsNoNames,
     /// Syncs nothing while it writes.
     SyncsNothing,
-    /// Says an error once, and then that all is well.
+    /// Returns an error once, and reports success from then on.
     ForgetsErrors,
-    /// Says that all is well.
+    /// Reports success for failed writes.
     SwallowsErrors,
     /// Tries a failed sync again.
     RetriesSyncs,
@@ -55,7 +55,7 @@ enum Flaw {
     Reorders,
     /// Writes something when it is opened.
     CountsOpenings,
-    /// Believes what it finds in memory.
+    /// Does not sync what it restores from the cache of the operating system.
     TrustsMemory,
     /// Syncs nothing after a restart.
     TiresWithAge,
@@ -63,7 +63,7 @@ enum Flaw {
     WritesOnce,
 }
 
-/// Each flaw with a law that finds it.
+/// Each flaw with a rule that finds it.
 const FLAWS: [(Flaw, &str); 18] = [
     (Flaw::IgnoresLimits, "the_contract_without_crashes_is_kept"),
     (Flaw::SyncsNoNames, "no_receipt_is_given_while_blocks_are_pending"),
@@ -85,14 +85,14 @@ const FLAWS: [(Flaw, &str); 18] = [
     (Flaw::WritesOnce, "a_recovered_storage_goes_on"),
 ];
 
-/// The wrapper without a flaw keeps every law, so it is not the wrapper that the others fail for.
+/// The wrapper without a flaw keeps every rule, so the other tests fail because of their flaws.
 #[test]
 fn the_wrapper_itself_breaks_nothing() {
     let report = check(&mut with(Flaw::None));
     assert_eq!(report.kept.len(), RULES.len(), "{report}");
 }
 
-/// Each flaw is found by the law it breaks, and every law finds one.
+/// Each flaw is found by the rule it breaks, and every rule finds one.
 #[test]
 fn every_broken_storage_is_rejected_by_the_name_of_its_rule() {
     for (flaw, rule) in FLAWS {
