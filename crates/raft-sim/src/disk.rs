@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub use self::damage::{Damage, DamageKind};
 pub use self::port::DiskHandle;
 
-use self::image::Image;
+use self::image::{Image, Tears};
 use crate::choice::{Choices, Site};
 use crate::coverage::Fault;
 
@@ -211,7 +211,8 @@ impl SimDisk {
         state.image.rewind(at, keeps_one_more);
         state.clock = at;
         if crash == Crash::Power {
-            let tears = (state.tear_bytes, state.profile.tears_to_garbage);
+            let tears =
+                Tears { multiple: state.tear_bytes, to_garbage: state.profile.tears_to_garbage };
             let counts = state.image.lose_power(&state.choices, tears);
             state.counts.lost_blocks += counts.0;
             state.counts.torn_blocks += counts.1;

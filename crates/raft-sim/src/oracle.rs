@@ -27,6 +27,7 @@ pub(crate) use self::election_rules::ElectionRules;
 use self::histories::Histories;
 pub(crate) use self::image::{Image, WriteSummary};
 use self::members::{Added, LostDisk, is_majority, is_quorum};
+pub(crate) use self::reads::BoundedRead;
 use self::reads::ReadStart;
 use self::rounds::Rounds;
 use self::sessions::Sessions;
@@ -389,7 +390,7 @@ impl Oracle {
         // The first entry of a leader may record disks that did not count in its election.
         let earlier = state.log().memberships().iter().rfind(|it| it.id().term < term);
         let membership = earlier.unwrap_or_else(|| state.membership());
-        let voted = |voter| self.has_voted(membership, (voter, term), node);
+        let voted = |voter| self.has_voted(membership, voter, term, node);
         if !is_quorum(membership, voted) {
             let text = format!(
                 "{node} leads term {term}, and no quorum of the recorded disks of {membership} \
@@ -448,10 +449,9 @@ impl Oracle {
     /// it may be committed by the incoming one alone.
     fn check_durable_quorum(&self, node: NodeId, state: &RaftState, id: EntryId) -> Check {
         let own = self.membership();
-        let held = |by| self.is_held(own, by, (id.index, id.term));
+        let held = |by| self.is_held(own, by, id);
         let present = state.membership();
-        let counted =
-            |by| !present.awaits_record(by) && self.is_held(present, by, (id.index, id.term));
+        let counted = |by| !present.awaits_record(by) && self.is_held(present, by, id);
         let counts = matches!(state.role(), Role::Leader(_));
         if is_majority(own.voters(), held) && (!counts || is_quorum(present, counted)) {
             return Ok(());

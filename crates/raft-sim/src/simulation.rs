@@ -530,7 +530,8 @@ impl Simulation {
             self.group.election_rules.check_received(
                 message,
                 before,
-                (raft.state(), is_durable),
+                raft.state(),
+                is_durable,
                 now,
             )?;
         } else if matches!(message.body, Body::RequestVote(_)) {

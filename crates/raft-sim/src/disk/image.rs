@@ -49,6 +49,15 @@ pub(super) enum NameChange {
     Moved(PathBuf, PathBuf, usize),
 }
 
+/// How a power loss tears a block that was being written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tears {
+    /// A block is torn at multiples of this many bytes.
+    pub(super) multiple: usize,
+    /// Whether the part after the tear may be garbage.
+    pub(super) to_garbage: bool,
+}
+
 /// All files, by number, and their names.
 #[derive(Clone, Debug)]
 pub(super) struct Image {
@@ -381,7 +390,7 @@ impl Image {
     }
 
     /// Simulates a power loss. Returns how many blocks were lost and how many were torn.
-    pub(super) fn lose_power(&mut self, choices: &Choices, tears: (usize, bool)) -> (u64, u64) {
+    pub(super) fn lose_power(&mut self, choices: &Choices, tears: Tears) -> (u64, u64) {
         // All changes survive, none, or each independently.
         let mood = choices.choose(Site::PowerLoss, 4);
         for change in std::mem::take(&mut self.pending_names) {
@@ -399,7 +408,7 @@ impl Image {
         let (mut lost, mut torn) = (0, 0);
         for file in self.names.values() {
             let target = &mut self.files[*file];
-            let fate = target.lose_power((self.block, tears), mood, choices);
+            let fate = target.lose_power(self.block, tears, mood, choices);
             lost += fate.0;
             torn += fate.1;
         }
@@ -436,7 +445,8 @@ impl File {
 
     fn lose_power(
         &mut self,
-        (block, tears): (usize, (usize, bool)),
+        block: usize,
+        tears: Tears,
         mood: u64,
         choices: &Choices,
     ) -> (u64, u64) {
@@ -474,8 +484,8 @@ impl File {
 
     /// Tears a block that was being written when the power failed: a part of it is new, and some of
     /// it may be garbage.
-    fn tear(&mut self, range: Range<usize>, tears: (usize, bool), choices: &Choices) {
-        let (multiple, to_garbage) = tears;
+    fn tear(&mut self, range: Range<usize>, tears: Tears, choices: &Choices) {
+        let Tears { multiple, to_garbage } = tears;
         let cut = choices.choose(Site::PowerLoss, range.len().div_ceil(multiple) as u64);
         let cut = usize::try_from(cut).expect("below the length of a block");
         let cut = range.start + cut * multiple;

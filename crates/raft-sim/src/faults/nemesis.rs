@@ -444,8 +444,8 @@ impl Simulation {
         let until = self.now + self.fault_duration();
         let id = self.machines[machine].id;
         for other in self.others(machine) {
-            self.network.burst((id, other), what, until);
-            self.network.burst((other, id), what, until);
+            self.network.burst(id, other, what, until);
+            self.network.burst(other, id, what, until);
         }
         self.machines.len() > 1
     }

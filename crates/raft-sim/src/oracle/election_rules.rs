@@ -174,7 +174,8 @@ impl ElectionRules {
         &mut self,
         message: &Message,
         before: Before,
-        (state, is_durable): (&RaftState, bool),
+        state: &RaftState,
+        is_durable: bool,
         now: Time,
     ) -> Check {
         let node = message.to;

@@ -9,7 +9,8 @@
 use std::collections::BTreeSet;
 
 use raft_core::{
-    Change, EntryId, Incarnation, Index, Membership, NodeId, RaftState, Role, SnapshotMeta, Term,
+    Change, EntryId, Incarnation, Index, Membership, NodeId, Peer, RaftState, Role, SnapshotMeta,
+    Term,
 };
 
 use super::{Check, Failure, Image, Oracle, WriteSummary, at};
@@ -102,7 +103,7 @@ impl Oracle {
 
     /// Checks that the newest committed membership records no disk that was lost before its member
     /// was added. Other members would refuse the messages of that member, and it could never vote.
-    pub(super) fn check_no_lost_disk_is_recorded(&self, told_by: NodeId) -> Check {
+    pub(super) fn check_no_lost_disk_is_recorded(&self, committer: NodeId) -> Check {
         let newest = self.membership();
         let is_committed = |id: EntryId| {
             id.index < newest.id().index && self.terms.get(at(id.index) - 1) == Some(&id.term)
@@ -116,7 +117,7 @@ impl Oracle {
         });
         let Some((node, disk)) = wrong.next() else { return Ok(()) };
         let text = format!("{node} was added after disk {disk} was gone, and {newest} records it");
-        Err(Failure::on_node("membership", told_by, text))
+        Err(Failure::on_node("membership", committer, text))
     }
 
     /// The newest committed membership.
@@ -146,15 +147,10 @@ impl Oracle {
     }
 
     /// Whether the disk of a node, as it is or was when it was recorded, holds this entry.
-    pub(super) fn is_held(
-        &self,
-        membership: &Membership,
-        node: NodeId,
-        (index, term): (Index, Term),
-    ) -> bool {
+    pub(super) fn is_held(&self, membership: &Membership, node: NodeId, id: EntryId) -> bool {
         let recorded = recorded(membership, node);
         let speaks = |image: &Image| recorded.is_none() || image.incarnation == recorded;
-        self.disks_of(node).any(|image| speaks(image) && image.holds(index, term))
+        self.disks_of(node).any(|image| speaks(image) && image.holds(id.index, id.term))
     }
 
     /// The disk of a node, and those it had before.
@@ -168,7 +164,8 @@ impl Oracle {
     pub(super) fn has_voted(
         &self,
         membership: &Membership,
-        (voter, term): (NodeId, Term),
+        voter: NodeId,
+        term: Term,
         candidate: NodeId,
     ) -> bool {
         let recorded = recorded(membership, voter);
@@ -270,15 +267,10 @@ impl Oracle {
 
     /// Whether `node` may refuse a peer, because one of its memberships records another disk for
     /// it.
-    pub(crate) fn may_refuse(
-        &self,
-        node: NodeId,
-        present: &Membership,
-        (peer, incarnation): (NodeId, Incarnation),
-    ) -> bool {
+    pub(crate) fn may_refuse(&self, node: NodeId, present: &Membership, peer: Peer) -> bool {
         let known = self.images[machine_of(node)].members.iter().chain([present]);
         let records = |membership: &Membership| {
-            recorded(membership, peer).is_some_and(|recorded| recorded != incarnation)
+            recorded(membership, peer.node).is_some_and(|recorded| recorded != peer.incarnation)
         };
         known.into_iter().any(records)
     }

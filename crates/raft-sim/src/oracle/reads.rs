@@ -18,6 +18,17 @@ pub(super) struct ReadStart {
     pub(super) led: Option<(Term, Option<Round>)>,
 }
 
+/// A bounded read that a node is ready to answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BoundedRead {
+    pub(crate) node: NodeId,
+    pub(crate) ticket: Ticket,
+    /// The index that the node must have applied.
+    pub(crate) index: Index,
+    /// The age that the node reports for this index.
+    pub(crate) age: Duration,
+}
+
 impl Oracle {
     /// Notes what is committed when a read is invoked, because the read has to see all of it.
     pub(crate) fn note_read(&mut self, ticket: Ticket, state: &RaftState) {
@@ -35,7 +46,8 @@ impl Oracle {
     /// node may not have committed anything that the index would miss.
     pub(crate) fn check_read(
         &mut self,
-        (node, ticket): (NodeId, Ticket),
+        node: NodeId,
+        ticket: Ticket,
         index: Index,
         term: Term,
     ) -> Check {
@@ -64,14 +76,14 @@ impl Oracle {
     /// committed before the time `since`.
     pub(crate) fn check_bounded_read(
         &mut self,
-        (node, ticket): (NodeId, Ticket),
-        (index, age): (Index, Duration),
+        read: BoundedRead,
         since: u64,
         age_max: Duration,
     ) -> Check {
         if self.is_forked {
             return Ok(());
         }
+        let BoundedRead { node, ticket, index, age } = read;
         self.asked.remove(&ticket);
         let fault = |text: String| Err(Failure::on_node("bounded reads", node, text));
         if age > age_max {

@@ -38,11 +38,11 @@ impl Rounds {
         sent.last().map(|((_, round), _)| *round)
     }
 
-    fn sends(&mut self, round: (Term, Round), now: u64) {
-        self.sent.entry(round).or_insert(now);
+    fn sends(&mut self, term: Term, round: Round, now: u64) {
+        self.sent.entry((term, round)).or_insert(now);
     }
 
-    fn answers(&mut self, node: NodeId, leader: NodeId, (term, round): (Term, Round)) {
+    fn answers(&mut self, node: NodeId, leader: NodeId, term: Term, round: Round) {
         let newest = self.answered.entry((term, node)).or_insert(round);
         *newest = round.max(*newest);
         if let Some(sent) = self.sent.get(&(term, round)) {
@@ -64,13 +64,13 @@ impl Oracle {
         let rounds = &mut self.rounds;
         let leads = self.leaders.get(&term) == Some(&to);
         match &message.body {
-            Body::AppendEntries(append) => rounds.sends((term, append.round), now),
-            Body::InstallSnapshot(offer) => rounds.sends((term, offer.round), now),
+            Body::AppendEntries(append) => rounds.sends(term, append.round, now),
+            Body::InstallSnapshot(offer) => rounds.sends(term, offer.round, now),
             Body::AppendEntriesResponse(answer) if leads => {
-                rounds.answers(node, to, (term, answer.round));
+                rounds.answers(node, to, term, answer.round);
             }
             Body::InstallSnapshotResponse(answer) if leads => {
-                rounds.answers(node, to, (term, answer.round));
+                rounds.answers(node, to, term, answer.round);
             }
             Body::RequestVote(ask) if ask.transfer => {
                 rounds.transfer_targets.insert((term, node));

@@ -197,14 +197,14 @@ fn wrong_claims_are_noticed() {
     oracle.check_denied(node(1), forwarded).expect("it is not in a log yet");
     assert_fails(oracle.check_executed(node(1), forwarded, id), "outcomes");
     assert_fails(oracle.check_executed(node(1), forwarded, id), "exactly once");
-    let (read, term) = ((node(1), Ticket::new(11)), Term::new(3));
+    let (read, term) = (Ticket::new(11), Term::new(3));
     let asked = ReadStart { commit_min: 5, newest: term, led: None };
-    oracle.asked.insert(read.1, asked);
-    assert_fails(oracle.check_read(read, Index::new(4), term), "read index");
-    oracle.asked.insert(read.1, asked);
-    assert_fails(oracle.check_read(read, Index::new(5), Term::new(2)), "read index");
-    oracle.asked.insert(read.1, asked);
-    oracle.check_read(read, Index::new(5), term).expect("it sees everything");
+    oracle.asked.insert(read, asked);
+    assert_fails(oracle.check_read(node(1), read, Index::new(4), term), "read index");
+    oracle.asked.insert(read, asked);
+    assert_fails(oracle.check_read(node(1), read, Index::new(5), Term::new(2)), "read index");
+    oracle.asked.insert(read, asked);
+    oracle.check_read(node(1), read, Index::new(5), term).expect("it sees everything");
 }
 
 /// A change that began after the voters confirmed their leader needs no further confirmation; a

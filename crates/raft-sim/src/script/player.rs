@@ -308,7 +308,7 @@ impl Simulation {
         }
         self.act_on(node, |simulation, machine| {
             let ticket = simulation.ticket();
-            let asked = simulation.read(machine, (consistency, Bytes::new()), ticket)?;
+            let asked = simulation.read(machine, consistency, Bytes::new(), ticket)?;
             simulation.narrate(machine, |_| match asked {
                 Ok(()) => format!("reads for t{ticket}"),
                 Err(error) => format!("refuses t{ticket}, a read: {error}"),

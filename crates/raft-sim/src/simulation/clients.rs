@@ -234,7 +234,7 @@ impl Simulation {
         let consistency = current.consistency;
         let accepted = match kind {
             Kind::Write => self.propose(machine, payload, ticket)?.is_ok(),
-            Kind::Read => self.read(machine, (consistency, input), ticket)?.is_ok(),
+            Kind::Read => self.read(machine, consistency, input, ticket)?.is_ok(),
         };
         let node = self.machines[machine].id;
         if self.group.trace.is_some() {
@@ -275,7 +275,8 @@ impl Simulation {
     pub(crate) fn read(
         &mut self,
         machine: usize,
-        (consistency, query): (ReadMode, Bytes),
+        consistency: ReadMode,
+        query: Bytes,
         ticket: Ticket,
     ) -> Result<Result<(), ReadError>, Failure> {
         let (node, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));

@@ -16,7 +16,7 @@ use super::event::Event;
 use super::machine::{ApplicationJob, Leading};
 use crate::choice::Site;
 use crate::oracle::members::recorded;
-use crate::oracle::{Check, Failure};
+use crate::oracle::{BoundedRead, Check, Failure};
 use crate::script::JobKind;
 use crate::trace::What;
 
@@ -402,7 +402,7 @@ impl Simulation {
                 self.inject_armed(machine)
             }
             Notice::ReadReady { ticket, index, age } => {
-                self.on_read_ready(machine, ticket, (index, age))
+                self.on_read_ready(machine, ticket, index, age)
             }
             Notice::ReadFailed { ticket, error: _ } => self.refused(machine, ticket),
             Notice::Refused { ticket, .. } => {
@@ -447,7 +447,7 @@ impl Simulation {
         let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let present = process.raft.state().membership();
         let is_other = reason == RefusalReason::ForeignIncarnation
-            && self.group.oracle.may_refuse(node, present, (peer.node, peer.incarnation));
+            && self.group.oracle.may_refuse(node, present, peer);
         if is_other || self.group.oracle.is_forked {
             return Ok(());
         }
@@ -475,7 +475,8 @@ impl Simulation {
         &mut self,
         machine: usize,
         ticket: Ticket,
-        (index, age): (Index, Duration),
+        index: Index,
+        age: Duration,
     ) -> Check {
         let node = self.machines[machine].id;
         // The notice may stem from the first event since the node was last driven, so the age
@@ -498,7 +499,7 @@ impl Simulation {
             self.group.oracle.check_read_is_confirmed(ticket, node, process.raft.state())?;
         }
         // A bounded read that a heartbeat round has confirmed is as fresh as a linearizable one.
-        let is_new = match self.group.oracle.check_read((node, ticket), index, term) {
+        let is_new = match self.group.oracle.check_read(node, ticket, index, term) {
             Err(failure) if !is_bounded => return Err(failure),
             checked => checked.is_ok() && age == Duration::ZERO,
         };
@@ -506,7 +507,8 @@ impl Simulation {
         // age allows.
         if is_bounded && !is_new {
             let age_max = Duration::from_nanos(bound);
-            self.group.oracle.check_bounded_read((node, ticket), (index, age), from, age_max)?;
+            let read = BoundedRead { node, ticket, index, age };
+            self.group.oracle.check_bounded_read(read, from, age_max)?;
         }
         self.begin_application(machine)
     }

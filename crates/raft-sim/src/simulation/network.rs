@@ -192,7 +192,8 @@ impl Network {
     pub(crate) fn travel(
         &mut self,
         now: u64,
-        (from, to): (NodeId, NodeId),
+        from: NodeId,
+        to: NodeId,
         choices: &Choices,
     ) -> Option<u64> {
         let profile = self.profile;
@@ -274,7 +275,7 @@ impl Network {
     }
 
     /// Makes one kind of fault frequent on a link until the time `until`.
-    pub(crate) fn burst(&mut self, (from, to): (NodeId, NodeId), what: Burst, until: u64) {
+    pub(crate) fn burst(&mut self, from: NodeId, to: NodeId, what: Burst, until: u64) {
         let link = self.link(from, to);
         let target = match what {
             Burst::Loss => &mut link.loses_until,

@@ -117,7 +117,7 @@ impl Simulation {
         fetching.asked += 1;
         let (fetch, asked) = (fetching.number, fetching.asked);
         let request = ChunkRequest { from: machine, life, fetch, to: peer, id, chunk };
-        if let Some(arrives) = self.network.travel(self.now, (from, peer), &self.choices) {
+        if let Some(arrives) = self.network.travel(self.now, from, peer, &self.choices) {
             self.push(arrives, Event::ChunkRequested(request));
         }
         let until = self.now + 2 * self.parameters.election_max_ns();
@@ -135,7 +135,7 @@ impl Simulation {
 
     fn answer_chunk(&mut self, chunk: Option<Chunk>, request: ChunkRequest) {
         let to = self.machines[request.from].id;
-        if let Some(arrives) = self.network.travel(self.now, (request.to, to), &self.choices) {
+        if let Some(arrives) = self.network.travel(self.now, request.to, to, &self.choices) {
             self.push(arrives, Event::ChunkReceived { request, chunk });
         }
     }

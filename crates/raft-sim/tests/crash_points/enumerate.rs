@@ -23,7 +23,8 @@ pub(crate) fn is_all() -> bool {
 /// these were all. With `RAFT_CRASH_POINTS=all` it tries twenty times as many.
 pub(crate) fn each_outcome(
     disk: &SimDisk,
-    (at, crash): (u64, Crash),
+    at: u64,
+    crash: Crash,
     effort: Effort,
     mut visit: impl FnMut(&SimDisk),
 ) -> bool {

@@ -57,7 +57,7 @@ pub(crate) fn run_until_error(
 fn recovers(checker: &Checker, disk: &SimDisk, allowed: &Allowed, context: &dyn Fn() -> String) {
     disk.begin_job(disk.job_end());
     let effort = Effort { ways: 4, sample: 2 };
-    each_outcome(disk, (disk.job_end(), Crash::Power), effort, |disk| {
+    each_outcome(disk, disk.job_end(), Crash::Power, effort, |disk| {
         let (_, _) = checker.open(disk, 50, allowed, &|| format!("{}, power loss", context()));
     });
     kill(disk);
@@ -68,7 +68,7 @@ fn recovers(checker: &Checker, disk: &SimDisk, allowed: &Allowed, context: &dyn 
 
 /// Lets the first call of this kind fail, then the second, and so on. Returns how many calls there
 /// were.
-fn fail_each_call(checker: &Checker, profile: DiskProfile, (fault, seed): (CallFault, u64)) -> u64 {
+fn fail_each_call(checker: &Checker, profile: DiskProfile, fault: CallFault, seed: u64) -> u64 {
     for after in 0.. {
         let disk = SimDisk::new(profile, Choices::random(seed << 32 | after));
         disk.fail(fault, after);
@@ -101,7 +101,7 @@ fn one_error_of_the_disk_is_the_end_and_loses_nothing() {
         for workload in all() {
             let checker = Checker::new(workload);
             let disk = DiskProfile { failed_sync_shows_old, ..profile(&checker.workload, 4096) };
-            failures += fail_each_call(&checker, disk, (fault, seed));
+            failures += fail_each_call(&checker, disk, fault, seed);
         }
         assert!(failures > 20, "{fault:?} strikes {failures} times");
     }

@@ -23,7 +23,7 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
                 for crash in [Crash::Process, Crash::Power] {
                     let context = || format!("step {}, {crash:?} at {at}", done.step);
                     points += 1;
-                    complete += u64::from(each_outcome(done.disk, (*at, crash), effort, |disk| {
+                    complete += u64::from(each_outcome(done.disk, *at, crash, effort, |disk| {
                         disks += 1;
                         checker.finish(disk, 50, done.allowed(*at), &context);
                     }));
@@ -48,7 +48,7 @@ fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
         each_step(&checker, &disk, |done| {
             for at in &done.moments {
                 let context = || format!("seed {seed}, step {}, power loss at {at}", done.step);
-                each_outcome(done.disk, (*at, Crash::Power), effort, |disk| {
+                each_outcome(done.disk, *at, Crash::Power, effort, |disk| {
                     checker.finish(disk, 50, done.allowed(*at), &context);
                 });
             }
@@ -69,7 +69,7 @@ fn a_power_failure_at_any_call_of_recycling_loses_nothing() {
             recycled = done.storage.map_or(0, |storage| storage.stats().segments_recycled);
             for at in &done.moments {
                 let context = || format!("step {}, power loss at {at}", done.step);
-                each_outcome(done.disk, (*at, Crash::Power), effort, |disk| {
+                each_outcome(done.disk, *at, Crash::Power, effort, |disk| {
                     checker.finish(disk, 50, done.allowed(*at), &context);
                 });
             }

@@ -55,7 +55,7 @@ fn directories_are_durable_before_super_is() {
     let mut owners = [0, 0];
     for at in moments(&disk, &[0, disk.job_end()]) {
         let all =
-            each_outcome(&disk, (at, Crash::Power), Effort { ways: 5_000, sample: 50 }, |after| {
+            each_outcome(&disk, at, Crash::Power, Effort { ways: 5_000, sample: 50 }, |after| {
                 let sure = at == disk.job_end();
                 let allowed = Allowed { writes: 0..=0, owned: sure };
                 let context = || format!("power loss at {at}");
@@ -90,7 +90,7 @@ fn an_update_of_super_never_tears_all_four_copies() {
             let more = Allowed { writes: 2..=3, ..done.clone() };
             let context = || format!("killed at {at}, power loss at {then}");
             let effort = Effort { ways: 40, sample: 10 };
-            each_outcome(&disk, (then, Crash::Power), effort, |disk| {
+            each_outcome(&disk, then, Crash::Power, effort, |disk| {
                 let (_, _) = checker.open(disk, 3, &more, &context);
             });
         }
@@ -111,14 +111,14 @@ fn an_update_after_a_torn_one_leaves_the_good_copies_for_last() {
     storage.close().unwrap();
     let effort = Effort { ways: 20, sample: 5 };
     for at in disk.job_changes() {
-        each_outcome(&disk, (at, Crash::Power), effort, |disk| {
+        each_outcome(&disk, at, Crash::Power, effort, |disk| {
             let mut storage = open(disk, &checker.workload, 2).unwrap();
             disk.begin_job(disk.job_end());
             checker.persist(&mut storage, 2..3).unwrap();
             for then in disk.job_changes() {
                 let more = Allowed { writes: 2..=3, owned: true };
                 let context = || format!("power loss at {at} and {then}");
-                each_outcome(disk, (then, Crash::Power), effort, |disk| {
+                each_outcome(disk, then, Crash::Power, effort, |disk| {
                     let (_, _) = checker.open(disk, 3, &more, &context);
                 });
             }
@@ -182,7 +182,7 @@ fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
     storage.persist(&[(GROUPS[0], copy)]).unwrap();
     let (end, mut outcomes) = (disk.job_end(), [0, 0]);
     for at in moments(&disk, &[end]) {
-        each_outcome(&disk, (at, Crash::Power), Effort { ways: 300, sample: 20 }, |disk| {
+        each_outcome(&disk, at, Crash::Power, Effort { ways: 300, sample: 20 }, |disk| {
             let found = read_state(&mut open(disk, &checker.workload, 3).unwrap());
             let is_back = &found == whole;
             assert!(is_back || (found == damaged && at < end), "power loss at {at}: {found:?}");

@@ -86,7 +86,7 @@ impl Offered {
             for crash in [Crash::Process, Crash::Power] {
                 let effort = Effort { ways: 0, sample: 3 };
                 let context = format!("{crash:?} at {at}");
-                each_outcome(disk, (at, crash), effort, |disk| {
+                each_outcome(disk, at, crash, effort, |disk| {
                     let manager = manager(disk);
                     if at == disk.job_end() || !manager.list_of(GROUP).is_empty() {
                         self.must_be_whole(&manager, &context);

@@ -69,7 +69,7 @@ fn the_end_of_a_process_costs_nothing() {
                 for at in &done.moments {
                     let context = || format!("step {}, killed at {at}", done.step);
                     let effort = Effort { ways: 2, sample: 0 };
-                    each_outcome(done.disk, (*at, Crash::Process), effort, |disk| {
+                    each_outcome(done.disk, *at, Crash::Process, effort, |disk| {
                         let (_, _) = checker.open(disk, 50, done.allowed(*at), &context);
                     });
                 }

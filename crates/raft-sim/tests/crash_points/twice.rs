@@ -29,9 +29,9 @@ fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
                     let effort = Effort { ways, sample: 1 };
                     let allowed = done.allowed(*at);
                     let context = || format!("step {}, {crash:?} at {at}", done.step);
-                    each_outcome(done.disk, (*at, crash), effort, |disk| {
+                    each_outcome(done.disk, *at, crash, effort, |disk| {
                         if seen.insert((disk.digest(), format!("{allowed:?}"))) {
-                            second_life(&checker, disk, (allowed, seen.len()), &context);
+                            second_life(&checker, disk, allowed, seen.len(), &context);
                         }
                     });
                 }
@@ -51,7 +51,7 @@ fn what_a_dead_process_left_in_memory_is_made_durable_first() {
         each_step(&checker, &disk, |done| {
             for at in &done.moments {
                 let context = || format!("step {}, killed at {at}", done.step);
-                each_outcome(done.disk, (*at, Crash::Process), effort, |disk| {
+                each_outcome(done.disk, *at, Crash::Process, effort, |disk| {
                     checker.holds_what_it_believes(disk, 50, done.allowed(*at), &context);
                 });
             }
@@ -64,7 +64,8 @@ fn what_a_dead_process_left_in_memory_is_made_durable_first() {
 fn second_life(
     checker: &Checker,
     disk: &SimDisk,
-    (allowed, turn): (&Allowed, usize),
+    allowed: &Allowed,
+    turn: usize,
     first: &dyn Fn() -> String,
 ) {
     let began = disk.job_end();
@@ -87,11 +88,11 @@ fn second_life(
         };
         let context = || format!("{}, again at {at}", first());
         let effort = Effort { ways: 4, sample: 1 };
-        each_outcome(disk, (at, Crash::Power), effort, |disk| {
+        each_outcome(disk, at, Crash::Power, effort, |disk| {
             let (_, _) = checker.open(disk, 60, &allowed, &context);
         });
         let effort = Effort { ways: 0, sample: 1 };
-        each_outcome(disk, (at, Crash::Process), effort, |disk| {
+        each_outcome(disk, at, Crash::Process, effort, |disk| {
             checker.finish(disk, 60, &allowed, &context);
         });
     }

@@ -120,7 +120,7 @@ fn crashes(fixture: &mut Fixture<'_>, number: u64) -> Result<Vec<CrashResult>, F
                 let choices = Choices::random(number << 48 | (bytes as u64) << 32 | at);
                 let name =
                     format!("story {number}, {crash:?} crash after {at} ns, tears of {bytes}");
-                crashes.push(finished.crash(fixture, choices, (at, crash), name));
+                crashes.push(finished.crash(fixture, choices, at, crash, name));
             }
         }
         return Ok(crashes);
@@ -132,7 +132,7 @@ fn crashes(fixture: &mut Fixture<'_>, number: u64) -> Result<Vec<CrashResult>, F
         for way in 0.. {
             let Some(choices) = next.take() else { break };
             let name = format!("the small story, power loss {way} after {at} ns");
-            crashes.push(finished.crash(fixture, choices.clone(), (at, Crash::Power), name));
+            crashes.push(finished.crash(fixture, choices.clone(), at, Crash::Power, name));
             next = choices.advance();
         }
     }
@@ -173,7 +173,8 @@ impl FinishedScenario {
         &self,
         fixture: &mut Fixture<'_>,
         choices: Choices,
-        (at, crash): (u64, Crash),
+        at: u64,
+        crash: Crash,
         name: String,
     ) -> CrashResult {
         let disk = self.disk.fork(choices);
