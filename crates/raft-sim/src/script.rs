@@ -7,6 +7,7 @@
 mod change;
 mod command;
 mod control;
+mod inspect;
 pub(crate) mod notation;
 mod player;
 mod settings;
