@@ -232,12 +232,22 @@ pub fn run<M: StateMachine>(
 
 /// Runs seeds one after the other, each once, until one fails or `should_continue` returns `false`.
 /// The summary has all runs, and at most one failure: that of the lowest seed.
-pub fn hunt<M: StateMachine>(
+pub fn find_failure<M: StateMachine>(
     config: &Config,
     plan: &Plan<M>,
     should_continue: &(dyn Fn(&Summary) -> bool + Sync),
 ) -> Summary {
     runner::find_failure(&plan.setup(), config, should_continue)
+}
+
+/// The earlier name of [`find_failure`].
+#[deprecated(note = "use `find_failure`")]
+pub fn hunt<M: StateMachine>(
+    config: &Config,
+    plan: &Plan<M>,
+    should_continue: &(dyn Fn(&Summary) -> bool + Sync),
+) -> Summary {
+    find_failure(config, plan, should_continue)
 }
 
 /// Runs one simulation with the given choices: a recording, the bytes of a fuzzer, or a sequence of

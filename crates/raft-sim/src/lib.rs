@@ -154,7 +154,9 @@ pub mod trace;
 mod typed;
 mod workload;
 
-pub use self::check::{Config, EVENTS, Plan, check, hunt, play, replay, run};
+#[expect(deprecated, reason = "programs may still use the earlier name")]
+pub use self::check::hunt;
+pub use self::check::{Config, EVENTS, Plan, check, find_failure, play, replay, run};
 pub use self::choice::{Choices, Site};
 pub use self::faults::damage_rules::Class;
 pub use self::faults::parameters::{Fixed, Swarm};

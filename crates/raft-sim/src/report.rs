@@ -69,8 +69,14 @@ impl Report {
     ///
     /// [`Display`](fmt::Display) prints 40. Heartbeats that changed nothing are counted and left
     /// out.
-    pub fn story(&self, events_max: usize) -> String {
+    pub fn to_text(&self, events_max: usize) -> String {
         ReportText { report: self, application: &Application::default(), events_max }.to_string()
+    }
+
+    /// The earlier name of [`to_text`](Self::to_text).
+    #[deprecated(note = "use `to_text`")]
+    pub fn story(&self, events_max: usize) -> String {
+        self.to_text(events_max)
     }
 
     /// Formats the report together with the commands and states of the state machines.

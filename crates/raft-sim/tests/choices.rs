@@ -3,7 +3,7 @@
 use raft_core::InMemoryStateMachine;
 use raft_sim::choice::Choices;
 use raft_sim::model::MapModel;
-use raft_sim::{Config, Plan, Registers, hunt, play, run};
+use raft_sim::{Config, Plan, Registers, find_failure, play, run};
 
 fn plan(events: u64) -> Plan<InMemoryStateMachine> {
     Plan::new(InMemoryStateMachine::new, Registers::default()).model(MapModel).events(events)
@@ -54,6 +54,6 @@ fn bytes_of_a_fuzzer_make_runs() {
 #[test]
 fn the_search_for_a_failure_stops_on_request() {
     let config = Config { seeds: u64::MAX, threads: 1, ..Config::default() };
-    let summary = hunt(&config, &plan(500), &|summary| summary.seeds < 4);
+    let summary = find_failure(&config, &plan(500), &|summary| summary.seeds < 4);
     assert_eq!((summary.seeds, summary.failures.len()), (4, 0));
 }

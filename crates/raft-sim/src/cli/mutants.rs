@@ -7,7 +7,7 @@ use clap::Args;
 #[cfg(raft_mutants)]
 use raft_core::mutants::select;
 use raft_sim::mutants::{Mutant, REGISTRY};
-use raft_sim::{Config, Summary, hunt};
+use raft_sim::{Config, Summary, find_failure};
 use serde_json::{Value, json};
 
 use crate::progress::{Progress, now};
@@ -105,7 +105,7 @@ impl Mutants {
         let limit = Duration::from_secs(self.seconds) / cores;
         let began = now();
         let plan = self.plan_args.plan();
-        let summary = hunt(&config, &plan, &|_| began.elapsed() < limit);
+        let summary = find_failure(&config, &plan, &|_| began.elapsed() < limit);
         let core_seconds = began.elapsed().as_secs_f64() * f64::from(cores);
         let found = match summary.failures.first() {
             Some((seed, failure)) => format!("seed {seed}: {failure}"),
@@ -121,7 +121,7 @@ impl Mutants {
         select(None);
         let config = Config { start: self.start, seeds, ..Config::default() };
         let progress = Progress::new(seeds);
-        hunt(&config, &self.plan_args.plan(), &|summary| {
+        find_failure(&config, &self.plan_args.plan(), &|summary| {
             progress.print(summary);
             true
         })

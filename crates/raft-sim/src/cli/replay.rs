@@ -36,7 +36,7 @@ impl Replay {
         let command = command(self.seed, &self.plan_args, self.mutant.as_deref());
         let mut report = replay(&self.plan_args.plan(), self.seed, &command);
         report.mutant.clone_from(&self.mutant);
-        println!("{}", report.story(self.last));
+        println!("{}", report.to_text(self.last));
         if let Some(path) = &self.html {
             if let Err(error) = fs::write(path, html::page(&report)) {
                 eprintln!("cannot write {}: {error}", path.display());

@@ -72,12 +72,18 @@ pub trait DiskSubject {
 ///
 /// If rules are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn DiskSubject) -> Report {
-    judge(subject).assert_none_broken()
+    run_checks(subject).assert_none_broken()
 }
 
 /// Runs every rule, and returns the report without panicking if some are broken.
-pub fn judge(subject: &mut dyn DiskSubject) -> Report {
+pub fn run_checks(subject: &mut dyn DiskSubject) -> Report {
     run_rules(RULES, subject)
+}
+
+/// The earlier name of [`run_checks`].
+#[deprecated(note = "use `run_checks`")]
+pub fn judge(subject: &mut dyn DiskSubject) -> Report {
+    run_checks(subject)
 }
 
 fn run_rules(rules: &[(&'static str, Rule)], subject: &mut dyn DiskSubject) -> Report {

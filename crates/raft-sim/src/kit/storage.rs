@@ -55,12 +55,18 @@ pub trait StorageSubject {
 ///
 /// If rules are broken; the message lists them with the difference.
 pub fn check(subject: &mut dyn StorageSubject) -> Report {
-    judge(subject).assert_none_broken()
+    run_checks(subject).assert_none_broken()
 }
 
 /// Runs every rule, and returns the report without panicking if some are broken.
-pub fn judge(subject: &mut dyn StorageSubject) -> Report {
+pub fn run_checks(subject: &mut dyn StorageSubject) -> Report {
     run_rules(RULES, subject)
+}
+
+/// The earlier name of [`run_checks`].
+#[deprecated(note = "use `run_checks`")]
+pub fn judge(subject: &mut dyn StorageSubject) -> Report {
+    run_checks(subject)
 }
 
 fn run_rules(rules: &[(&'static str, Rule)], subject: &mut dyn StorageSubject) -> Report {

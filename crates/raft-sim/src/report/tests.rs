@@ -7,7 +7,7 @@ use crate::html::sample::{self, TraceBuilder, node};
 /// state.
 #[test]
 fn a_report_has_all_its_parts_in_order() {
-    let text = sample::short().story(1_000);
+    let text = sample::short().to_text(1_000);
     let mut rest = text.as_str();
     for part in [
         "✗ durable quorum · seed 42 · event 27 at 0.189 780 s\n",
@@ -49,10 +49,10 @@ fn a_report_has_all_its_parts_in_order() {
 fn a_terminal_gets_the_last_events() {
     let report = sample::long();
     let text = report.to_string();
-    assert_eq!(text, report.story(40));
+    assert_eq!(text, report.to_text(40));
     assert!(text.contains("\nlast 40 of "), "{text}");
     assert!(!text.contains("── storm ──") && text.contains("✗✗ n2@"), "{text}");
-    assert!(report.story(10_000).contains("── storm ──"));
+    assert!(report.to_text(10_000).contains("── storm ──"));
 }
 
 /// A message whose sending is unknown is shown by its number; an empty report has no empty parts.
