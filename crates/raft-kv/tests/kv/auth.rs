@@ -9,7 +9,7 @@ use raft_kv::{
     TxnRequest, decode_answer,
 };
 
-use crate::story::{compare, delete, put, range};
+use crate::fixture::{compare, delete, put, range};
 
 fn user(name: &str) -> AuthChange<'_> {
     AuthChange::UserAdd { name, password: Some(PasswordHash("hash")) }

@@ -9,8 +9,8 @@ use raft_kv::{
     Response, TxnRequest, decode_answer, encode_answer,
 };
 
+use crate::fixture::{Story, compare, delete, put, range};
 use crate::random::Random;
-use crate::story::{Story, compare, delete, put, range};
 
 /// The bytes of one of each, so that a format cannot change unnoticed.
 #[test]

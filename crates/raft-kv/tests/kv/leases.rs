@@ -9,7 +9,7 @@ use raft_kv::{
     LeaseChange, Proposal, PutRequest, RequestError, RequestOp, Response,
 };
 
-use crate::story::{Story, always, delete, put};
+use crate::fixture::{Story, always, delete, put};
 
 /// Changes a lease; gives its time to live.
 fn change(store: &mut KvStore, change: LeaseChange) -> Result<i64, RequestError> {
@@ -294,7 +294,7 @@ fn compare(story: &Story, model: &Model) {
     let mut leases: Vec<_> = story.0.leases().collect();
     leases.sort_unstable();
     assert!(leases.iter().eq(model.keys()), "{leases:?} {model:?}");
-    let all = story.0.range(&crate::story::range("k", "l")).unwrap().kvs;
+    let all = story.0.range(&crate::fixture::range("k", "l")).unwrap().kvs;
     assert!(all.iter().all(|kv| kv.lease == 0 || model.contains_key(&kv.lease)));
     for (lease, (ttl, age)) in model {
         let status = story.0.lease(*lease).unwrap();

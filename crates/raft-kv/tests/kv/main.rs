@@ -13,6 +13,7 @@
 
 mod auth;
 mod bytes;
+mod fixture;
 mod leases;
 mod model;
 mod properties;
@@ -20,4 +21,3 @@ mod random;
 mod snapshots;
 mod statements;
 mod statements_txn;
-mod story;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raft_core::{SnapshotError, SnapshotSource, StateMachine};
 use raft_kv::{Command, KvStore, RangeRequest, RequestError, RequestOp, SharedStore};
 
+use crate::fixture::{Story, always, put, range};
 use crate::random::Random;
-use crate::story::{Story, always, put, range};
 
 /// A store with a ground, a history, tombstones and something to reclaim.
 fn eventful() -> KvStore {

@@ -10,7 +10,7 @@ use raft_kv::{
     RequestError, RequestOp, Response, SharedBytes, SortOrder, SortTarget, TxnRequest,
 };
 
-use crate::story::{Story, always, compare, delete, keys, put, range};
+use crate::fixture::{Story, always, compare, delete, keys, put, range};
 
 #[test]
 fn rev_1_a_fresh_store_is_at_revision_1_and_the_first_write_gets_2() {

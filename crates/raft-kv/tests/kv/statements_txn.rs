@@ -5,7 +5,7 @@ use raft_kv::{
     RequestError, RequestOp, ResponseOp, SortOrder, TXN_DEPTH_MAX, TxnRequest,
 };
 
-use crate::story::{Story, always, compare, delete, keys, put, range};
+use crate::fixture::{Story, always, compare, delete, keys, put, range};
 
 const EQUAL: CompareResult = CompareResult::Equal;
 
