@@ -21,7 +21,7 @@ use crate::hello::{put_text, take_text};
 pub(crate) const REQUEST_BYTES_MAX: u64 = 64;
 
 /// Maximum overhead of a response besides the bytes of the chunk, and maximum size of an error.
-pub(crate) const ANSWER_BYTES_MAX: u64 = 1024;
+pub(crate) const RESPONSE_BYTES_MAX: u64 = 1024;
 
 /// A request for one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(crate) struct NoChunk {
     pub(crate) number: u32,
     pub(crate) reason: Reason,
     /// The reason as text.
-    pub(crate) sentence: String,
+    pub(crate) message: String,
 }
 
 /// The reason why a chunk cannot be sent.
@@ -97,7 +97,7 @@ impl NoChunk {
             Reason::Unreadable => 3,
             Reason::Other(byte) => byte,
         });
-        put_text(&self.sentence, out);
+        put_text(&self.message, out);
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
@@ -110,7 +110,7 @@ impl NoChunk {
             3 => Reason::Unreadable,
             other => Reason::Other(other),
         };
-        Ok(Self { number, reason, sentence: take_text(&mut reader, "sentence")? })
+        Ok(Self { number, reason, message: take_text(&mut reader, "sentence")? })
     }
 }
 
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(out[..], [&header[..], &body].concat());
 
         let mut out = BytesMut::new();
-        let none = NoChunk { number: 2, reason: Reason::Gone, sentence: "no".to_owned() };
+        let none = NoChunk { number: 2, reason: Reason::Gone, message: "no".to_owned() };
         put_frame(&mut out, Kind::NoChunk, 1, |out| none.encode(out));
         let header = [0x05, 0, 0, 0, 0x09, 0x01, 0x7a, 0xf6, 0x3b, 0x0b];
         assert_eq!(out[..], [&header[..], &[2, 1, 2], b"no"].concat());
@@ -170,9 +170,9 @@ mod tests {
             assert_eq!(decode_chunk(bytes(|out| encode_chunk(&chunk, out))), Ok(chunk));
         }
         for reason in [Reason::Gone, Reason::Busy, Reason::Unreadable, Reason::Other(99)] {
-            let none = NoChunk { number: 7, reason, sentence: "é".repeat(250) };
+            let none = NoChunk { number: 7, reason, message: "é".repeat(250) };
             let whole = bytes(|out| none.encode(out));
-            assert!(whole.len() as u64 <= ANSWER_BYTES_MAX);
+            assert!(whole.len() as u64 <= RESPONSE_BYTES_MAX);
             assert_eq!(NoChunk::decode(whole.clone()), Ok(none));
             for len in 0..whole.len() {
                 assert!(NoChunk::decode(whole.slice(..len)).is_err(), "{len} bytes");

@@ -1,20 +1,20 @@
 //! A conformance test suite for implementations of [`Transport`].
 //!
 //! Each property (*law*) is a function with a descriptive name. [`check`] tests all of them, each
-//! on a new network and tokio runtime, and panics with a list of the violations; [`judge`] returns
+//! on a new network and tokio runtime, and panics with a list of the violations; [`run_checks`] returns
 //! them. The suite waits for events, not
 //! for fixed times: only a faulty transport runs into the timeout [`Subject::patience`].
 //!
 //! ```
 //! use raft_core::NodeId;
-//! use raft_net::contract::{Nature, Network, Property, Queueing, Subject, check};
+//! use raft_net::contract::{Capabilities, Network, Property, Queueing, Subject, check};
 //! use raft_net::{Loopback, Transport};
 //!
 //! struct Mine;
 //!
 //! impl Subject for Mine {
-//!     fn nature(&self) -> Nature {
-//!         Nature {
+//!     fn nature(&self) -> Capabilities {
+//!         Capabilities {
 //!             message_bytes_max: Property::Lacks("memory has no frames"),
 //!             queueing: Queueing::Inbox,
 //!             hangs_up: Property::Lacks("a loopback network connects all its nodes"),
@@ -75,7 +75,7 @@ use crate::Transport;
 pub trait Subject {
     /// The kind of transport. Properties that it cannot have are declared here, and shown in the
     /// [`Report`].
-    fn nature(&self) -> Nature;
+    fn nature(&self) -> Capabilities;
 
     /// Creates a network without nodes. Called inside a tokio runtime, once per property.
     fn network(&mut self) -> Box<dyn Network>;
@@ -112,7 +112,7 @@ pub trait Network {
 
 /// The kind of a transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Nature {
+pub struct Capabilities {
     /// The maximum size of a message with its framing, as in [`SendError::TooLarge`]. The suite
     /// sends messages of this size; use one to a few megabytes.
     ///
@@ -123,6 +123,10 @@ pub struct Nature {
     /// Whether the transport disconnects from nodes that are removed from the roster.
     pub hangs_up: Property<()>,
 }
+
+/// Earlier name of [`Capabilities`].
+#[deprecated(note = "use `Capabilities`")]
+pub type Nature = Capabilities;
 
 /// A property that a kind of transport may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,19 +152,19 @@ pub enum Queueing {
 
 /// The result of a successful check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[must_use = "a law that was not run is not a law that is kept"]
+#[must_use = "a property that was not tested may be violated"]
 pub struct Report {
     /// The names of the verified properties.
     pub kept: Vec<&'static str>,
-    /// The names of the properties that could not be tested, with the reason from [`Nature`].
+    /// The names of the properties that could not be tested, with the reason from [`Capabilities`].
     pub not_run: Vec<(&'static str, &'static str)>,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} laws are kept, {} were not run", self.kept.len(), self.not_run.len())?;
-        for (law, reason) in &self.not_run {
-            write!(f, "\n  `{law}` was not run: {reason}")?;
+        write!(f, "{} properties hold, {} were not run", self.kept.len(), self.not_run.len())?;
+        for (name, reason) in &self.not_run {
+            write!(f, "\n  `{name}` was not run: {reason}")?;
         }
         Ok(())
     }
@@ -169,12 +173,16 @@ impl fmt::Display for Report {
 /// The result of a check that violations do not end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Judgement {
+pub struct FullReport {
     /// The properties that are not violated.
     pub report: Report,
     /// The names of the violated properties, each with a description.
     pub broken: Vec<(&'static str, String)>,
 }
+
+/// Earlier name of [`FullReport`].
+#[deprecated(note = "use `FullReport`")]
+pub type Judgement = FullReport;
 
 /// Tests all properties.
 ///
@@ -183,10 +191,14 @@ pub struct Judgement {
 /// If a property is violated; the message lists all violations. Also if called inside a tokio
 /// runtime, because the suite creates its own.
 pub fn check(subject: &mut dyn Subject) -> Report {
-    let Judgement { report, broken } = judge(subject);
-    let list: Vec<_> = broken.iter().map(|(law, how)| format!("\n  `{law}`: {how}")).collect();
+    let FullReport { report, broken } = run_checks(subject);
+    let list: Vec<_> = broken.iter().map(|(name, how)| format!("\n  `{name}`: {how}")).collect();
     let (count, list) = (broken.len(), list.concat());
-    assert!(broken.is_empty(), "{count} of {} laws are broken:{list}", LAWS.len());
+    assert!(
+        broken.is_empty(),
+        "{count} of {} properties are violated:{list}",
+        PROPERTY_TESTS.len()
+    );
     report
 }
 
@@ -195,16 +207,22 @@ pub fn check(subject: &mut dyn Subject) -> Report {
 /// # Panics
 ///
 /// If called inside a tokio runtime, because the suite creates its own.
-pub fn judge(subject: &mut dyn Subject) -> Judgement {
-    let mut found = Judgement::default();
-    for law in LAWS {
-        match law.examine(subject) {
-            Ok(()) => found.report.kept.push(law.name),
-            Err(Finding::NotRun(reason)) => found.report.not_run.push((law.name, reason)),
-            Err(Finding::Broken(how)) => found.broken.push((law.name, how)),
+pub fn run_checks(subject: &mut dyn Subject) -> FullReport {
+    let mut found = FullReport::default();
+    for test in PROPERTY_TESTS {
+        match test.execute(subject) {
+            Ok(()) => found.report.kept.push(test.name),
+            Err(Finding::NotRun(reason)) => found.report.not_run.push((test.name, reason)),
+            Err(Finding::Broken(how)) => found.broken.push((test.name, how)),
         }
     }
     found
+}
+
+/// Earlier name of [`run_checks`].
+#[deprecated(note = "use `run_checks`")]
+pub fn judge(subject: &mut dyn Subject) -> FullReport {
+    run_checks(subject)
 }
 
 /// The reason why a property is not verified.
@@ -216,11 +234,11 @@ enum Finding {
     NotRun(&'static str),
 }
 
-type Verdict = Result<(), Finding>;
+type CheckResult = Result<(), Finding>;
 
 /// Reports a violation unless the condition holds.
-fn ensure(is_so: bool, how: impl FnOnce() -> String) -> Verdict {
-    if is_so { Ok(()) } else { Err(Finding::Broken(how())) }
+fn ensure(condition: bool, how: impl FnOnce() -> String) -> CheckResult {
+    if condition { Ok(()) } else { Err(Finding::Broken(how())) }
 }
 
 impl<T> Property<T> {
@@ -233,32 +251,32 @@ impl<T> Property<T> {
     }
 }
 
-struct Law {
+struct PropertyTest {
     name: &'static str,
-    run: for<'a> fn(&'a mut Harness) -> Pin<Box<dyn Future<Output = Verdict> + 'a>>,
+    run: for<'a> fn(&'a mut Harness) -> Pin<Box<dyn Future<Output = CheckResult> + 'a>>,
 }
 
-impl Law {
-    fn examine(&self, subject: &mut dyn Subject) -> Verdict {
+impl PropertyTest {
+    fn execute(&self, subject: &mut dyn Subject) -> CheckResult {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
         let runtime = Background(Some(runtime.expect("the system has threads to spare")));
-        let examined = catch_unwind(AssertUnwindSafe(|| {
+        let executed = catch_unwind(AssertUnwindSafe(|| {
             runtime.block_on(async {
-                let (nature, patience) = (subject.nature(), subject.patience());
-                let mut stage = Harness::new(subject.network(), nature, patience);
-                (self.run)(&mut stage).await
+                let (capabilities, time_limit) = (subject.nature(), subject.patience());
+                let mut harness = Harness::new(subject.network(), capabilities, time_limit);
+                (self.run)(&mut harness).await
             })
         }));
-        examined.unwrap_or_else(|panic| {
-            Err(Finding::Broken(format!("it panicked: {}", words(&*panic))))
+        executed.unwrap_or_else(|panic| {
+            Err(Finding::Broken(format!("it panicked: {}", panic_message(&*panic))))
         })
     }
 }
 
 /// The message of a panic.
-fn words(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let literal = panic.downcast_ref::<&str>().copied();
-    literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no words")
+    literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
 /// A runtime that does not wait for threads that a faulty transport blocks.
@@ -278,13 +296,13 @@ impl Drop for Background {
     }
 }
 
-macro_rules! laws {
+macro_rules! property_tests {
     ($($file:ident: $($name:ident),+;)+) => {
-        &[$($(Law { name: stringify!($name), run: |stage| Box::pin($file::$name(stage)) }),+),+]
+        &[$($(PropertyTest { name: stringify!($name), run: |harness| Box::pin($file::$name(harness)) }),+),+]
     };
 }
 
-const LAWS: &[Law] = laws! {
+const PROPERTY_TESTS: &[PropertyTest] = property_tests! {
     messages:
         what_is_sent_arrives_unchanged_and_once,
         messages_of_a_class_arrive_in_order_without_a_gap,

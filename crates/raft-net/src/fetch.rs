@@ -30,13 +30,16 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The source of the chunks of one fetch.
 pub(crate) trait ChunkSource: Send {
     /// Requests a chunk. If the future is dropped, the source is not used again.
-    fn ask(&mut self, number: u32) -> impl Future<Output = Result<Chunk, ChunkError>> + Send;
+    fn request_chunk(
+        &mut self,
+        number: u32,
+    ) -> impl Future<Output = Result<Chunk, ChunkError>> + Send;
 
     /// Called when a chunk was damaged; it will be requested again.
-    fn is_damaged(&mut self);
+    fn record_damaged(&mut self);
 
     /// Called when a chunk was received.
-    fn is_taken(&mut self, bytes: u64);
+    fn record_received(&mut self, bytes: u64);
 }
 
 /// The reason why a chunk was not received.
@@ -61,7 +64,7 @@ impl FetchEnd {
         Self { outcome: FetchOutcome::Broken, why: why.into() }
     }
 
-    fn of(outcome: FetchOutcome) -> Self {
+    fn new(outcome: FetchOutcome) -> Self {
         Self { outcome, why: String::new() }
     }
 }
@@ -103,7 +106,7 @@ impl OpenSink {
 
     /// Closes the sink with `Broken` on a new thread, for callers that must not block and may have
     /// no runtime.
-    pub(crate) fn close_aside(self) {
+    pub(crate) fn close_in_background(self) {
         let closing = std::thread::Builder::new().name("fetch-close".to_owned());
         // If no thread can be started, the closure is dropped, which closes the sink.
         drop(closing.spawn(move || drop(self)));
@@ -135,7 +138,7 @@ pub(crate) async fn run(
     hung_up: impl Future<Output = &'static str> + Send,
     ended: impl FnOnce(&FetchEnd) + Send,
 ) {
-    let Some((sink, ending)) = pump(sink, &mut source, hung_up).await else { return };
+    let Some((sink, ending)) = fetch_chunks(sink, &mut source, hung_up).await else { return };
     // Called first, so that the statistics are up to date when the sink is closed.
     ended(&ending);
     let outcome = ending.outcome;
@@ -144,7 +147,7 @@ pub(crate) async fn run(
 }
 
 /// Requests chunks until the end. `None` if the runtime is shutting down, which closes the sink.
-async fn pump(
+async fn fetch_chunks(
     mut sink: OpenSink,
     source: &mut impl ChunkSource,
     hung_up: impl Future<Output = &'static str> + Send,
@@ -160,8 +163,8 @@ async fn pump(
         sink = back;
         let number = match step {
             Ok(Some(number)) => number,
-            Ok(None) => return Some((sink, FetchEnd::of(FetchOutcome::Complete))),
-            Err(error) => return Some((sink, FetchEnd::of(FetchOutcome::Failed(error)))),
+            Ok(None) => return Some((sink, FetchEnd::new(FetchOutcome::Complete))),
+            Err(error) => return Some((sink, FetchEnd::new(FetchOutcome::Failed(error)))),
         };
         attempts = if last == Some(number) { attempts } else { 0 };
         last = Some(number);
@@ -171,19 +174,19 @@ async fn pump(
                 return Some((sink, FetchEnd::broken(why)));
             }
             attempts += 1;
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 why = &mut hung_up => Err(ChunkError::Broken(why.to_owned())),
-                answer = source.ask(number) => answer,
+                response = source.request_chunk(number) => response,
             };
-            match answer {
+            match response {
                 Ok(arrived) if arrived.number == number && arrived.verify() => break arrived,
-                Ok(_) => source.is_damaged(),
-                Err(ChunkError::Gone) => return Some((sink, FetchEnd::of(FetchOutcome::Gone))),
+                Ok(_) => source.record_damaged(),
+                Err(ChunkError::Gone) => return Some((sink, FetchEnd::new(FetchOutcome::Gone))),
                 Err(ChunkError::Broken(why)) => return Some((sink, FetchEnd::broken(why))),
             }
         };
-        source.is_taken(arrived.bytes.len() as u64);
+        source.record_received(arrived.bytes.len() as u64);
         chunk = Some(arrived);
     }
 }
@@ -242,16 +245,16 @@ mod tests {
     }
 
     impl ChunkSource for Source {
-        async fn ask(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+        async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
             if !self.gives {
                 std::future::pending::<()>().await;
             }
             Ok(Chunk::new(number, bytes::Bytes::new()))
         }
 
-        fn is_damaged(&mut self) {}
+        fn record_damaged(&mut self) {}
 
-        fn is_taken(&mut self, _: u64) {
+        fn record_received(&mut self, _: u64) {
             self.taken.fetch_add(1, Ordering::SeqCst);
         }
     }
@@ -272,7 +275,7 @@ mod tests {
     /// Dropping a sink closes it: by the caller, by a runtime that shuts down during the fetch, or
     /// by one that was shut down before.
     #[test]
-    fn a_sink_is_closed_whoever_drops_it() {
+    fn a_dropped_sink_is_closed() {
         let (sink, broken) = greedy(false);
         drop(sink);
         assert_eq!(broken.load(Ordering::SeqCst), 1);

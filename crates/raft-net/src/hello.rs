@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
 use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
 
-use crate::{Class, Roster};
+use crate::{Class, PeerList};
 
 /// A range of supported protocol versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -281,57 +281,57 @@ pub enum UnknownPeerPolicy {
 pub(crate) fn check_hello(
     hello: &Hello,
     me: Identity,
-    roster: &Roster,
-    strangers: UnknownPeerPolicy,
+    peer_list: &PeerList,
+    policy: UnknownPeerPolicy,
 ) -> Result<u8, Refusal> {
-    let refuse = |code, sentence| Err(Refusal { code, sentence });
+    let refuse = |code, message| Err(Refusal { code, sentence: message });
     let (Peer { node, incarnation }, own) = (hello.identity.peer, me.peer.node);
     let spoken = VersionRange::SPOKEN;
     let Some(version) = hello.versions.common(spoken) else {
-        let sentence = format!(
+        let message = format!(
             "{node} speaks {} of the protocol, {own} speaks {spoken}: upgrade the older of the two",
             hello.versions
         );
-        return refuse(RefusalCode::Version, sentence);
+        return refuse(RefusalCode::Version, message);
     };
     if hello.identity.cluster != me.cluster {
         let (theirs, ours) = (hello.identity.cluster, me.cluster);
-        let sentence = format!(
+        let message = format!(
             "{node} belongs to cluster {theirs}, {own} belongs to cluster {ours}: correct the \
              address that led {node} here, or the cluster id of one of them"
         );
-        return refuse(RefusalCode::Cluster, sentence);
+        return refuse(RefusalCode::Cluster, message);
     }
     if node == own {
-        let sentence = format!(
+        let message = format!(
             "both ends say they are {own}: an address leads back to its owner, or two nodes were \
              started with one id"
         );
-        return refuse(RefusalCode::OwnId, sentence);
+        return refuse(RefusalCode::OwnId, message);
     }
     if hello.to != own {
-        let sentence = format!(
+        let message = format!(
             "{node} asked for {}, but this is {own}: correct the address of {}",
             hello.to, hello.to
         );
-        return refuse(RefusalCode::WrongNode, sentence);
+        return refuse(RefusalCode::WrongNode, message);
     }
-    match roster.get(&node) {
+    match peer_list.get(&node) {
         Some(known) => match known.incarnation {
             Some(recorded) if recorded != incarnation => {
-                let sentence = format!(
+                let message = format!(
                     "{node} shows incarnation {incarnation}, the membership has recorded \
                      {recorded}: its disk is not the one it promised with; readmit it, or remove \
                      it and add it again; if two nodes have this id, change one of them"
                 );
-                refuse(RefusalCode::Incarnation, sentence)
+                refuse(RefusalCode::Incarnation, message)
             }
             Some(_) | None => Ok(version),
         },
-        None if strangers == UnknownPeerPolicy::Welcome => Ok(version),
+        None if policy == UnknownPeerPolicy::Welcome => Ok(version),
         None => {
-            let sentence = format!("{own} does not know {node}: add {node} to the membership");
-            refuse(RefusalCode::UnknownNode, sentence)
+            let message = format!("{own} does not know {node}: add {node} to the membership");
+            refuse(RefusalCode::UnknownNode, message)
         }
     }
 }
@@ -393,55 +393,55 @@ mod tests {
         assert_eq!(range(1, 3).common(range(2, 5)), Some(3));
         assert_eq!(range(2, 5).common(range(1, 3)), Some(3));
         assert_eq!(range(1, 1).common(range(2, 5)), None);
-        assert_eq!(range(9, 2).common(range(1, 1)), None, "nonsense meets nobody");
+        assert_eq!(range(9, 2).common(range(1, 1)), None, "an empty range has no common version");
     }
 
     /// A refusal names the first mismatch, both sides and the remedy.
     #[test]
-    fn every_refusal_has_its_sentence() {
+    fn every_refusal_names_the_mismatch_and_the_remedy() {
         let me = identity(2);
-        let none = Roster::new();
-        let verdict = |hello: &Hello, roster: &Roster, strangers| {
-            check_hello(hello, me, roster, strangers).map_err(|refusal| refusal.to_string())
+        let none = PeerList::new();
+        let check = |hello: &Hello, peer_list: &PeerList, policy| {
+            check_hello(hello, me, peer_list, policy).map_err(|refusal| refusal.to_string())
         };
-        assert_eq!(verdict(&hello(), &none, UnknownPeerPolicy::Welcome), Ok(1));
+        assert_eq!(check(&hello(), &none, UnknownPeerPolicy::Welcome), Ok(1));
 
         let mut later = hello();
         later.versions = VersionRange { min: 2, max: 4 };
         let expected = "n1 speaks versions 2 to 4 of the protocol, n2 speaks version 1: upgrade \
                         the older of the two";
-        assert_eq!(verdict(&later, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
+        assert_eq!(check(&later, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
 
         let mut foreign = hello();
         foreign.identity.cluster = ClusterId::new(0xc2);
         let expected = "n1 belongs to cluster c2, n2 belongs to cluster c1: correct the address \
                         that led n1 here, or the cluster id of one of them";
-        assert_eq!(verdict(&foreign, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
+        assert_eq!(check(&foreign, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
 
         let mut lost = hello();
         lost.to = NodeId::new(3).unwrap();
         let expected = "n1 asked for n3, but this is n2: correct the address of n3";
-        assert_eq!(verdict(&lost, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
+        assert_eq!(check(&lost, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
 
         let mut twin = hello();
         twin.identity.peer.node = me.peer.node;
         let expected = "both ends say they are n2: an address leads back to its owner, or two \
                         nodes were started with one id";
-        assert_eq!(verdict(&twin, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
+        assert_eq!(check(&twin, &none, UnknownPeerPolicy::Welcome), Err(expected.to_owned()));
 
         let expected = "n2 does not know n1: add n1 to the membership";
-        assert_eq!(verdict(&hello(), &none, UnknownPeerPolicy::Refuse), Err(expected.to_owned()));
+        assert_eq!(check(&hello(), &none, UnknownPeerPolicy::Refuse), Err(expected.to_owned()));
 
         let known = crate::PeerAddress {
             address: String::new(),
             incarnation: Some(Incarnation::new(0xdef)),
         };
-        let roster = Roster::from([(NodeId::new(1).unwrap(), known)]);
+        let peer_list = PeerList::from([(NodeId::new(1).unwrap(), known)]);
         let expected = "n1 shows incarnation abc, the membership has recorded def: its disk is \
                         not the one it promised with; readmit it, or remove it and add it again; \
                         if two nodes have this id, change one of them";
         assert_eq!(
-            verdict(&hello(), &roster, UnknownPeerPolicy::Welcome),
+            check(&hello(), &peer_list, UnknownPeerPolicy::Welcome),
             Err(expected.to_owned())
         );
     }

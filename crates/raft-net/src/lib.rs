@@ -64,7 +64,11 @@ pub use self::tcp::{
 pub use self::tls::{
     CertificateName, Keyring, KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion, Trust,
 };
-pub use self::transport::{NetError, PeerAddress, Roster, SendError, Transport};
+pub use self::transport::{NetError, PeerAddress, PeerList, SendError, Transport};
+
+/// Earlier name of [`PeerList`].
+#[deprecated(note = "use `PeerList`")]
+pub type Roster = PeerList;
 
 /// Earlier name of [`InboxPermit`].
 #[deprecated(note = "use `InboxPermit`")]

@@ -30,7 +30,7 @@ use crate::hello::{Hello, Purpose, Refusal, UnknownPeerPolicy, VersionRange, che
 use crate::request::HandlerSlot;
 use crate::stats::{PeerStats, RefusalCount, SnapshotStats};
 use crate::{
-    Class, Inbox, NetError, NetStats, RequestError, RequestHandler, ResponseFuture, Roster,
+    Class, Inbox, NetError, NetStats, PeerList, RequestError, RequestHandler, ResponseFuture,
     SendError, Transport, TransportEvent,
 };
 
@@ -84,9 +84,9 @@ impl Loopback {
     fn change<T>(&self, change: impl FnOnce(&mut Hub) -> T) -> T {
         let mut hub = locked(&self.hub);
         let result = change(&mut hub);
-        let told = hub.relink();
+        let events = hub.relink();
         drop(hub); // a host may send from within `deliver`
-        for (inbox, arrival) in told {
+        for (inbox, arrival) in events {
             inbox.deliver(vec![arrival]);
         }
         result
@@ -110,7 +110,7 @@ struct Hub {
 struct Node {
     identity: Identity,
     inbox: Inbox,
-    roster: Roster,
+    peer_list: PeerList,
     peers: BTreeMap<NodeId, PeerStats>,
     application_version: u32,
     /// The version of each node that connected.
@@ -139,23 +139,23 @@ impl Hub {
             }
         }
         let before = std::mem::replace(&mut self.links, links);
-        self.cross_out();
-        let mut told = Vec::new();
+        self.interrupt_cut_fetches();
+        let mut events = Vec::new();
         for (&(from, to), link) in &before {
             let was_up = *link == Link::Up;
             if was_up && self.links.get(&(from, to)) != Some(&Link::Up) {
                 let Some(node) = self.nodes.get_mut(&from) else { continue };
                 let stats = node.peers.entry(to).or_default();
                 (stats.is_connected, stats.breaks) = (false, stats.breaks + 1);
-                told.push((node.inbox.clone(), TransportEvent::PeerDown(to)));
+                events.push((node.inbox.clone(), TransportEvent::PeerDown(to)));
             }
         }
         for (&(from, to), link) in &self.links {
             if before.get(&(from, to)) != Some(link) {
-                told.extend(tell(&mut self.nodes, from, to, link));
+                events.extend(record_link_change(&mut self.nodes, from, to, link));
             }
         }
-        told
+        events
     }
 
     /// Whether `me` knows this node from the network, its roster or an earlier connection.
@@ -163,7 +163,7 @@ impl Hub {
         let is_remembered = self
             .nodes
             .get(&me)
-            .is_some_and(|own| own.roster.contains_key(&node) || own.peers.contains_key(&node));
+            .is_some_and(|own| own.peer_list.contains_key(&node) || own.peers.contains_key(&node));
         node != me && (is_remembered || self.nodes.contains_key(&node))
     }
 
@@ -180,7 +180,12 @@ impl Hub {
             address: String::new(),
             application_version: dialer.application_version,
         };
-        match check_hello(&hello, acceptor.identity, &acceptor.roster, UnknownPeerPolicy::Welcome) {
+        match check_hello(
+            &hello,
+            acceptor.identity,
+            &acceptor.peer_list,
+            UnknownPeerPolicy::Welcome,
+        ) {
             Ok(_) => Link::Up,
             Err(refusal) => Link::Refused(refusal),
         }
@@ -188,7 +193,7 @@ impl Hub {
 }
 
 /// Updates the statistics for a changed connection; returns the event for the dialling node.
-fn tell(
+fn record_link_change(
     nodes: &mut BTreeMap<NodeId, Node>,
     from: NodeId,
     to: NodeId,
@@ -235,7 +240,7 @@ pub struct LoopbackTransport {
 struct TransportState {
     stage: Stage,
     /// Set before the start.
-    roster: Roster,
+    peer_list: PeerList,
     store: StoreSlot,
     application_version: u32,
     /// The runtime for fetches; `None` before the start, and after a start outside a runtime.
@@ -296,11 +301,12 @@ impl Transport for LoopbackTransport {
             return Err(NetError::Taken { node });
         }
         let (peers, refused) = (BTreeMap::new(), BTreeMap::new());
-        let (roster, store) = (std::mem::take(&mut state.roster), std::mem::take(&mut state.store));
-        let seated = Node {
+        let (peer_list, store) =
+            (std::mem::take(&mut state.peer_list), std::mem::take(&mut state.store));
+        let joined = Node {
             identity: me,
             inbox,
-            roster,
+            peer_list,
             peers,
             application_version: state.application_version,
             application_versions: BTreeMap::new(),
@@ -309,7 +315,7 @@ impl Transport for LoopbackTransport {
             request_handler: HandlerSlot::default(),
             snapshots: SnapshotStats::default(),
         };
-        hub.nodes.insert(node, seated);
+        hub.nodes.insert(node, joined);
         state.runtime = Handle::try_current().ok();
         state.stage = Stage::Running(node);
         drop((hub, state));
@@ -317,15 +323,15 @@ impl Transport for LoopbackTransport {
         Ok(())
     }
 
-    fn set_roster(&self, roster: Roster) {
+    fn set_roster(&self, peer_list: PeerList) {
         let mut state = locked(&self.state);
         match state.stage {
-            Stage::New => state.roster = roster,
+            Stage::New => state.peer_list = peer_list,
             Stage::Running(node) => {
                 drop(state);
                 self.network.change(|hub| {
                     if let Some(node) = hub.nodes.get_mut(&node) {
-                        node.roster = roster;
+                        node.peer_list = peer_list;
                     }
                 });
             }
@@ -398,9 +404,9 @@ impl Transport for LoopbackTransport {
         drop(state);
         match node {
             (Stage::Running(me), Some(runtime)) => {
-                drop(runtime.spawn(self.network.fetch(me, from, (group, id), sink)));
+                drop(runtime.spawn(self.network.fetch(me, from, group, id, sink)));
             }
-            (Stage::New | Stage::Running(_) | Stage::Stopped, _) => sink.close_aside(),
+            (Stage::New | Stage::Running(_) | Stage::Stopped, _) => sink.close_in_background(),
         }
     }
 

@@ -74,7 +74,7 @@ use crate::hello::{Hello, Refusal, RefusalCode, check_hello};
 use crate::request::HandlerSlot;
 use crate::stats::{Faults, RefusalCount, SnapshotStats};
 use crate::{
-    Class, Inbox, NetError, NetStats, RequestError, RequestHandler, ResponseFuture, Roster,
+    Class, Inbox, NetError, NetStats, PeerList, RequestError, RequestHandler, ResponseFuture,
     SendError, Transport, UnknownPeerPolicy,
 };
 
@@ -193,14 +193,14 @@ pub struct TcpTransport {
 /// The settings made before the start.
 #[derive(Default)]
 struct BeforeStart {
-    roster: Roster,
+    peer_list: PeerList,
     store: Option<Arc<dyn ChunkStore>>,
     application_version: u32,
 }
 
 impl fmt::Debug for BeforeStart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Early").field("roster", &self.roster).finish_non_exhaustive()
+        f.debug_struct("BeforeStart").field("peer_list", &self.peer_list).finish_non_exhaustive()
     }
 }
 
@@ -251,10 +251,10 @@ impl TcpTransport {
 
     /// Applies the settings made before the start.
     fn run(&self, early: Option<BeforeStart>, local: Arc<LocalNode>) {
-        let BeforeStart { roster, store, application_version } = early.unwrap_or_default();
+        let BeforeStart { peer_list, store, application_version } = early.unwrap_or_default();
         local.application_version.store(application_version, Ordering::Relaxed);
         local.snapshot_server.set(store);
-        local.set_roster(roster);
+        local.set_peer_list(peer_list);
         assert!(self.running.set(local).is_ok(), "a transport can be started only once");
     }
 
@@ -286,12 +286,12 @@ impl Transport for TcpTransport {
         Ok(())
     }
 
-    fn set_roster(&self, roster: Roster) {
+    fn set_roster(&self, peer_list: PeerList) {
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(before) = early.as_mut() {
-            before.roster = roster;
+            before.peer_list = peer_list;
         } else if let Some(local) = self.running() {
-            local.set_roster(roster);
+            local.set_peer_list(peer_list);
         }
     }
 
@@ -333,7 +333,7 @@ impl Transport for TcpTransport {
         let sink = OpenSink::new(into);
         match self.running() {
             Some(local) => fetch_client::begin(local, from, group, id, sink),
-            None => sink.close_aside(),
+            None => sink.close_in_background(),
         }
     }
 
@@ -422,7 +422,7 @@ struct LocalNode {
     /// Becomes `true` on stop. Each running task holds a receiver.
     stop: watch::Sender<bool>,
     is_stopped: AtomicBool,
-    roster: RwLock<Roster>,
+    peer_list: RwLock<PeerList>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// For each node, a channel that closes when its last dialling task has ended.
     dials: Mutex<BTreeMap<NodeId, oneshot::Receiver<Infallible>>>,
@@ -447,7 +447,7 @@ struct AcceptorStats {
 }
 
 /// Maximum number of accepted nodes that are not in the roster.
-const STRANGERS_MAX: usize = 64;
+const UNKNOWN_PEERS_MAX: usize = 64;
 
 impl LocalNode {
     fn new(
@@ -471,7 +471,7 @@ impl LocalNode {
             runtime,
             stop: watch::Sender::new(false),
             is_stopped: AtomicBool::new(false),
-            roster: RwLock::default(),
+            peer_list: RwLock::default(),
             peers: RwLock::default(),
             dials: Mutex::default(),
             acceptor_stats: Mutex::default(),
@@ -491,8 +491,8 @@ impl LocalNode {
         if !self.advertised.is_empty() {
             return self.advertised.clone();
         }
-        let roster = self.roster.read().unwrap_or_else(PoisonError::into_inner);
-        roster.get(&self.me.peer.node).map(|listed| listed.address.clone()).unwrap_or_default()
+        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner);
+        peer_list.get(&self.me.peer.node).map(|listed| listed.address.clone()).unwrap_or_default()
     }
 
     /// Runs a task until it ends or the transport stops.
@@ -509,10 +509,10 @@ impl LocalNode {
     }
 
     /// Connects to the listed nodes, and disconnects from nodes that were removed.
-    fn set_roster(self: &Arc<Self>, roster: Roster) {
-        let mut listed = self.roster.write().unwrap_or_else(PoisonError::into_inner);
+    fn set_peer_list(self: &Arc<Self>, peer_list: PeerList) {
+        let mut listed = self.peer_list.write().unwrap_or_else(PoisonError::into_inner);
         let mut peers = self.peers_mut();
-        let before = std::mem::replace(&mut *listed, roster);
+        let before = std::mem::replace(&mut *listed, peer_list);
         for node in before.keys().filter(|node| !listed.contains_key(node)) {
             if let Some(peer) = peers.remove(node) {
                 peer.disconnect();
@@ -553,18 +553,18 @@ impl LocalNode {
 
     /// Checks the handshake of a connecting node.
     fn admit(self: &Arc<Self>, hello: &Hello) -> Result<(u8, Arc<Peer>), Refusal> {
-        let roster = self.roster.read().unwrap_or_else(PoisonError::into_inner);
-        let version = check_hello(hello, self.me, &roster, self.config.strangers)?;
+        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner);
+        let version = check_hello(hello, self.me, &peer_list, self.config.strangers)?;
         let node = hello.identity.peer.node;
         let mut peers = self.peers_mut();
-        let strangers = peers.values().filter(|peer| !peer.is_listed()).count();
-        if !peers.contains_key(&node) && strangers >= STRANGERS_MAX {
+        let unknown_peers = peers.values().filter(|peer| !peer.is_listed()).count();
+        if !peers.contains_key(&node) && unknown_peers >= UNKNOWN_PEERS_MAX {
             let own = self.me.peer.node;
-            let sentence = format!(
-                "{own} does not know {node} and has let in {strangers} such nodes already: add \
+            let message = format!(
+                "{own} does not know {node} and has let in {unknown_peers} such nodes already: add \
                  {node} to the membership"
             );
-            return Err(Refusal { code: RefusalCode::UnknownNode, sentence });
+            return Err(Refusal { code: RefusalCode::UnknownNode, sentence: message });
         }
         Ok((version, self.peer(&mut peers, node)))
     }

@@ -41,7 +41,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Replaces the list of nodes and their addresses. Allowed before and after
     /// [`start`](Self::start). A node whose address changed is dialled again; connections to
     /// removed nodes are closed. An entry for this node itself is ignored.
-    fn set_roster(&self, roster: Roster);
+    fn set_roster(&self, peer_list: PeerList);
 
     /// Queues a message to `envelope.message.to`. Messages of one [`Class`](crate::Class) to one
     /// node arrive in order, without gaps until [`PeerDown`](crate::TransportEvent::PeerDown) is
@@ -120,9 +120,9 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 /// The nodes that a transport connects to, with their addresses.
-pub type Roster = BTreeMap<NodeId, PeerAddress>;
+pub type PeerList = BTreeMap<NodeId, PeerAddress>;
 
-/// The entry of one node in a [`Roster`].
+/// The entry of one node in a [`PeerList`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAddress {
     /// The address it listens at, as `host:port`. Empty if unknown; such a node can dial but not be

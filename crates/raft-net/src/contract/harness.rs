@@ -15,17 +15,17 @@ use tokio::task::{JoinError, spawn_blocking, yield_now};
 use tokio::time::timeout;
 
 use super::sample::{envelope, node, number, numbered};
-use super::{Finding, Nature, Network, Verdict, ensure};
+use super::{Capabilities, CheckResult, Finding, Network, ensure};
 use crate::{
-    Class, InboundHandler, Inbox, InboxLimits, InboxPermit, PeerAddress, Refusal, Roster,
+    Class, InboundHandler, Inbox, InboxLimits, InboxPermit, PeerAddress, PeerList, Refusal,
     SendError, Transport, TransportEvent,
 };
 
 /// A network with its hosts, for one law.
 pub(super) struct Harness {
     network: Box<dyn Network>,
-    pub(super) nature: Nature,
-    patience: Duration,
+    pub(super) capabilities: Capabilities,
+    time_limit: Duration,
 }
 
 /// A transport with its inbox.
@@ -36,20 +36,20 @@ pub(super) struct Host {
     arrivals: mpsc::UnboundedReceiver<Vec<TransportEvent>>,
     /// What arrived and was not asked for yet, by class; it keeps its room.
     messages: BTreeMap<Class, VecDeque<Arrived>>,
-    news: VecDeque<News>,
+    peer_events: VecDeque<PeerEvent>,
     losses: BTreeMap<NodeId, u64>,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 /// A message, and the room it takes until this is dropped.
 pub(super) struct Arrived {
     pub(super) envelope: Envelope,
-    pub(super) room: InboxPermit,
+    pub(super) permit: InboxPermit,
 }
 
 /// What a host was told besides messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum PeerEvent {
     Up(Peer),
     Down(NodeId),
     Refused(NodeId, Refusal),
@@ -71,8 +71,12 @@ pub(super) fn identity(id: u64) -> Identity {
 }
 
 impl Harness {
-    pub(super) fn new(network: Box<dyn Network>, nature: Nature, patience: Duration) -> Self {
-        Self { network, nature, patience }
+    pub(super) fn new(
+        network: Box<dyn Network>,
+        capabilities: Capabilities,
+        time_limit: Duration,
+    ) -> Self {
+        Self { network, capabilities, time_limit }
     }
 
     /// A host whose transport was not started; gives the inbox to start it with.
@@ -83,9 +87,9 @@ impl Harness {
             transport: Some(Arc::from(self.network.transport(identity.peer.node))),
             arrivals,
             messages: Class::ALL.map(|class| (class, VecDeque::new())).into(),
-            news: VecDeque::new(),
+            peer_events: VecDeque::new(),
             losses: BTreeMap::new(),
-            patience: self.patience,
+            time_limit: self.time_limit,
         };
         (host, Inbox::new(limits, Arc::new(Sink(sender))))
     }
@@ -105,13 +109,13 @@ impl Harness {
     /// Gives each of these hosts a roster with the others, without recorded incarnations.
     pub(super) fn introduce(&mut self, hosts: &[&Host]) {
         for host in hosts {
-            let roster = self.roster(host, hosts);
-            host.transport().set_roster(roster);
+            let peer_list = self.peer_list(host, hosts);
+            host.transport().set_roster(peer_list);
         }
     }
 
     /// The roster of one host with the others among these.
-    pub(super) fn roster(&mut self, host: &Host, hosts: &[&Host]) -> Roster {
+    pub(super) fn peer_list(&mut self, host: &Host, hosts: &[&Host]) -> PeerList {
         let from = host.node();
         let others = hosts.iter().filter(|other| other.node() != from);
         let listed = others.map(|other| {
@@ -171,7 +175,7 @@ impl Host {
     ) -> Result<Result<Result<(), SendError>, JoinError>, Finding> {
         let transport = Arc::clone(self.transport());
         let sending = spawn_blocking(move || transport.send(envelope));
-        let sent = timeout(self.patience, sending).await;
+        let sent = timeout(self.time_limit, sending).await;
         sent.map_err(|_| self.broken(format_args!("sends and `send` does not return")))
     }
 
@@ -189,9 +193,10 @@ impl Host {
     pub(super) async fn fetch(
         &self,
         from: NodeId,
-        (group, id): (GroupId, SnapshotId),
+        group: GroupId,
+        id: SnapshotId,
         into: Box<dyn ChunkSink>,
-    ) -> Verdict {
+    ) -> CheckResult {
         let transport = Arc::clone(self.transport());
         let beginning = spawn_blocking(move || transport.fetch(from, group, id, into));
         let begun = self.within("`fetch` to return", beginning).await?;
@@ -204,20 +209,20 @@ impl Host {
         what: impl std::fmt::Display,
         wait: impl Future<Output = T>,
     ) -> Result<T, Finding> {
-        let patience = self.patience;
-        let waited = timeout(patience, wait).await;
-        waited.map_err(|_| self.broken(format_args!("waited {patience:?} for {what}, in vain")))
+        let time_limit = self.time_limit;
+        let waited = timeout(time_limit, wait).await;
+        waited.map_err(|_| self.broken(format_args!("waited {time_limit:?} for {what}, in vain")))
     }
 
     /// Sends what must be taken.
-    pub(super) async fn must_send(&self, to: NodeId, body: Body) -> Verdict {
+    pub(super) async fn must_send(&self, to: NodeId, body: Body) -> CheckResult {
         let name = body.name();
         let sent = self.send(to, body).await?;
         sent.map_err(|error| self.broken(format_args!("cannot send {name}: {error}")))
     }
 
     /// Sends what must be taken as soon as what is queued already is written.
-    pub(super) async fn send_when_room(&self, to: NodeId, body: Body) -> Verdict {
+    pub(super) async fn send_when_room(&self, to: NodeId, body: Body) -> CheckResult {
         let sending = async {
             loop {
                 match self.send(to, body.clone()).await? {
@@ -229,12 +234,17 @@ impl Host {
                 }
             }
         };
-        let sent = timeout(self.patience, sending).await;
+        let sent = timeout(self.time_limit, sending).await;
         sent.unwrap_or_else(|_| Err(self.broken("finds the queue full for ever")))
     }
 
     /// Sends what must be refused, in these words.
-    pub(super) async fn must_refuse(&self, to: NodeId, body: Body, error: SendError) -> Verdict {
+    pub(super) async fn must_refuse(
+        &self,
+        to: NodeId,
+        body: Body,
+        error: SendError,
+    ) -> CheckResult {
         let sent = self.send(to, body).await?;
         ensure(sent == Err(error), || {
             format!("{} sends to {to}: expected {error:?}, found {sent:?}", self.node())
@@ -242,12 +252,12 @@ impl Host {
     }
 
     /// The next message of a class.
-    pub(super) async fn of_class(&mut self, class: Class) -> Result<Arrived, Finding> {
+    pub(super) async fn next_of_class(&mut self, class: Class) -> Result<Arrived, Finding> {
         loop {
             if let Some(arrived) = self.messages.get_mut(&class).and_then(VecDeque::pop_front) {
                 return Ok(arrived);
             }
-            self.listen(format_args!("a {} message", class.name())).await?;
+            self.wait_for_delivery(format_args!("a {} message", class.name())).await?;
         }
     }
 
@@ -257,13 +267,13 @@ impl Host {
             if let Some(arrived) = self.messages.values_mut().find_map(VecDeque::pop_front) {
                 return Ok(arrived);
             }
-            self.listen("a message").await?;
+            self.wait_for_delivery("a message").await?;
         }
     }
 
     /// Takes the next message of a class, which must be a numbered one with this number.
-    pub(super) async fn must_get(&mut self, class: Class, expected: u64) -> Verdict {
-        let found = self.of_class(class).await?.envelope.message;
+    pub(super) async fn must_get(&mut self, class: Class, expected: u64) -> CheckResult {
+        let found = self.next_of_class(class).await?.envelope.message;
         let (name, found) = (class.name(), number(&found));
         ensure(found == Some(expected), || {
             format!("{}: expected {name} message {expected}, found {found:?}", self.node())
@@ -271,7 +281,7 @@ impl Host {
     }
 
     /// Takes all of these messages, in this order.
-    pub(super) async fn must_get_all(&mut self, class: Class, numbers: &[u64]) -> Verdict {
+    pub(super) async fn must_get_all(&mut self, class: Class, numbers: &[u64]) -> CheckResult {
         for number in numbers {
             self.must_get(class, *number).await?;
         }
@@ -281,100 +291,105 @@ impl Host {
     /// Skips news until this node is reached.
     pub(super) async fn up(&mut self, node: NodeId) -> Result<Peer, Finding> {
         loop {
-            match self.news(format_args!("PeerUp of {node}")).await? {
-                News::Up(peer) if peer.node == node => return Ok(peer),
-                News::Up(_) | News::Down(_) | News::Refused(..) => {}
+            match self.next_peer_event(format_args!("PeerUp of {node}")).await? {
+                PeerEvent::Up(peer) if peer.node == node => return Ok(peer),
+                PeerEvent::Up(_) | PeerEvent::Down(_) | PeerEvent::Refused(..) => {}
             }
         }
     }
 
     /// Skips news until all of these nodes are reached.
-    async fn all_up(&mut self, mut nodes: BTreeSet<NodeId>) -> Verdict {
+    async fn all_up(&mut self, mut nodes: BTreeSet<NodeId>) -> CheckResult {
         while !nodes.is_empty() {
-            match self.news(format_args!("PeerUp of {nodes:?}")).await? {
-                News::Up(peer) => nodes.remove(&peer.node),
-                News::Down(node) => nodes.insert(node),
-                News::Refused(..) => false,
+            match self.next_peer_event(format_args!("PeerUp of {nodes:?}")).await? {
+                PeerEvent::Up(peer) => nodes.remove(&peer.node),
+                PeerEvent::Down(node) => nodes.insert(node),
+                PeerEvent::Refused(..) => false,
             };
         }
         Ok(())
     }
 
     /// Skips news until this node is lost.
-    pub(super) async fn down(&mut self, node: NodeId) -> Verdict {
-        while self.news(format_args!("PeerDown of {node}")).await? != News::Down(node) {}
+    pub(super) async fn down(&mut self, node: NodeId) -> CheckResult {
+        while self.next_peer_event(format_args!("PeerDown of {node}")).await?
+            != PeerEvent::Down(node)
+        {}
         Ok(())
     }
 
     /// Skips news until this node refuses; that it lets us in is not to happen.
     pub(super) async fn refused(&mut self, by: NodeId) -> Result<Refusal, Finding> {
         loop {
-            match self.news(format_args!("a refusal of {by}")).await? {
-                News::Refused(node, refusal) if node == by => return Ok(refusal),
-                News::Up(peer) if peer.node == by => {
+            match self.next_peer_event(format_args!("a refusal of {by}")).await? {
+                PeerEvent::Refused(node, refusal) if node == by => return Ok(refusal),
+                PeerEvent::Up(peer) if peer.node == by => {
                     return Err(self.broken(format_args!("is let in by {by}")));
                 }
-                News::Up(_) | News::Down(_) | News::Refused(..) => {}
+                PeerEvent::Up(_) | PeerEvent::Down(_) | PeerEvent::Refused(..) => {}
             }
         }
     }
 
-    async fn news(&mut self, what: impl std::fmt::Display) -> Result<News, Finding> {
+    async fn next_peer_event(
+        &mut self,
+        what: impl std::fmt::Display,
+    ) -> Result<PeerEvent, Finding> {
         loop {
-            if let Some(news) = self.news.pop_front() {
-                return Ok(news);
+            if let Some(event) = self.peer_events.pop_front() {
+                return Ok(event);
             }
-            self.listen(&what).await?;
+            self.wait_for_delivery(&what).await?;
         }
     }
 
     /// How often this node was reported lost, of what was heard so far.
     pub(super) fn losses(&mut self, node: NodeId) -> u64 {
-        self.overhear();
+        self.drain_delivered();
         self.losses.get(&node).copied().unwrap_or(0)
     }
 
     /// What arrived in a class and was not taken yet, of what was heard so far.
     pub(super) fn waiting(&mut self, class: Class) -> &VecDeque<Arrived> {
-        self.overhear();
+        self.drain_delivered();
         &self.messages[&class]
     }
 
     /// Waits until something is delivered.
-    async fn listen(&mut self, what: impl std::fmt::Display) -> Verdict {
-        let heard = timeout(self.patience, self.arrivals.recv()).await;
-        let Ok(Some(arrivals)) = heard else {
-            let patience = self.patience;
-            return Err(self.broken(format_args!("waited {patience:?} for {what}, in vain")));
+    async fn wait_for_delivery(&mut self, what: impl std::fmt::Display) -> CheckResult {
+        let delivered = timeout(self.time_limit, self.arrivals.recv()).await;
+        let Ok(Some(arrivals)) = delivered else {
+            let time_limit = self.time_limit;
+            return Err(self.broken(format_args!("waited {time_limit:?} for {what}, in vain")));
         };
-        self.sort(arrivals);
+        self.record(arrivals);
         Ok(())
     }
 
     /// Takes what was delivered already.
-    fn overhear(&mut self) {
+    fn drain_delivered(&mut self) {
         while let Ok(arrivals) = self.arrivals.try_recv() {
-            self.sort(arrivals);
+            self.record(arrivals);
         }
     }
 
-    fn sort(&mut self, arrivals: Vec<TransportEvent>) {
+    fn record(&mut self, arrivals: Vec<TransportEvent>) {
         for arrival in arrivals {
-            let news = match arrival {
+            let event = match arrival {
                 TransportEvent::Message { envelope, room } => {
                     let class = Class::of(&envelope.message.body);
                     let waiting = self.messages.entry(class).or_default();
-                    waiting.push_back(Arrived { envelope, room });
+                    waiting.push_back(Arrived { envelope, permit: room });
                     continue;
                 }
-                TransportEvent::PeerUp(peer) => News::Up(peer),
+                TransportEvent::PeerUp(peer) => PeerEvent::Up(peer),
                 TransportEvent::PeerDown(node) => {
                     *self.losses.entry(node).or_default() += 1;
-                    News::Down(node)
+                    PeerEvent::Down(node)
                 }
-                TransportEvent::Refused { node, refusal } => News::Refused(node, refusal),
+                TransportEvent::Refused { node, refusal } => PeerEvent::Refused(node, refusal),
             };
-            self.news.push_back(news);
+            self.peer_events.push_back(event);
         }
     }
 
@@ -400,14 +415,14 @@ impl Host {
     pub(super) async fn eventually(
         &self,
         what: &str,
-        mut is_so: impl FnMut(&dyn Transport) -> bool,
-    ) -> Verdict {
+        mut condition: impl FnMut(&dyn Transport) -> bool,
+    ) -> CheckResult {
         let waiting = async {
-            while !is_so(&**self.transport()) {
+            while !condition(&**self.transport()) {
                 yield_now().await;
             }
         };
-        let waited = timeout(self.patience, waiting).await;
+        let waited = timeout(self.time_limit, waiting).await;
         waited.map_err(|_| self.broken(format_args!("waited in vain until {what}")))
     }
 
@@ -417,13 +432,13 @@ impl Host {
         if let Some(transport) = self.transport.take() {
             transport.stop();
         }
-        let patience = self.patience;
+        let time_limit = self.time_limit;
         let ending = async {
             while let Some(arrivals) = self.arrivals.recv().await {
-                self.sort(arrivals);
+                self.record(arrivals);
             }
         };
-        if timeout(patience, ending).await.is_err() {
+        if timeout(time_limit, ending).await.is_err() {
             return Err(self.broken("was dropped and still holds its inbox"));
         }
         Ok(self.messages.values_mut().flat_map(std::mem::take).collect())
@@ -440,7 +455,7 @@ impl Drop for Host {
 }
 
 /// Ends these hosts, where every message was taken already: what still arrives is one too many.
-pub(super) async fn finish(hosts: impl IntoIterator<Item = Host>) -> Verdict {
+pub(super) async fn finish(hosts: impl IntoIterator<Item = Host>) -> CheckResult {
     for mut host in hosts {
         let left = host.end().await?;
         ensure(left.is_empty(), || {

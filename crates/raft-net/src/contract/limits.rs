@@ -4,13 +4,15 @@
 
 use super::harness::{Harness, finish};
 use super::sample::{content_bytes, heartbeat, node, number, numbered, vote};
-use super::{Queueing, Verdict, ensure};
+use super::{CheckResult, Queueing, ensure};
 use crate::{Class, InboxLimits, SendError};
 
 /// A message that no frame holds.
-pub(super) async fn too_large_messages_are_refused_with_their_size(stage: &mut Harness) -> Verdict {
-    let declared = stage.nature.message_bytes_max.needed()?;
-    let [mut one, mut two] = stage.hosts().await?;
+pub(super) async fn too_large_messages_are_refused_with_their_size(
+    harness: &mut Harness,
+) -> CheckResult {
+    let declared = harness.capabilities.message_bytes_max.needed()?;
+    let [mut one, mut two] = harness.hosts().await?;
     let content = usize::try_from(declared).expect("a message fits into memory");
     let sent = one.send(two.node(), numbered(Class::Bulk, 1, content)).await?;
     let Err(SendError::TooLarge { to, bytes, bytes_max }) = sent else {
@@ -28,8 +30,8 @@ pub(super) async fn too_large_messages_are_refused_with_their_size(stage: &mut H
 }
 
 /// Whatever the reason why a message cannot go, the caller hears it at once.
-pub(super) async fn sending_never_blocks(stage: &mut Harness) -> Verdict {
-    let [mut one, mut two, mut three] = stage.hosts_with([ROOMY, SMALL, ROOMY]).await?;
+pub(super) async fn sending_never_blocks(harness: &mut Harness) -> CheckResult {
+    let [mut one, mut two, mut three] = harness.hosts_with([LARGE, SMALL, LARGE]).await?;
     let (slow, gone) = (two.node(), three.node());
     three.end().await?;
     one.down(gone).await?;
@@ -48,12 +50,12 @@ pub(super) async fn sending_never_blocks(stage: &mut Harness) -> Verdict {
 }
 
 /// A node takes no entries in; votes and heartbeats reach it all the same.
-pub(super) async fn control_overtakes_bulk_that_waits(stage: &mut Harness) -> Verdict {
-    let [one, mut two] = stage.hosts_with([ROOMY, SMALL]).await?;
+pub(super) async fn control_overtakes_bulk_that_waits(harness: &mut Harness) -> CheckResult {
+    let [one, mut two] = harness.hosts_with([LARGE, SMALL]).await?;
     let (taken, _) = one.fill(two.node(), MESSAGE_BYTES).await?;
     for body in [vote(), heartbeat(3), numbered(Class::Control, 4, 0)] {
         one.must_send(two.node(), body.clone()).await?;
-        let found = two.of_class(Class::Control).await?.envelope.message.body;
+        let found = two.next_of_class(Class::Control).await?.envelope.message.body;
         ensure(found == body, || format!("{} is sent, {} comes", body.name(), found.name()))?;
     }
     two.must_get_all(Class::Bulk, &taken).await?;
@@ -62,9 +64,9 @@ pub(super) async fn control_overtakes_bulk_that_waits(stage: &mut Harness) -> Ve
 
 /// A queue that is full says so in bytes, keeps what it took, slows no other node, and takes more
 /// as soon as there is room.
-pub(super) async fn a_full_queue_says_so_and_forgets_nothing(stage: &mut Harness) -> Verdict {
-    let queueing = stage.nature.queueing;
-    let [one, mut two, mut three] = stage.hosts_with([ROOMY, SMALL, ROOMY]).await?;
+pub(super) async fn a_full_queue_says_so_and_forgets_nothing(harness: &mut Harness) -> CheckResult {
+    let queueing = harness.capabilities.queueing;
+    let [one, mut two, mut three] = harness.hosts_with([LARGE, SMALL, LARGE]).await?;
     let slow = two.node();
     let (mut taken, error) = one.fill(slow, MESSAGE_BYTES).await?;
     let SendError::Full { to, queued_bytes, bytes_max } = error else {
@@ -104,22 +106,22 @@ pub(super) async fn a_full_queue_says_so_and_forgets_nothing(stage: &mut Harness
 
 /// A node that takes nothing in gets no more than its inbox has room for and one read beyond, and
 /// every message takes as much room as it has bytes.
-pub(super) async fn a_slow_host_is_not_flooded(stage: &mut Harness) -> Verdict {
-    let [one, mut two] = stage.hosts_with([ROOMY, SMALL]).await?;
+pub(super) async fn a_slow_host_is_not_flooded(harness: &mut Harness) -> CheckResult {
+    let [one, mut two] = harness.hosts_with([LARGE, SMALL]).await?;
     let (taken, _) = one.fill(two.node(), MESSAGE_BYTES).await?;
     // A message that overtakes the others shows that what could arrive has begun to.
     one.must_send(two.node(), vote()).await?;
-    drop(two.of_class(Class::Control).await?);
+    drop(two.next_of_class(Class::Control).await?);
     let waiting = two.waiting(Class::Bulk);
     for arrived in waiting {
         let content = content_bytes(&arrived.envelope.message.body);
-        let (bytes, number) = (arrived.room.bytes(), number(&arrived.envelope.message));
+        let (bytes, number) = (arrived.permit.bytes(), number(&arrived.envelope.message));
         ensure(bytes >= content, || {
             format!("message {number:?} has {content} bytes and takes {bytes} bytes of room")
         })?;
     }
     let (bytes, bytes_max) = (
-        waiting.iter().map(|arrived| arrived.room.bytes()).sum::<u64>(),
+        waiting.iter().map(|arrived| arrived.permit.bytes()).sum::<u64>(),
         SMALL.bulk_bytes_max + OVERSHOOT_BYTES,
     );
     ensure(bytes <= bytes_max, || {
@@ -136,7 +138,7 @@ const MESSAGE_BYTES: usize = 64 << 10;
 const OVERSHOOT_BYTES: u64 = 1 << 20;
 
 /// An inbox that is never full here.
-const ROOMY: InboxLimits = InboxLimits { bulk_bytes_max: 64 << 20, control_bytes_max: 16 << 20 };
+const LARGE: InboxLimits = InboxLimits { bulk_bytes_max: 64 << 20, control_bytes_max: 16 << 20 };
 
 /// An inbox that a few messages fill.
 const SMALL: InboxLimits = InboxLimits { bulk_bytes_max: 256 << 10, control_bytes_max: 16 << 20 };

@@ -6,27 +6,27 @@ use raft_core::{ClusterId, Incarnation};
 
 use super::harness::{Harness, Host, finish, identity};
 use super::sample::{node, number, numbered};
-use super::{Finding, Verdict, ensure};
-use crate::{Class, InboxLimits, NetError, RefusalCode, Roster, SendError};
+use super::{CheckResult, Finding, ensure};
+use crate::{Class, InboxLimits, NetError, PeerList, RefusalCode, SendError};
 
 /// A message to an unknown node is refused, without keeping state for it.
-pub(super) async fn an_unknown_node_is_refused(stage: &mut Harness) -> Verdict {
-    let [one, mut two] = stage.hosts().await?;
-    let nobody = node(9);
+pub(super) async fn an_unknown_node_is_refused(harness: &mut Harness) -> CheckResult {
+    let [one, mut two] = harness.hosts().await?;
+    let unlisted = node(9);
     for class in Class::ALL {
-        let unknown = SendError::Unknown { to: nobody };
-        one.must_refuse(nobody, numbered(class, 1, 10), unknown).await?;
+        let unknown = SendError::Unknown { to: unlisted };
+        one.must_refuse(unlisted, numbered(class, 1, 10), unknown).await?;
         one.must_send(two.node(), numbered(class, 2, 10)).await?;
         two.must_get(class, 2).await?;
     }
-    let is_kept = one.transport().stats().peers.contains_key(&nobody);
-    ensure(!is_kept, || "counters are kept for a node that nobody named".to_owned())?;
+    let is_kept = one.transport().stats().peers.contains_key(&unlisted);
+    ensure(!is_kept, || "counters are kept for a node that is not in the peer list".to_owned())?;
     finish([one, two]).await
 }
 
 /// When a node is lost, connected nodes are notified, and later messages to it are refused.
-pub(super) async fn a_lost_node_is_reported_and_refused(stage: &mut Harness) -> Verdict {
-    let [mut one, mut two, mut three] = stage.hosts().await?;
+pub(super) async fn a_lost_node_is_reported_and_refused(harness: &mut Harness) -> CheckResult {
+    let [mut one, mut two, mut three] = harness.hosts().await?;
     let gone = two.node();
     two.end().await?;
     one.down(gone).await?;
@@ -46,8 +46,8 @@ pub(super) async fn a_lost_node_is_reported_and_refused(stage: &mut Harness) -> 
 
 /// A node comes back as another incarnation: it is reached again, under its new name, in both
 /// directions.
-pub(super) async fn a_restarted_node_is_reached_again(stage: &mut Harness) -> Verdict {
-    let [mut one, mut two] = stage.hosts().await?;
+pub(super) async fn a_restarted_node_is_reached_again(harness: &mut Harness) -> CheckResult {
+    let [mut one, mut two] = harness.hosts().await?;
     for life in 0..3 {
         one.must_send(two.node(), numbered(Class::Bulk, life, 10)).await?;
         two.must_get(Class::Bulk, life).await?;
@@ -56,8 +56,8 @@ pub(super) async fn a_restarted_node_is_reached_again(stage: &mut Harness) -> Ve
 
         let mut reborn = identity(2);
         reborn.peer.incarnation = Incarnation::new(0x200 + u128::from(life));
-        two = stage.start(reborn, InboxLimits::default())?;
-        stage.introduce(&[&one, &two]);
+        two = harness.start(reborn, InboxLimits::default())?;
+        harness.introduce(&[&one, &two]);
         let shown = one.up(two.node()).await?;
         ensure(shown == reborn.peer, || format!("{} came back, {shown} is met", reborn.peer))?;
         two.up(one.node()).await?;
@@ -65,7 +65,7 @@ pub(super) async fn a_restarted_node_is_reached_again(stage: &mut Harness) -> Ve
             one.must_send(two.node(), numbered(class, 1_000, 10)).await?;
             two.must_get(class, 1_000).await?;
             two.must_send(one.node(), numbered(class, 1_001, 10)).await?;
-            let from = one.of_class(class).await?.envelope.message.from;
+            let from = one.next_of_class(class).await?.envelope.message.from;
             ensure(from == reborn.peer, || format!("{} speaks, {from} is heard", reborn.peer))?;
         }
     }
@@ -74,10 +74,10 @@ pub(super) async fn a_restarted_node_is_reached_again(stage: &mut Harness) -> Ve
 
 /// Connections break while both classes are busy, again and again: every gap was announced, the
 /// order holds, there are no duplicates, and the connection is restored automatically.
-pub(super) async fn a_broken_connection_is_told_and_mended(stage: &mut Harness) -> Verdict {
+pub(super) async fn a_broken_connection_is_told_and_mended(harness: &mut Harness) -> CheckResult {
     const ROUNDS: u64 = 8;
     const PER_ROUND: u64 = 40;
-    let [mut one, mut two] = stage.hosts().await?;
+    let [mut one, mut two] = harness.hosts().await?;
     let to = two.node();
     let mut taken = [Vec::new(), Vec::new()];
     let sizes = (0..35_000).step_by(5_000).cycle();
@@ -90,7 +90,7 @@ pub(super) async fn a_broken_connection_is_told_and_mended(stage: &mut Harness) 
             }
         }
         if i % PER_ROUND == PER_ROUND / 2 {
-            stage.sever(&one, &two);
+            harness.sever(&one, &two);
         }
         if i % PER_ROUND == PER_ROUND - 1 {
             one.down(to).await?;
@@ -116,7 +116,7 @@ async fn gaps_until(host: &mut Host, class: Class, sent: &[u64]) -> Result<u64, 
     let mut gaps = 0;
     let mut rest = sent;
     while !rest.is_empty() {
-        let found = number(&host.of_class(class).await?.envelope.message);
+        let found = number(&host.next_of_class(class).await?.envelope.message);
         let place = rest.iter().position(|sent| Some(*sent) == found);
         let Some(place) = place else {
             let (name, next) = (class.name(), rest[0]);
@@ -131,19 +131,23 @@ async fn gaps_until(host: &mut Host, class: Class, sent: &[u64]) -> Result<u64, 
 
 /// A node of another cluster knows where to find this one: it is told that it does not belong, and
 /// nothing it says is heard.
-pub(super) async fn another_cluster_is_not_heard(stage: &mut Harness) -> Verdict {
-    let [mut one, two] = stage.hosts().await?;
-    let mut stranger = identity(3);
-    stranger.cluster = ClusterId::new(0xc2);
-    let mut foreign = stage.start(stranger, InboxLimits::default())?;
+pub(super) async fn another_cluster_is_not_heard(harness: &mut Harness) -> CheckResult {
+    let [mut one, two] = harness.hosts().await?;
+    let mut outsider = identity(3);
+    outsider.cluster = ClusterId::new(0xc2);
+    let mut foreign = harness.start(outsider, InboxLimits::default())?;
     let hosts = [&one, &two, &foreign];
-    let (ours, theirs) = (stage.roster(&one, &hosts), stage.roster(&foreign, &hosts));
+    let (ours, theirs) = (harness.peer_list(&one, &hosts), harness.peer_list(&foreign, &hosts));
     foreign.transport().set_roster(theirs);
     one.transport().set_roster(ours);
-    let told = foreign.refused(one.node()).await?;
-    ensure(told.code == RefusalCode::Cluster, || format!("expected Cluster, found {told:?}"))?;
-    let told = one.refused(foreign.node()).await?;
-    ensure(told.code == RefusalCode::Cluster, || format!("expected Cluster, found {told:?}"))?;
+    let refusal = foreign.refused(one.node()).await?;
+    ensure(refusal.code == RefusalCode::Cluster, || {
+        format!("expected Cluster, found {refusal:?}")
+    })?;
+    let refusal = one.refused(foreign.node()).await?;
+    ensure(refusal.code == RefusalCode::Cluster, || {
+        format!("expected Cluster, found {refusal:?}")
+    })?;
     for class in Class::ALL {
         for (from, to) in [(&foreign, &one), (&one, &foreign)] {
             let to = to.node();
@@ -157,22 +161,24 @@ pub(super) async fn another_cluster_is_not_heard(stage: &mut Harness) -> Verdict
 
 /// The membership has recorded an incarnation and a node shows another: it is told, and not heard
 /// until it is readmitted.
-pub(super) async fn another_incarnation_than_recorded_is_refused(stage: &mut Harness) -> Verdict {
-    let [mut one, two] = stage.hosts().await?;
+pub(super) async fn another_incarnation_than_recorded_is_refused(
+    harness: &mut Harness,
+) -> CheckResult {
+    let [mut one, two] = harness.hosts().await?;
     let mut blank = identity(3);
     blank.peer.incarnation = Incarnation::new(0x333);
-    let mut ours = stage.roster(&one, &[&one, &two]);
+    let mut ours = harness.peer_list(&one, &[&one, &two]);
     let mut record = |host: &Host, incarnation| {
         ours.entry(blank.peer.node).or_default().incarnation = Some(Incarnation::new(incarnation));
         host.transport().set_roster(ours.clone());
     };
     record(&one, 3);
-    let mut wiped = stage.start(blank, InboxLimits::default())?;
-    let theirs = stage.roster(&wiped, &[&one, &two, &wiped]);
+    let mut wiped = harness.start(blank, InboxLimits::default())?;
+    let theirs = harness.peer_list(&wiped, &[&one, &two, &wiped]);
     wiped.transport().set_roster(theirs);
-    let told = wiped.refused(one.node()).await?;
-    ensure(told.code == RefusalCode::Incarnation, || {
-        format!("expected Incarnation, found {told:?}")
+    let refusal = wiped.refused(one.node()).await?;
+    ensure(refusal.code == RefusalCode::Incarnation, || {
+        format!("expected Incarnation, found {refusal:?}")
     })?;
     for class in Class::ALL {
         let down = SendError::Down { to: one.node() };
@@ -184,7 +190,7 @@ pub(super) async fn another_incarnation_than_recorded_is_refused(stage: &mut Har
     wiped.up(one.node()).await?;
     for class in Class::ALL {
         wiped.must_send(one.node(), numbered(class, 3, 10)).await?;
-        let from = one.of_class(class).await?.envelope.message.from;
+        let from = one.next_of_class(class).await?.envelope.message.from;
         ensure(from == blank.peer, || format!("{} is readmitted, {from} is heard", blank.peer))?;
     }
     finish([one, two, wiped]).await
@@ -192,17 +198,17 @@ pub(super) async fn another_incarnation_than_recorded_is_refused(stage: &mut Har
 
 /// A node is taken out of the roster, and comes back into it: it is lost first and met afterwards,
 /// however fast it comes back.
-pub(super) async fn who_leaves_the_roster_is_hung_up_on(stage: &mut Harness) -> Verdict {
-    stage.nature.hangs_up.needed()?;
-    let [mut one, mut two] = stage.hosts().await?;
+pub(super) async fn who_leaves_the_roster_is_hung_up_on(harness: &mut Harness) -> CheckResult {
+    harness.capabilities.hangs_up.needed()?;
+    let [mut one, mut two] = harness.hosts().await?;
     let mut sent = 0;
     for round in 0..20 {
-        one.transport().set_roster(Roster::new());
+        one.transport().set_roster(PeerList::new());
         if round % 2 == 0 {
             one.down(two.node()).await?;
-            stage.introduce(&[&one, &two]);
+            harness.introduce(&[&one, &two]);
         } else {
-            stage.introduce(&[&one, &two]);
+            harness.introduce(&[&one, &two]);
             one.down(two.node()).await?;
         }
         one.up(two.node()).await?;
@@ -226,7 +232,7 @@ async fn send_until_got(
     for sent in unused.. {
         let is_taken = from.send(node, numbered(class, sent, 10)).await?.is_ok();
         let got = async {
-            while number(&to.of_class(class).await?.envelope.message) != Some(sent) {}
+            while number(&to.next_of_class(class).await?.envelope.message) != Some(sent) {}
             Ok(())
         };
         tokio::select! {
@@ -239,8 +245,8 @@ async fn send_until_got(
 }
 
 /// A transport sends nothing before its start, and has one start only.
-pub(super) async fn a_transport_is_started_once(stage: &mut Harness) -> Verdict {
-    let (mut host, inbox) = stage.idle(identity(1), InboxLimits::default());
+pub(super) async fn a_transport_is_started_once(harness: &mut Harness) -> CheckResult {
+    let (mut host, inbox) = harness.idle(identity(1), InboxLimits::default());
     host.must_refuse(node(2), numbered(Class::Control, 1, 0), SendError::Stopped).await?;
     let started = host.transport().start(host.identity, inbox.clone());
     ensure(started.is_ok(), || format!("cannot start: {started:?}"))?;
@@ -254,7 +260,7 @@ pub(super) async fn a_transport_is_started_once(stage: &mut Harness) -> Verdict 
         format!("started after a stop: expected AlreadyStarted, found {again:?}")
     })?;
     host.end().await?;
-    let (idle, inbox) = stage.idle(identity(2), InboxLimits::default());
+    let (idle, inbox) = harness.idle(identity(2), InboxLimits::default());
     idle.transport().stop();
     let late = idle.transport().start(idle.identity, inbox);
     ensure(matches!(late, Err(NetError::AlreadyStarted)), || {
@@ -264,9 +270,9 @@ pub(super) async fn a_transport_is_started_once(stage: &mut Harness) -> Verdict 
 
 /// A node stops in the middle of traffic: it sends no more, the others are told, and nothing that
 /// is sent to it afterwards arrives.
-pub(super) async fn stop_ends_everything(stage: &mut Harness) -> Verdict {
+pub(super) async fn stop_ends_everything(harness: &mut Harness) -> CheckResult {
     const LATE: u64 = 1_000;
-    let [mut one, mut two, mut three] = stage.hosts().await?;
+    let [mut one, mut two, mut three] = harness.hosts().await?;
     let stopped = two.node();
     for number in 0..20 {
         for class in Class::ALL {

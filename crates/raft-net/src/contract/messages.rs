@@ -8,19 +8,19 @@ use raft_core::{Incarnation, Peer};
 
 use super::harness::{Harness, Host, finish, identity};
 use super::sample::{CLAIMED, content_bytes, envelope, number, numbered, of_every_kind};
-use super::{Finding, Property, Verdict, ensure};
+use super::{CheckResult, Finding, Property, ensure};
 use crate::{Class, InboxLimits, Transport};
 
 /// Every kind of message, with contents of many sizes, in both directions.
-pub(super) async fn what_is_sent_arrives_unchanged_and_once(stage: &mut Harness) -> Verdict {
-    let [mut one, mut two] = stage.hosts().await?;
+pub(super) async fn what_is_sent_arrives_unchanged_and_once(harness: &mut Harness) -> CheckResult {
+    let [mut one, mut two] = harness.hosts().await?;
     compare_all(&one, &mut two).await?;
     compare_all(&two, &mut one).await?;
     finish([one, two]).await
 }
 
 /// Sends a message of every kind, and finds each among those that arrive.
-async fn compare_all(from: &Host, to: &mut Host) -> Verdict {
+async fn compare_all(from: &Host, to: &mut Host) -> CheckResult {
     let mut expected = Vec::new();
     for body in of_every_kind() {
         expected.push(envelope(from.node(), to.node(), body.clone()));
@@ -43,10 +43,10 @@ async fn compare_all(from: &Host, to: &mut Host) -> Verdict {
 
 /// Two nodes send to a third, both classes mixed and in many sizes.
 pub(super) async fn messages_of_a_class_arrive_in_order_without_a_gap(
-    stage: &mut Harness,
-) -> Verdict {
+    harness: &mut Harness,
+) -> CheckResult {
     const COUNT: u64 = 300;
-    let [one, two, mut three] = stage.hosts().await?;
+    let [one, two, mut three] = harness.hosts().await?;
     let mut senders = BTreeMap::from([(one.node(), one), (two.node(), two)]);
     let to = three.node();
     let sizes = (0..3_000).step_by(37).chain([100_000]).cycle();
@@ -77,8 +77,8 @@ pub(super) async fn messages_of_a_class_arrive_in_order_without_a_gap(
 }
 
 /// One node sends to two others in turn.
-pub(super) async fn a_message_reaches_its_addressee_alone(stage: &mut Harness) -> Verdict {
-    let [one, two, three] = stage.hosts().await?;
+pub(super) async fn a_message_reaches_its_addressee_alone(harness: &mut Harness) -> CheckResult {
+    let [one, two, three] = harness.hosts().await?;
     let mut receivers = [two, three];
     for i in 0..100 {
         for receiver in &receivers {
@@ -99,10 +99,12 @@ pub(super) async fn a_message_reaches_its_addressee_alone(stage: &mut Harness) -
 }
 
 /// Messages that are sent before a node is reached are queued.
-pub(super) async fn messages_wait_while_a_node_is_first_dialled(stage: &mut Harness) -> Verdict {
-    let one = stage.start(identity(1), InboxLimits::default())?;
-    let mut two = stage.start(identity(2), InboxLimits::default())?;
-    stage.introduce(&[&one, &two]);
+pub(super) async fn messages_wait_while_a_node_is_first_dialled(
+    harness: &mut Harness,
+) -> CheckResult {
+    let one = harness.start(identity(1), InboxLimits::default())?;
+    let mut two = harness.start(identity(2), InboxLimits::default())?;
+    harness.introduce(&[&one, &two]);
     for number in 0..10 {
         for class in Class::ALL {
             one.must_send(two.node(), numbered(class, number, 100)).await?;
@@ -117,11 +119,11 @@ pub(super) async fn messages_wait_while_a_node_is_first_dialled(stage: &mut Harn
 /// Whatever incarnation a message claims to be sent by, it arrives with the one its sender showed
 /// when the two met.
 pub(super) async fn arrivals_carry_the_incarnation_of_the_handshake(
-    stage: &mut Harness,
-) -> Verdict {
-    let mut one = stage.start(identity(1), InboxLimits::default())?;
-    let mut two = stage.start(identity(2), InboxLimits::default())?;
-    stage.introduce(&[&one, &two]);
+    harness: &mut Harness,
+) -> CheckResult {
+    let mut one = harness.start(identity(1), InboxLimits::default())?;
+    let mut two = harness.start(identity(2), InboxLimits::default())?;
+    harness.introduce(&[&one, &two]);
     for (host, other) in [(&mut one, identity(2).peer), (&mut two, identity(1).peer)] {
         let shown = host.up(other.node).await?;
         ensure(shown == other, || format!("{shown} is reached where {other} should be"))?;
@@ -141,8 +143,8 @@ pub(super) async fn arrivals_carry_the_incarnation_of_the_handshake(
 }
 
 /// A message in another node's name is a mistake of the host: a panic, after which all goes on.
-pub(super) async fn nobody_speaks_for_another(stage: &mut Harness) -> Verdict {
-    let [one, mut two, three] = stage.hosts().await?;
+pub(super) async fn nobody_speaks_for_another(harness: &mut Harness) -> CheckResult {
+    let [one, mut two, three] = harness.hosts().await?;
     for class in Class::ALL {
         let built = envelope(three.node(), two.node(), numbered(class, 1, 10));
         let sent = one.try_send(built).await?;
@@ -150,7 +152,7 @@ pub(super) async fn nobody_speaks_for_another(stage: &mut Harness) -> Verdict {
             format!("n1 sends in the name of n3: expected a panic, found {sent:?}")
         })?;
         one.must_send(two.node(), numbered(class, 2, 10)).await?;
-        let from = two.of_class(class).await?.envelope.message.from;
+        let from = two.next_of_class(class).await?.envelope.message.from;
         let shown = Peer { incarnation: from.incarnation, ..one.identity.peer };
         ensure(from == shown, || format!("n1 sends in its own name and {from} is heard"))?;
     }
@@ -158,8 +160,8 @@ pub(super) async fn nobody_speaks_for_another(stage: &mut Harness) -> Verdict {
 }
 
 /// Both ends count what passed between them, and nothing is queued in the end.
-pub(super) async fn what_is_carried_is_counted(stage: &mut Harness) -> Verdict {
-    let [one, mut two] = stage.hosts().await?;
+pub(super) async fn what_is_carried_is_counted(harness: &mut Harness) -> CheckResult {
+    let [one, mut two] = harness.hosts().await?;
     for number in 0..20 {
         for class in Class::ALL {
             one.must_send(two.node(), numbered(class, number, 1_000)).await?;
@@ -197,9 +199,9 @@ pub(super) async fn what_is_carried_is_counted(stage: &mut Harness) -> Verdict {
 }
 
 /// The largest messages there are, each followed by small ones.
-pub(super) async fn large_messages_pass_unchanged(stage: &mut Harness) -> Verdict {
-    let [one, mut two] = stage.hosts().await?;
-    let bytes_max = match stage.nature.message_bytes_max {
+pub(super) async fn large_messages_pass_unchanged(harness: &mut Harness) -> CheckResult {
+    let [one, mut two] = harness.hosts().await?;
+    let bytes_max = match harness.capabilities.message_bytes_max {
         Property::Has(bytes_max) => bytes_max,
         Property::Lacks(_) => UNBOUNDED_BYTES,
     };
@@ -209,7 +211,7 @@ pub(super) async fn large_messages_pass_unchanged(stage: &mut Harness) -> Verdic
         one.send_when_room(two.node(), large.clone()).await?;
         one.send_when_room(two.node(), numbered(Class::Bulk, 2 * number + 1, 10)).await?;
         one.must_send(two.node(), numbered(Class::Control, number, 0)).await?;
-        let found = two.of_class(Class::Bulk).await?.envelope.message.body;
+        let found = two.next_of_class(Class::Bulk).await?.envelope.message.body;
         ensure(found == large, || format!("a message of {bytes} bytes arrives changed"))?;
         two.must_get(Class::Bulk, 2 * number + 1).await?;
         two.must_get(Class::Control, number).await?;

@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::harness::Host;
 use super::sample::content;
-use super::{Finding, Verdict, ensure};
+use super::{CheckResult, Finding, ensure};
 use crate::CHUNK_BYTES_MAX;
 
 /// The snapshot that stores of the suite hold.
@@ -73,16 +73,16 @@ impl Gate {
 }
 
 /// Opens a gate at the end of a law, however it ends: no thread waits for ever.
-pub(super) struct Opened(pub(super) Arc<Gate>);
+pub(super) struct OpenOnDrop(pub(super) Arc<Gate>);
 
-impl Drop for Opened {
+impl Drop for OpenOnDrop {
     fn drop(&mut self) {
         self.0.open();
     }
 }
 
 /// What a store does besides giving chunks.
-pub(super) enum Quirk {
+pub(super) enum StoreFault {
     None,
     /// Waits before it gives this chunk.
     Holds(u32, Arc<Gate>),
@@ -97,23 +97,24 @@ pub(super) enum Quirk {
 /// A store with one snapshot.
 pub(super) struct Store {
     chunks: Vec<Chunk>,
-    quirk: Quirk,
-    asked: Mutex<Vec<u32>>,
+    fault: StoreFault,
+    requested: Mutex<Vec<u32>>,
 }
 
 impl Store {
-    pub(super) fn new(chunks: Vec<Chunk>, quirk: Quirk) -> Arc<Self> {
-        Arc::new(Self { chunks, quirk, asked: Mutex::default() })
+    pub(super) fn new(chunks: Vec<Chunk>, fault: StoreFault) -> Arc<Self> {
+        Arc::new(Self { chunks, fault, requested: Mutex::default() })
     }
 
     /// The chunks it was asked for, in order.
-    pub(super) fn asked(&self) -> Vec<u32> {
-        locked(&self.asked).clone()
+    pub(super) fn requested(&self) -> Vec<u32> {
+        locked(&self.requested).clone()
     }
 
     fn times(&self, number: u32) -> u32 {
-        let times = locked(&self.asked).iter().filter(|asked| **asked == number).count();
-        u32::try_from(times).expect("nobody asks so often")
+        let times =
+            locked(&self.requested).iter().filter(|requested| **requested == number).count();
+        u32::try_from(times).expect("a test sends few requests")
     }
 }
 
@@ -122,32 +123,32 @@ impl ChunkStore for Store {
         if (group, id) != (GROUP, SNAPSHOT) {
             return Err(SnapshotError::Gone);
         }
-        locked(&self.asked).push(number);
+        locked(&self.requested).push(number);
         let index = usize::try_from(number).expect("a small number");
         let chunk = self.chunks.get(index).ok_or(SnapshotError::Gone)?;
-        match &self.quirk {
-            Quirk::Holds(at, gate) if *at == number => gate.pass(),
-            Quirk::GoneAt(at) if *at == number => return Err(SnapshotError::Gone),
-            Quirk::Fails(at) if *at == number => {
+        match &self.fault {
+            StoreFault::Holds(at, gate) if *at == number => gate.pass(),
+            StoreFault::GoneAt(at) if *at == number => return Err(SnapshotError::Gone),
+            StoreFault::Fails(at) if *at == number => {
                 return Err(SnapshotError::Io("a bad sector".to_owned()));
             }
-            Quirk::Damages(at, times) if *at == number && self.times(number) <= *times => {
+            StoreFault::Damages(at, times) if *at == number && self.times(number) <= *times => {
                 let mut bytes = chunk.bytes.to_vec();
                 bytes[0] ^= 1;
                 return Ok(Chunk { bytes: bytes.into(), ..chunk.clone() });
             }
-            Quirk::None
-            | Quirk::Holds(..)
-            | Quirk::GoneAt(_)
-            | Quirk::Fails(_)
-            | Quirk::Damages(..) => {}
+            StoreFault::None
+            | StoreFault::Holds(..)
+            | StoreFault::GoneAt(_)
+            | StoreFault::Fails(_)
+            | StoreFault::Damages(..) => {}
         }
         Ok(chunk.clone())
     }
 }
 
 /// What a sink does besides taking chunks.
-pub(super) enum Whim {
+pub(super) enum SinkFault {
     None,
     /// Waits before it takes this chunk.
     Holds(u32, Arc<Gate>),
@@ -166,24 +167,27 @@ enum Event {
 /// A sink that wants chunks by their numbers.
 struct Sink {
     wanted: BTreeSet<u32>,
-    whim: Whim,
+    fault: SinkFault,
     events: mpsc::UnboundedSender<Event>,
     is_closed: bool,
 }
 
 impl ChunkSink for Sink {
     fn wanted(&self) -> Option<u32> {
-        if let Whim::HoldsBack(gate) = &self.whim {
+        if let SinkFault::HoldsBack(gate) = &self.fault {
             gate.pass();
         }
         self.wanted.first().copied()
     }
 
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
-        match &self.whim {
-            Whim::Holds(at, gate) if *at == chunk.number => gate.pass(),
-            Whim::Refuses(at, error) if *at == chunk.number => return Err(error.clone()),
-            Whim::None | Whim::Holds(..) | Whim::HoldsBack(_) | Whim::Refuses(..) => {}
+        match &self.fault {
+            SinkFault::Holds(at, gate) if *at == chunk.number => gate.pass(),
+            SinkFault::Refuses(at, error) if *at == chunk.number => return Err(error.clone()),
+            SinkFault::None
+            | SinkFault::Holds(..)
+            | SinkFault::HoldsBack(_)
+            | SinkFault::Refuses(..) => {}
         }
         self.wanted.remove(&chunk.number);
         // A law that has ended needs nothing more.
@@ -217,23 +221,24 @@ impl Fetch {
         host: &Host,
         from: NodeId,
         wanted: impl IntoIterator<Item = u32>,
-        whim: Whim,
+        fault: SinkFault,
     ) -> Result<Self, Finding> {
-        Self::begin_of(host, from, (GROUP, SNAPSHOT), wanted, whim).await
+        Self::begin_snapshot(host, from, GROUP, SNAPSHOT, wanted, fault).await
     }
 
     /// The same, of any snapshot.
-    pub(super) async fn begin_of(
+    pub(super) async fn begin_snapshot(
         host: &Host,
         from: NodeId,
-        snapshot: (GroupId, SnapshotId),
+        group: GroupId,
+        id: SnapshotId,
         wanted: impl IntoIterator<Item = u32>,
-        whim: Whim,
+        fault: SinkFault,
     ) -> Result<Self, Finding> {
         let (events, receiver) = mpsc::unbounded_channel();
         let wanted = wanted.into_iter().collect();
-        let sink = Box::new(Sink { wanted, whim, events, is_closed: false });
-        host.fetch(from, snapshot, sink).await?;
+        let sink = Box::new(Sink { wanted, fault, events, is_closed: false });
+        host.fetch(from, group, id, sink).await?;
         Ok(Self { events: receiver, took: Vec::new() })
     }
 
@@ -268,7 +273,7 @@ impl Fetch {
         host: &Host,
         expected: FetchOutcome,
         chunks: &[Chunk],
-    ) -> Verdict {
+    ) -> CheckResult {
         let took = self.end(host, expected).await?;
         let numbers = |chunks: &[Chunk]| {
             let numbers = chunks.iter().map(|chunk| chunk.number.to_string());

@@ -6,10 +6,10 @@ mod wire;
 
 use raft_core::NodeId;
 
-use super::{Nature, Network, Property, Queueing, Subject, check};
+use super::{Capabilities, Network, Property, Queueing, Subject, check};
 use crate::{Loopback, LoopbackTransport, Protection, Transport};
 
-const LOOPBACK: Nature = Nature {
+const LOOPBACK: Capabilities = Capabilities {
     message_bytes_max: Property::Lacks(NO_FRAMES),
     queueing: Queueing::Inbox,
     hangs_up: Property::Lacks(ALL_ARE_DIALLED),
@@ -21,7 +21,7 @@ const ALL_ARE_DIALLED: &str = "a loopback network connects all its nodes";
 struct InMemory;
 
 impl Subject for InMemory {
-    fn nature(&self) -> Nature {
+    fn nature(&self) -> Capabilities {
         LOOPBACK
     }
 

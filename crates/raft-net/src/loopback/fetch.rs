@@ -19,7 +19,7 @@ pub(super) struct StoreSlot(pub(super) Option<Arc<dyn ChunkStore>>);
 
 impl fmt::Debug for StoreSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Shelf").field(&self.0.is_some()).finish()
+        f.debug_tuple("StoreSlot").field(&self.0.is_some()).finish()
     }
 }
 
@@ -34,7 +34,7 @@ pub(super) struct LoopbackFetch {
 
 impl Hub {
     /// Interrupts fetches between disconnected nodes.
-    pub(super) fn cross_out(&mut self) {
+    pub(super) fn interrupt_cut_fetches(&mut self) {
         let links = &self.links;
         let is_up = |from, to| links.get(&(from, to)) == Some(&Link::Up);
         self.fetches
@@ -54,7 +54,8 @@ impl Loopback {
         &self,
         by: NodeId,
         from: NodeId,
-        (group, id): (GroupId, SnapshotId),
+        group: GroupId,
+        id: SnapshotId,
         sink: OpenSink,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (sender, ended) = oneshot::channel();
@@ -64,7 +65,7 @@ impl Loopback {
         hub.fetches_begun += 1;
         hub.fetches.insert(number, LoopbackFetch { by, from, _hang_up: sender });
         // Interrupts the fetch immediately if the nodes are disconnected.
-        hub.cross_out();
+        hub.interrupt_cut_fetches();
         drop(hub);
         let (network, hub) = (self.clone(), self.clone());
         async move {
@@ -99,7 +100,7 @@ impl LoopbackChunkSource {
 }
 
 impl ChunkSource for LoopbackChunkSource {
-    async fn ask(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+    async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
         let (group, id, from) = (self.group, self.id, self.from);
         let store = {
             let hub = locked(&self.network.hub);
@@ -130,11 +131,11 @@ impl ChunkSource for LoopbackChunkSource {
         }
     }
 
-    fn is_damaged(&mut self) {
+    fn record_damaged(&mut self) {
         self.count(self.by, |counted| counted.damaged += 1);
     }
 
-    fn is_taken(&mut self, bytes: u64) {
+    fn record_received(&mut self, bytes: u64) {
         self.count(self.by, |counted| counted.fetched.add(bytes));
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
 use super::LocalNode;
-use super::handshake::{HandshakeError, answer, hear, write};
+use super::handshake::{HandshakeError, answer_hello, read_hello, write};
 use super::listeners::Listeners;
 use super::peer::Peer;
 use super::probe::PROBE_NODE;
@@ -79,16 +79,18 @@ async fn handshake(
         Ok(stream) => stream,
         Err(error) => return handshake_failed(&local, from, &error),
     };
-    let Some((hello, version, peer)) = greet(&local, &mut stream, from).await else { return };
+    let Some((hello, version, peer)) = accept_hello(&local, &mut stream, from).await else {
+        return;
+    };
     connected(&local, &hello, &peer);
 
     let sender = hello.identity.peer;
     let class = match hello.purpose {
         Purpose::Messages(class) => class,
         Purpose::Chunks => {
-            let (requests, answers) = stream.into_split();
+            let (requests, responses) = stream.into_split();
             let transfer = Transfer { local, peer, sender, version };
-            return transfer.run(requests, answers, Some(permit)).await;
+            return transfer.run(requests, responses, Some(permit)).await;
         }
         Purpose::Requests => {
             drop(permit);
@@ -97,23 +99,23 @@ async fn handshake(
         }
     };
     drop(permit);
-    let (reads, answers) = stream.into_split();
+    let (reads, responses) = stream.into_split();
     let frames = FrameReader::new(reads, version, local.config.frame_bytes_max);
     peer.start_reader(class, sender.incarnation, |generation| {
         let (own, peer) = (Arc::clone(&local), Arc::clone(&peer));
-        let visit = InboundConnection { local: own, peer, class, sender, generation };
-        local.spawn(visit.run(frames, answers, version))
+        let connection = InboundConnection { local: own, peer, class, sender, generation };
+        local.spawn(connection.run(frames, responses, version))
     });
 }
 
 /// Checks the hello of a node and answers it. `None` if it was refused or is invalid.
-pub(super) async fn greet(
+pub(super) async fn accept_hello(
     local: &Arc<LocalNode>,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     from: impl fmt::Display,
 ) -> Option<(Hello, u8, Arc<Peer>)> {
     let limit = local.config.handshake_time_max;
-    let hello = match hear(stream, limit).await {
+    let hello = match read_hello(stream, limit).await {
         Ok(hello) => hello,
         Err(error) => {
             handshake_failed(local, from, &error);
@@ -125,11 +127,11 @@ pub(super) async fn greet(
         Err(refusal) => {
             record_refusal(local, &hello, from, &refusal);
             // A failure to send the refusal is ignored.
-            drop(answer(stream, local.me, Err(&refusal), limit).await);
+            drop(answer_hello(stream, local.me, Err(&refusal), limit).await);
             return None;
         }
     };
-    if let Err(error) = answer(stream, local.me, Ok(version), limit).await {
+    if let Err(error) = answer_hello(stream, local.me, Ok(version), limit).await {
         handshake_failed(local, from, &error);
         return None;
     }
@@ -152,21 +154,21 @@ fn handshake_failed(local: &LocalNode, from: impl fmt::Display, error: &Handshak
 }
 
 fn record_refusal(local: &LocalNode, hello: &Hello, from: impl fmt::Display, refusal: &Refusal) {
-    let asker = hello.identity.peer.node;
+    let dialer = hello.identity.peer.node;
     {
         let mut stats = local.acceptor_stats();
-        let before = stats.refused.remove(&asker);
+        let before = stats.refused.remove(&dialer);
         if before.is_some() || stats.refused.len() < REFUSED_MAX {
-            stats.refused.insert(asker, RefusalCount::again(before, refusal.clone()));
+            stats.refused.insert(dialer, RefusalCount::again(before, refusal.clone()));
         }
     }
     let me = local.me.peer.node;
-    if asker == PROBE_NODE {
+    if dialer == PROBE_NODE {
         // A probe is not an error, and would use up the rate limit of warnings.
         debug!("{me}: answered a probe from {from}");
         return;
     }
-    local.warnings.warn(format_args!("{me} refused {asker} at {from}: {refusal}"));
+    local.warnings.warn(format_args!("{me} refused {dialer} at {from}: {refusal}"));
 }
 
 /// A connection on which another node sends messages.
@@ -230,10 +232,10 @@ impl InboundConnection {
     async fn run(
         self,
         mut frames: FrameReader<impl AsyncRead + Unpin>,
-        mut answers: impl AsyncWrite + Unpin,
+        mut responses: impl AsyncWrite + Unpin,
         version: u8,
     ) {
-        let reason = self.read(&mut frames, &mut answers, version).await;
+        let reason = self.read(&mut frames, &mut responses, version).await;
         self.closed(&reason);
     }
 
@@ -252,7 +254,7 @@ impl InboundConnection {
     pub(super) async fn read(
         &self,
         frames: &mut FrameReader<impl AsyncRead + Unpin>,
-        answers: &mut (impl AsyncWrite + Unpin),
+        responses: &mut (impl AsyncWrite + Unpin),
         version: u8,
     ) -> InboundClosed {
         let limit = self.local.config.silence_max;
@@ -272,7 +274,7 @@ impl InboundConnection {
             if pongs.is_empty() {
                 continue;
             }
-            match timeout(limit, write(answers, &pongs)).await {
+            match timeout(limit, write(responses, &pongs)).await {
                 Ok(Ok(())) => pongs.clear(),
                 Ok(Err(error)) => return InboundClosed::Io(error),
                 Err(_) => return InboundClosed::Silent(limit),

@@ -36,9 +36,9 @@ impl LocalNode {
         if self.others.fallbacks.is_empty() {
             return Vec::new();
         }
-        let roster = self.roster.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner).clone();
         let mut taken = vec![self.advertised.clone()];
-        for (node, listed) in roster {
+        for (node, listed) in peer_list {
             taken.push(listed.address);
             taken.extend(self.addresses_of(node));
         }

@@ -34,7 +34,7 @@ impl Backoff {
     }
 
     /// Uses the maximum delay from now on.
-    pub(super) fn at_most_often(&mut self) {
+    pub(super) fn use_max_delay(&mut self) {
         self.attempt = self.attempt.max(u32::BITS);
     }
 
@@ -105,7 +105,7 @@ mod tests {
         }
         backoff.reset();
         assert!(backoff.next() <= Duration::from_millis(20));
-        backoff.at_most_often();
+        backoff.use_max_delay();
         assert!(backoff.next() >= Duration::from_millis(500));
         backoff.attempt = u32::MAX;
         assert!(backoff.next() <= Duration::from_secs(1), "no end of attempts overflows");

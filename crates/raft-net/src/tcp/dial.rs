@@ -20,7 +20,7 @@ use tracing::warn;
 
 use super::LocalNode;
 use super::backoff::Backoff;
-use super::handshake::{HandshakeError, introduce};
+use super::handshake::{HandshakeError, client_handshake};
 use super::names::{LOOKUP_TIME_MAX, resolve};
 use super::peer::{DialAddress, PacketSize, Peer};
 use super::rpc::{Calls, Connection};
@@ -90,7 +90,7 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
                 drop_queued(&local, &peer);
                 peer.forget_found_address(address);
                 if let DialError::Refused(refusal) = &error {
-                    backoff.at_most_often();
+                    backoff.use_max_delay();
                     refused(&local, &peer, refusal);
                 }
                 warn_unreachable(&peer, address, &error);
@@ -152,7 +152,7 @@ pub(super) async fn connect_for(
     address: &str,
     purpose: Purpose,
 ) -> Result<(Connection, Welcome), DialError> {
-    let (to, path) = (peer.node, (address, peer.packet_size()));
+    let (to, packets) = (peer.node, peer.packet_size());
     let hello = Hello {
         versions: VersionRange::SPOKEN,
         identity: local.me,
@@ -166,15 +166,15 @@ pub(super) async fn connect_for(
         let (calls, welcome) = Calls::open(client, address, hello, limit).await?;
         return Ok((Connection::Calls(calls), welcome));
     }
-    let error = match connect_by(&local.security, path, &hello, limit).await {
+    let error = match connect_by(&local.security, address, packets, &hello, limit).await {
         Err(DialError::Handshake(error)) => error,
         Err(error) => return Err(error),
         Ok((stream, welcome)) => return Ok((Connection::Socket(stream), welcome)),
     };
-    let Some(plaintext) = local.security.instead(&error) else {
+    let Some(plaintext) = local.security.plaintext_fallback(&error) else {
         return Err(DialError::Handshake(error));
     };
-    let (stream, welcome) = connect_by(&plaintext, path, &hello, limit).await?;
+    let (stream, welcome) = connect_by(&plaintext, address, packets, &hello, limit).await?;
     let me = local.me.peer.node;
     warn!("{me} connects to {to} in plaintext, because TLS failed: {error}");
     Ok((Connection::Socket(stream), welcome))
@@ -182,12 +182,13 @@ pub(super) async fn connect_for(
 
 async fn connect_by(
     security: &TransportSecurity,
-    path: (&str, PacketSize),
+    address: &str,
+    packets: PacketSize,
     hello: &Hello,
     limit: Duration,
 ) -> Result<(Socket, Welcome), DialError> {
-    let mut stream = open(security, path, limit).await?;
-    match introduce(&mut stream, hello, limit).await {
+    let mut stream = open(security, address, packets, limit).await?;
+    match client_handshake(&mut stream, hello, limit).await {
         Ok(Ok(welcome)) => Ok((stream, welcome)),
         Ok(Err(refusal)) => Err(DialError::Refused(refusal)),
         Err(error) => Err(DialError::Handshake(error)),
@@ -201,7 +202,8 @@ const SMALL_PACKET_BYTES: u32 = 1200;
 /// Opens a connection to an address, with TLS if configured.
 pub(super) async fn open(
     security: &TransportSecurity,
-    (address, packets): (&str, PacketSize),
+    address: &str,
+    packets: PacketSize,
     limit: Duration,
 ) -> Result<Socket, DialError> {
     // A lookup that takes longer goes on, and a later attempt has its answer.

@@ -19,7 +19,7 @@ use super::handshake::write;
 use super::peer::{DialAddress, Peer};
 use super::rpc::{Calls, Connection};
 use super::security::{ReadHalf, WriteHalf};
-use crate::chunk::{ANSWER_BYTES_MAX, ChunkRequest, NoChunk, Reason, decode_chunk};
+use crate::chunk::{ChunkRequest, NoChunk, RESPONSE_BYTES_MAX, Reason, decode_chunk};
 use crate::fetch::{ChunkError, ChunkSource, FetchEnd, OpenSink, bytes_max, run};
 use crate::frame::{Frame, FrameError, FrameReader, Kind, put_frame};
 use crate::hello::Purpose;
@@ -53,7 +53,7 @@ pub(super) fn begin(
                 () = left => "the node was removed from the roster",
             }
         };
-        let source = FetchClient { local: Arc::clone(&local), peer, group, id, line: None };
+        let source = FetchClient { local: Arc::clone(&local), peer, group, id, connection: None };
         let ended = |ending: &FetchEnd| {
             local.snapshots().end(&ending.outcome);
             let me = local.me.peer.node;
@@ -79,55 +79,55 @@ struct FetchClient {
     peer: Option<Arc<Peer>>,
     group: GroupId,
     id: SnapshotId,
-    line: Option<FetchConnection>,
+    connection: Option<FetchConnection>,
 }
 
 /// A connection with a successful handshake.
 enum FetchConnection {
-    Socket { answers: FrameReader<ReadHalf>, requests: WriteHalf, version: u8 },
+    Socket { responses: FrameReader<ReadHalf>, requests: WriteHalf, version: u8 },
     Calls(Calls),
 }
 
 impl ChunkSource for FetchClient {
-    async fn ask(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+    async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
         let Some(peer) = self.peer.clone() else {
             return Err(ChunkError::Broken("the node is not in the roster".to_owned()));
         };
-        let mut line = match self.line.take() {
-            Some(line) => line,
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
             None => self.connect(&peer).await?,
         };
         let request = ChunkRequest { group: self.group, id: self.id, number };
         let idle_max = self.local.config.fetch_idle_max;
-        let answer = match line.exchange(&request, idle_max).await {
-            Ok(frame) => understand(frame, number),
-            Err(cut) => Err(cut),
+        let response = match connection.exchange(&request, idle_max).await {
+            Ok(frame) => decode_response(frame, number),
+            Err(error) => Err(error),
         };
-        match answer {
+        match response {
             Ok(Ok(chunk)) => {
-                self.line = Some(line);
+                self.connection = Some(connection);
                 Ok(chunk)
             }
             Ok(Err(none)) => Err(match none.reason {
                 Reason::Gone => ChunkError::Gone,
                 Reason::Busy | Reason::Unreadable | Reason::Other(_) => {
-                    ChunkError::Broken(format!("the node refused: {}", none.sentence))
+                    ChunkError::Broken(format!("the node refused: {}", none.message))
                 }
             }),
-            Err(cut) => {
-                if let Some(fault) = cut.fault {
+            Err(error) => {
+                if let Some(fault) = error.fault {
                     peer.counters().faults.add(fault);
                 }
-                Err(ChunkError::Broken(cut.why))
+                Err(ChunkError::Broken(error.why))
             }
         }
     }
 
-    fn is_damaged(&mut self) {
+    fn record_damaged(&mut self) {
         self.local.snapshots().damaged += 1;
     }
 
-    fn is_taken(&mut self, bytes: u64) {
+    fn record_received(&mut self, bytes: u64) {
         self.local.snapshots().fetched.add(bytes);
     }
 }
@@ -159,8 +159,8 @@ impl FetchClient {
         Ok(match connection {
             Connection::Socket(stream) => {
                 let (reads, requests) = stream.into_split();
-                let answers = FrameReader::new(reads, version, ANSWER_BYTES_MAX);
-                FetchConnection::Socket { answers, requests, version }
+                let responses = FrameReader::new(reads, version, RESPONSE_BYTES_MAX);
+                FetchConnection::Socket { responses, requests, version }
             }
             Connection::Calls(calls) => FetchConnection::Calls(calls),
         })
@@ -196,9 +196,9 @@ impl FetchConnection {
         request: &ChunkRequest,
         idle_max: Duration,
     ) -> Result<Frame, FetchConnectionError> {
-        let bytes_max = bytes_max(request.number) + ANSWER_BYTES_MAX;
-        let (answers, requests, version) = match self {
-            Self::Socket { answers, requests, version } => (answers, requests, *version),
+        let bytes_max = bytes_max(request.number) + RESPONSE_BYTES_MAX;
+        let (responses, requests, version) = match self {
+            Self::Socket { responses, requests, version } => (responses, requests, *version),
             Self::Calls(calls) => return calls.fetch(request, bytes_max, idle_max).await,
         };
         let mut out = BytesMut::new();
@@ -207,12 +207,12 @@ impl FetchConnection {
             Ok(written) => written.map_err(|error| FetchConnectionError::io(&error))?,
             Err(_) => return Err(FetchConnectionError::silent(idle_max)),
         }
-        answers.limit(bytes_max);
+        responses.limit(bytes_max);
         loop {
-            if let Some(frame) = answers.next()? {
+            if let Some(frame) = responses.next()? {
                 return Ok(frame);
             }
-            match timeout(idle_max, answers.read()).await {
+            match timeout(idle_max, responses.read()).await {
                 Ok(read) => read.map_err(|error| FetchConnectionError::io(&error))?,
                 Err(_) => return Err(FetchConnectionError::silent(idle_max)),
             }
@@ -221,11 +221,11 @@ impl FetchConnection {
 }
 
 /// Decodes the response for this chunk: the chunk, or the reason why there is none.
-pub(super) fn understand(
+pub(super) fn decode_response(
     frame: Frame,
     number: u32,
 ) -> Result<Result<Chunk, NoChunk>, FetchConnectionError> {
-    let (answer, found) = if frame.kind == Kind::NoChunk {
+    let (response, found) = if frame.kind == Kind::NoChunk {
         let none = NoChunk::decode(frame.body).map_err(FrameError::Body)?;
         let found = none.number;
         (Err(none), found)
@@ -235,7 +235,7 @@ pub(super) fn understand(
         (Ok(chunk), found)
     };
     if found == number {
-        Ok(answer)
+        Ok(response)
     } else {
         let why = format!("received chunk {found} instead of chunk {number}");
         Err(FetchConnectionError { fault: Some(Fault::Misplaced), why })

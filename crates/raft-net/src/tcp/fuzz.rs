@@ -13,17 +13,19 @@ use tokio::io::{AsyncRead, join, sink};
 use tokio::runtime::Handle;
 
 use super::acceptor::InboundConnection;
-use super::fetch_client::understand;
-use super::handshake::{answer, hear, introduce};
+use super::fetch_client::decode_response;
+use super::handshake::{answer_hello, client_handshake, read_hello};
 use super::peer::Peer;
 use super::snapshot_server::next_request;
 use super::writer::read_pongs;
 use super::{LocalNode, TcpConfig, now};
-use crate::chunk::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::chunk::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::fetch::bytes_max;
 use crate::frame::FrameReader;
 use crate::hello::{Hello, Purpose, VersionRange, check_hello};
-use crate::{Class, InboundHandler, Inbox, InboxLimits, Roster, TransportEvent, UnknownPeerPolicy};
+use crate::{
+    Class, InboundHandler, Inbox, InboxLimits, PeerList, TransportEvent, UnknownPeerPolicy,
+};
 
 /// What was accepted from the input.
 #[derive(Debug, Default)]
@@ -57,15 +59,17 @@ pub async fn accept(me: Identity, bytes: &[u8]) -> Heard {
     let config = TcpConfig::default();
     let limit = config.handshake_time_max;
     let (mut stream, mut heard) = (bytes, Heard::default());
-    let Ok(hello) = hear(&mut stream, limit).await else { return heard };
-    let verdict = check_hello(&hello, me, &Roster::new(), UnknownPeerPolicy::Welcome);
-    answer(&mut sink(), me, verdict.as_ref().copied(), limit).await.expect("a sink takes all");
-    let Ok(version) = verdict else { return heard };
+    let Ok(hello) = read_hello(&mut stream, limit).await else { return heard };
+    let checked = check_hello(&hello, me, &PeerList::new(), UnknownPeerPolicy::Welcome);
+    answer_hello(&mut sink(), me, checked.as_ref().copied(), limit)
+        .await
+        .expect("a sink takes all");
+    let Ok(version) = checked else { return heard };
     heard.is_let_in = true;
     match hello.purpose {
         Purpose::Messages(class) => {
             let frames = FrameReader::new(stream, version, config.frame_bytes_max);
-            heard.messages = visit(me, &hello, class, frames, version).await;
+            heard.messages = receive_messages(me, &hello, class, frames, version).await;
         }
         Purpose::Requests => {}
         Purpose::Chunks => {
@@ -78,7 +82,7 @@ pub async fn accept(me: Identity, bytes: &[u8]) -> Heard {
     heard
 }
 
-async fn visit(
+async fn receive_messages(
     me: Identity,
     hello: &Hello,
     class: Class,
@@ -107,22 +111,22 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
     let hello = Hello { versions, identity: me, to, purpose, address, application_version: 0 };
     let mut stream = join(bytes, sink());
     let limit = config.handshake_time_max;
-    let Ok(Ok(welcome)) = introduce(&mut stream, &hello, limit).await else { return heard };
+    let Ok(Ok(welcome)) = client_handshake(&mut stream, &hello, limit).await else { return heard };
     heard.is_let_in = true;
     let (answers, _) = stream.into_inner();
     match purpose {
         Purpose::Messages(class) => {
-            let pongs = FrameReader::new(answers, welcome.version, ANSWER_BYTES_MAX);
+            let pongs = FrameReader::new(answers, welcome.version, RESPONSE_BYTES_MAX);
             let peer = Arc::new(Peer::new(to, &config));
             read_pongs(peer, class, now(), pongs, None).await;
         }
         Purpose::Requests => {}
         Purpose::Chunks => {
-            let most = bytes_max(1) + ANSWER_BYTES_MAX;
+            let most = bytes_max(1) + RESPONSE_BYTES_MAX;
             let mut answers = FrameReader::new(answers, welcome.version, most);
             while answers.read().await.is_ok() {
                 while let Ok(Some(frame)) = answers.next() {
-                    heard.chunks.extend(understand(frame, 1).ok().and_then(Result::ok));
+                    heard.chunks.extend(decode_response(frame, 1).ok().and_then(Result::ok));
                 }
             }
         }

@@ -94,7 +94,7 @@ impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         // With TLS 1.3 a client learns only from the first read that its certificate was rejected.
         #[cfg(feature = "tls")]
-        let error = match crate::tls::TlsError::of(error) {
+        let error = match crate::tls::TlsError::from_io(error) {
             Ok(error) => return Self::Tls(error),
             Err(error) => error,
         };
@@ -109,25 +109,25 @@ impl From<FrameError> for HandshakeError {
 }
 
 /// The client side: sends the hello and checks the answer.
-pub(super) async fn introduce(
+pub(super) async fn client_handshake(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
     limit: Duration,
 ) -> Result<Result<Welcome, Refusal>, HandshakeError> {
-    verdict(within(limit, ask(stream, hello)).await?, hello)
+    check_response(within(limit, exchange_hello(stream, hello)).await?, hello)
 }
 
 /// Checks the answer to a hello.
-pub(super) fn verdict(
+pub(super) fn check_response(
     frame: Frame,
     hello: &Hello,
 ) -> Result<Result<Welcome, Refusal>, HandshakeError> {
-    let verdict = if frame.kind == Kind::Refusal {
+    let response = if frame.kind == Kind::Refusal {
         Err(Refusal::decode(frame.body).map_err(FrameError::Body)?)
     } else {
         Ok(Welcome::decode(frame.expect(Kind::Welcome)?).map_err(FrameError::Body)?)
     };
-    if let Ok(welcome) = verdict {
+    if let Ok(welcome) = response {
         let is_asked_for = welcome.identity.peer.node == hello.to;
         let is_ours = welcome.identity.cluster == hello.identity.cluster;
         let is_spoken = (hello.versions.min..=hello.versions.max).contains(&welcome.version);
@@ -135,11 +135,11 @@ pub(super) fn verdict(
             return Err(HandshakeError::Misplaced(welcome));
         }
     }
-    Ok(verdict)
+    Ok(response)
 }
 
 /// Sends the hello and reads the answer.
-pub(super) async fn ask(
+pub(super) async fn exchange_hello(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
 ) -> Result<Frame, HandshakeError> {
@@ -156,7 +156,7 @@ pub(super) fn put_hello(hello: &Hello, out: &mut BytesMut) {
 }
 
 /// The server side: reads the hello.
-pub(super) async fn hear(
+pub(super) async fn read_hello(
     stream: &mut (impl AsyncRead + Unpin),
     limit: Duration,
 ) -> Result<Hello, HandshakeError> {
@@ -174,14 +174,14 @@ pub(super) async fn hear(
 }
 
 /// The server side: sends the answer, which always includes the identity of this node.
-pub(super) async fn answer(
+pub(super) async fn answer_hello(
     stream: &mut (impl AsyncWrite + Unpin),
     me: Identity,
-    verdict: Result<u8, &Refusal>,
+    response: Result<u8, &Refusal>,
     limit: Duration,
 ) -> Result<(), HandshakeError> {
     let mut out = BytesMut::new();
-    match verdict {
+    match response {
         Ok(version) => {
             let welcome = Welcome { version, identity: me };
             put_frame(&mut out, Kind::Welcome, HANDSHAKE_VERSION, |out| welcome.encode(out));
@@ -262,21 +262,22 @@ mod tests {
 
     /// Both ends of a handshake agree on its result, whether it succeeds or not.
     #[tokio::test]
-    async fn the_verdict_reaches_the_node_that_dials() {
+    async fn the_response_reaches_the_node_that_dials() {
         let welcome = Welcome { version: 1, identity: identity(2) };
         let refusal = Refusal { code: RefusalCode::OwnId, sentence: "no".to_owned() };
-        for verdict in [Ok(&welcome), Err(&refusal)] {
+        for response in [Ok(&welcome), Err(&refusal)] {
             let (mut dialer, mut acceptor) = duplex(64);
             let (hello, no) = (hello(), refusal.clone());
             let accepting = async {
-                let heard = hear(&mut acceptor, LIMIT).await.unwrap();
-                let version = verdict.map(|welcome| welcome.version);
-                answer(&mut acceptor, identity(2), version, LIMIT).await.unwrap();
-                heard
+                let received = read_hello(&mut acceptor, LIMIT).await.unwrap();
+                let version = response.map(|welcome| welcome.version);
+                answer_hello(&mut acceptor, identity(2), version, LIMIT).await.unwrap();
+                received
             };
-            let (said, heard) = tokio::join!(introduce(&mut dialer, &hello, LIMIT), accepting);
-            assert_eq!(heard, hello);
-            assert_eq!(said.unwrap(), verdict.map_or(Err(no), |welcome| Ok(*welcome)));
+            let (result, received) =
+                tokio::join!(client_handshake(&mut dialer, &hello, LIMIT), accepting);
+            assert_eq!(received, hello);
+            assert_eq!(result.unwrap(), response.map_or(Err(no), |welcome| Ok(*welcome)));
         }
     }
 
@@ -284,11 +285,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_is_cut_off() {
         let (mut ours, mut theirs) = duplex(4096);
-        let error = hear(&mut ours, LIMIT).await.unwrap_err();
+        let error = read_hello(&mut ours, LIMIT).await.unwrap_err();
         assert!(matches!(error, HandshakeError::Silent(LIMIT)), "{error}");
         theirs.write_all(&PREFACE[..5]).await.unwrap();
-        assert!(matches!(hear(&mut ours, LIMIT).await, Err(HandshakeError::Silent(_))));
-        let error = introduce(&mut theirs, &hello(), LIMIT).await.unwrap_err();
+        assert!(matches!(read_hello(&mut ours, LIMIT).await, Err(HandshakeError::Silent(_))));
+        let error = client_handshake(&mut theirs, &hello(), LIMIT).await.unwrap_err();
         assert_eq!(error.fault(), Some(Fault::Silent));
     }
 
@@ -305,8 +306,8 @@ mod tests {
         for welcome in wrong {
             let (mut dialer, mut acceptor) = duplex(4096);
             let (me, version) = (welcome.identity, Ok(welcome.version));
-            answer(&mut acceptor, me, version, LIMIT).await.unwrap();
-            let error = introduce(&mut dialer, &hello(), LIMIT).await.unwrap_err();
+            answer_hello(&mut acceptor, me, version, LIMIT).await.unwrap();
+            let error = client_handshake(&mut dialer, &hello(), LIMIT).await.unwrap_err();
             assert_eq!(error.fault(), Some(Fault::Misplaced));
         }
     }
@@ -321,7 +322,7 @@ mod tests {
             (&PREFACE[..], Fault::Truncated),
         ];
         for (mut bytes, fault) in cases {
-            let error = hear(&mut bytes, LIMIT).await.unwrap_err();
+            let error = read_hello(&mut bytes, LIMIT).await.unwrap_err();
             assert_eq!(error.fault(), Some(fault), "{error}");
         }
     }

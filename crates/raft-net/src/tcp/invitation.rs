@@ -10,7 +10,7 @@ use raft_core::{ClusterId, NodeId};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::handshake::hear;
+use super::handshake::read_hello;
 use super::listeners::Listeners;
 use super::probe::PROBE_NODE;
 use super::security::{Protection, TransportSecurity};
@@ -74,7 +74,7 @@ async fn wanted_by(
     cluster: ClusterId,
 ) -> Option<NodeId> {
     let mut stream = security.accept(stream, HANDSHAKE_TIME_MAX).await.ok()?;
-    let hello = hear(&mut stream, HANDSHAKE_TIME_MAX).await.ok()?;
+    let hello = read_hello(&mut stream, HANDSHAKE_TIME_MAX).await.ok()?;
     (hello.identity.cluster == cluster && hello.to != PROBE_NODE).then_some(hello.to)
 }
 
@@ -97,9 +97,9 @@ mod tests {
         TransportEvent,
     };
 
-    struct Deaf;
+    struct IgnoreEvents;
 
-    impl InboundHandler for Deaf {
+    impl InboundHandler for IgnoreEvents {
         fn deliver(&self, _: Vec<TransportEvent>) {}
     }
 
@@ -113,9 +113,11 @@ mod tests {
             let peer = Peer { node: node(cluster), incarnation: Incarnation::new(1) };
             let me = Identity { cluster: ClusterId::new(u128::from(cluster)), peer };
             let transport = TcpTransport::new(TcpConfig::default());
-            let roster = BTreeMap::from([(node(wanted), PeerAddress::new(&address))]);
-            transport.set_roster(roster);
-            transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(Deaf))).unwrap();
+            let peer_list = BTreeMap::from([(node(wanted), PeerAddress::new(&address))]);
+            transport.set_roster(peer_list);
+            transport
+                .start(me, Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents)))
+                .unwrap();
             transport
         });
         let wanted = wanted_at(listeners, TransportSecurity::NONE, ClusterId::new(2)).await;

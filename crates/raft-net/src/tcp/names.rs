@@ -35,7 +35,7 @@ pub fn resolve(
     let literal = address.parse::<SocketAddr>().map_err(|_| {
         let (host, port) = address.rsplit_once(':')?;
         let port: u16 = port.parse().ok()?;
-        Some((Name::asked(host), port))
+        Some((Name::get_and_refresh(host), port))
     });
     async move {
         let (name, port) = match literal {
@@ -82,7 +82,7 @@ struct Name {
 
 #[derive(Default)]
 struct NameState {
-    is_asking: bool,
+    is_resolving: bool,
     /// The addresses of the last lookup that found some.
     addresses: Vec<SocketAddr>,
     found_at: Option<Instant>,
@@ -92,7 +92,7 @@ struct NameState {
 
 impl Name {
     /// The entry of a host, with a fresh answer or a lookup under way.
-    fn asked(host: &str) -> Arc<Self> {
+    fn get_and_refresh(host: &str) -> Arc<Self> {
         let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             names.retain(|_, name| Arc::strong_count(name) > 1);
@@ -104,7 +104,7 @@ impl Name {
         drop(names);
         let is_due = name.state.send_if_modified(|state| {
             let is_fresh = state.found_at.is_some_and(|at| now() - at < FRESH_TIME_MAX);
-            !is_fresh && !std::mem::replace(&mut state.is_asking, true)
+            !is_fresh && !std::mem::replace(&mut state.is_resolving, true)
         });
         if is_due {
             // A runtime that shuts down would wait for a task of its blocking pool.
@@ -131,7 +131,7 @@ impl Name {
             Ok(_) | Err(_) => {}
         }
         self.state.send_modify(|state| {
-            state.is_asking = false;
+            state.is_resolving = false;
             match answer {
                 Ok(addresses) => (state.addresses, state.found_at) = (addresses, Some(now())),
                 Err(error) => state.failure = error.to_string(),
@@ -142,8 +142,8 @@ impl Name {
     async fn addresses(&self, limit: Duration) -> io::Result<Vec<SocketAddr>> {
         let mut state = self.state.subscribe();
         let is_known = !state.borrow().addresses.is_empty();
-        let patience = if is_known { limit.min(REFRESH_TIME_MAX) } else { limit };
-        let is_late = timeout(patience, state.wait_for(|state| !state.is_asking)).await.is_err();
+        let wait_max = if is_known { limit.min(REFRESH_TIME_MAX) } else { limit };
+        let is_late = timeout(wait_max, state.wait_for(|state| !state.is_resolving)).await.is_err();
         let state = state.borrow();
         if !state.addresses.is_empty() {
             return Ok(state.addresses.clone());
@@ -211,16 +211,16 @@ mod tests {
         NAMES.lock().unwrap()[host].state.send_modify(|state| state.found_at = None);
     }
 
-    struct Deaf;
+    struct IgnoreEvents;
 
-    impl InboundHandler for Deaf {
+    impl InboundHandler for IgnoreEvents {
         fn deliver(&self, _: Vec<TransportEvent>) {}
     }
 
     fn started(node: u64, config: TcpConfig) -> TcpTransport {
         let peer = Peer { node: NodeId::new(node).unwrap(), incarnation: Incarnation::new(1) };
         let (transport, cluster) = (TcpTransport::new(config), ClusterId::new(1));
-        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Deaf));
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents));
         transport.start(Identity { cluster, peer }, inbox).unwrap();
         transport
     }
@@ -275,11 +275,11 @@ mod tests {
         assert_eq!(ask().await.unwrap(), old, "the name server is silent");
         drop(next_question().await);
         let mut state = NAMES.lock().unwrap()["moving.test"].state.subscribe();
-        drop(state.wait_for(|state| !state.is_asking).await);
+        drop(state.wait_for(|state| !state.is_resolving).await);
         assert_eq!(ask().await.unwrap(), old, "the name server has failed");
 
         answer(&next_question().await, "127.0.0.2:0");
-        drop(state.wait_for(|state| !state.is_asking).await);
+        drop(state.wait_for(|state| !state.is_resolving).await);
         assert_eq!(ask().await.unwrap(), new);
     }
 

@@ -350,18 +350,20 @@ mod tests {
 
     /// After a peer was removed, a late handshake neither restarts dialling nor receiving.
     #[test]
-    fn who_left_is_not_brought_back_by_a_late_handshake() {
+    fn a_late_handshake_does_not_revive_a_removed_peer() {
         let peer = Peer::new(NodeId::new(1).unwrap(), &TcpConfig::default());
         peer.set_listed_address(PeerAddress::new("listed:1"));
         peer.disconnect();
         peer.note_hello(&hello("shown:1"));
         assert_eq!(*peer.dial_address.borrow(), DialAddress::Gone);
-        peer.start_reader(Class::Bulk, Incarnation::new(1), |_| panic!("nobody reads from it"));
+        peer.start_reader(Class::Bulk, Incarnation::new(1), |_| {
+            panic!("a removed peer gets no reader")
+        });
     }
 
     /// The address in the roster takes precedence over the advertised one, unless it is empty.
     #[test]
-    fn the_roster_knows_better_than_the_node() {
+    fn the_listed_address_overrides_the_advertised_one() {
         let peer = Peer::new(NodeId::new(1).unwrap(), &TcpConfig::default());
         let here = |peer: &Peer| peer.dial_address.borrow().clone();
         assert_eq!(here(&peer), DialAddress::Unknown);

@@ -131,9 +131,9 @@ pub async fn probe(
 ) -> Result<Identity, ProbeError> {
     let security = TransportSecurity::open(protection).map_err(ProbeError::Protection)?;
     resolve(address, LOOKUP_TIME_MAX).await.map_err(ProbeError::Connect)?;
-    let answered = match ask(address, &security, limit).await {
-        Err(DialError::Handshake(error)) => match security.instead(&error) {
-            Some(plaintext) => ask(address, &plaintext, limit).await,
+    let answered = match send_probe(address, &security, limit).await {
+        Err(DialError::Handshake(error)) => match security.plaintext_fallback(&error) {
+            Some(plaintext) => send_probe(address, &plaintext, limit).await,
             None => Err(DialError::Handshake(error)),
         },
         answered => answered,
@@ -142,12 +142,12 @@ pub async fn probe(
 }
 
 /// Sends the hello of a probe and returns the answer.
-async fn ask(
+async fn send_probe(
     address: &str,
     security: &TransportSecurity,
     limit: Duration,
 ) -> Result<Frame, DialError> {
-    let mut stream = open(security, (address, PacketSize::Large), limit).await?;
+    let mut stream = open(security, address, PacketSize::Large, limit).await?;
     let peer = Peer { node: PROBE_NODE, incarnation: Incarnation::new(0) };
     let hello = Hello {
         versions: VersionRange::SPOKEN,
@@ -157,7 +157,7 @@ async fn ask(
         address: String::new(),
         application_version: 0,
     };
-    let answered = within(limit, handshake::ask(&mut stream, &hello));
+    let answered = within(limit, handshake::exchange_hello(&mut stream, &hello));
     answered.await.map_err(DialError::Handshake)
 }
 
@@ -192,22 +192,22 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(5);
 
-    struct Deaf;
+    struct IgnoreEvents;
 
-    impl InboundHandler for Deaf {
+    impl InboundHandler for IgnoreEvents {
         fn deliver(&self, _: Vec<TransportEvent>) {}
     }
 
     /// A probe needs only the address of a node, and does not create a peer.
     #[tokio::test]
-    async fn a_node_says_who_it_is() {
+    async fn a_probe_returns_the_identity_of_a_node() {
         let peer = Peer { node: NodeId::new(7).unwrap(), incarnation: Incarnation::new(0x5eed) };
         let me = Identity { cluster: ClusterId::new(0xc1), peer };
         let transport = TcpTransport::new(TcpConfig::default());
-        transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(Deaf))).unwrap();
+        transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents))).unwrap();
         let address = transport.local_addr().unwrap().to_string();
         assert_eq!(probe(&address, &Protection::ThisMachine, LIMIT).await.unwrap(), me);
-        assert!(transport.stats().peers.is_empty(), "who asks is no peer");
+        assert!(transport.stats().peers.is_empty(), "a probe creates no peer");
     }
 
     /// Another protocol and a refused connection are distinguished.

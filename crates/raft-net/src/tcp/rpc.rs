@@ -33,21 +33,21 @@ use tokio::io::join;
 use tokio::runtime::Handle;
 use tokio::time::{sleep_until, timeout};
 
-use super::acceptor::{InboundClosed, InboundConnection, connected, greet};
+use super::acceptor::{InboundClosed, InboundConnection, accept_hello, connected};
 use super::dial::DialError;
 use super::fetch_client::{FetchConnectionError, is_gone};
-use super::handshake::{HandshakeError, put_hello, read_frame, verdict};
+use super::handshake::{HandshakeError, check_response, put_hello, read_frame};
 use super::request;
 use super::security::Socket;
 use super::snapshot_server::Transfer;
 use super::writer::{OutboundClosed, Writer};
 use super::{LocalNode, TcpConfig, TcpTransport, now};
-use crate::chunk::{ANSWER_BYTES_MAX, ChunkRequest};
+use crate::chunk::{ChunkRequest, RESPONSE_BYTES_MAX};
 use crate::frame::{Frame, FrameReader, Kind, put_frame};
 use crate::hello::{Hello, Purpose, Welcome};
 use crate::request::REQUEST_BYTES_MAX;
 use crate::{
-    Class, Inbox, NetError, NetStats, RequestError, RequestHandler, ResponseFuture, Roster,
+    Class, Inbox, NetError, NetStats, PeerList, RequestError, RequestHandler, ResponseFuture,
     SendError, Transport,
 };
 
@@ -147,8 +147,8 @@ impl Transport for RpcTransport {
         Ok(())
     }
 
-    fn set_roster(&self, roster: Roster) {
-        self.node.set_roster(roster);
+    fn set_roster(&self, peer_list: PeerList) {
+        self.node.set_roster(peer_list);
     }
 
     fn send(&self, envelope: Envelope) -> Result<(), SendError> {
@@ -217,8 +217,8 @@ impl RpcServer {
 
 /// Reads a request and writes its answer, as on a connection.
 async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8>) {
-    let greeted = greet(local, &mut join(&mut request, &mut *answer), "rpc").await;
-    let Some((hello, version, peer)) = greeted else { return };
+    let accepted = accept_hello(local, &mut join(&mut request, &mut *answer), "rpc").await;
+    let Some((hello, version, peer)) = accepted else { return };
     let Some((number, rest)) = request.split_first_chunk() else { return };
     let (local, sender) = (Arc::clone(local), hello.identity.peer);
     let class = match hello.purpose {
@@ -311,7 +311,7 @@ impl Calls {
         let (client, address) = (client.clone(), address.to_owned());
         let mut calls =
             Self { client, address, hello, number: RequestNumber::first(), welcome: None };
-        let (welcome, _) = calls.call(calls.begin(), ANSWER_BYTES_MAX, limit).await?;
+        let (welcome, _) = calls.call(calls.begin(), RESPONSE_BYTES_MAX, limit).await?;
         (calls.welcome, calls.number) = (Some(welcome), calls.number.next());
         Ok((calls, welcome))
     }
@@ -342,8 +342,8 @@ impl Calls {
         }
         let mut answer = Cursor::new(answer);
         let frame = read_frame(&mut answer).await.map_err(DialError::Handshake)?;
-        let verdict = verdict(frame, &self.hello).map_err(DialError::Handshake)?;
-        let welcome = verdict.map_err(DialError::Refused)?;
+        let response = check_response(frame, &self.hello).map_err(DialError::Handshake)?;
+        let welcome = response.map_err(DialError::Refused)?;
         if self.welcome.is_some_and(|before| before != welcome) {
             return Err(DialError::Handshake(HandshakeError::Misplaced(welcome)));
         }
@@ -378,7 +378,7 @@ impl Calls {
             writer.encode(&mut batch, &mut request);
             put_frame(&mut request, Kind::Ping, writer.version, |_| ());
             let began = now();
-            match self.call(request, ANSWER_BYTES_MAX, limit).await {
+            match self.call(request, RESPONSE_BYTES_MAX, limit).await {
                 Ok((_, Some(frame))) if frame.kind == Kind::Pong => {}
                 Ok(_) => {
                     let why = "the node did not take in a request, or has restarted";

@@ -97,8 +97,8 @@ impl TransportSecurity {
         #[cfg(feature = "tls")]
         if let Some(keyring) = &self.keyring {
             match &self.is_optional {
-                Some(doubts) if !starts_with_tls(&stream, limit).await? => {
-                    doubts.warn(format_args!(
+                Some(warnings) if !starts_with_tls(&stream, limit).await? => {
+                    warnings.warn(format_args!(
                         "accepting plaintext from {} until the transition to TLS is complete",
                         stream.peer_addr().map_err(HandshakeError::Io)?
                     ));
@@ -129,7 +129,7 @@ impl TransportSecurity {
 
     /// The protection for a second attempt: plaintext, if it is allowed as a fallback and TLS
     /// failed.
-    pub(super) fn instead(&self, error: &HandshakeError) -> Option<Self> {
+    pub(super) fn plaintext_fallback(&self, error: &HandshakeError) -> Option<Self> {
         #[cfg(feature = "tls")]
         if self.is_optional.is_some()
             && let HandshakeError::Tls(error) = error

@@ -129,14 +129,14 @@ impl Transfer {
     pub(super) async fn run(
         self,
         requests: impl AsyncRead + Unpin,
-        mut answers: impl AsyncWrite + Unpin,
+        mut responses: impl AsyncWrite + Unpin,
         admission: Option<OwnedSemaphorePermit>,
     ) {
         let mut requests = FrameReader::new(requests, self.version, REQUEST_BYTES_MAX);
         let mut dial_address = self.peer.dial_address.subscribe();
         let reason = tokio::select! {
             _ = dial_address.wait_for(is_gone) => TransferClosed::Unwelcome,
-            reason = self.serve(&mut requests, &mut answers, admission) => reason,
+            reason = self.serve(&mut requests, &mut responses, admission) => reason,
         };
         let me = self.local.me.peer.node;
         let fault = match &reason {
@@ -155,7 +155,7 @@ impl Transfer {
     async fn serve(
         &self,
         requests: &mut FrameReader<impl AsyncRead + Unpin>,
-        answers: &mut (impl AsyncWrite + Unpin),
+        responses: &mut (impl AsyncWrite + Unpin),
         admission: Option<OwnedSemaphorePermit>,
     ) -> TransferClosed {
         let idle_max = self.local.config.fetch_idle_max;
@@ -186,10 +186,10 @@ impl Transfer {
                 self.look_up(request, &mut out).await
             } else {
                 self.local.snapshots().busy += 1;
-                let sentence = TransferClosed::Busy.to_string();
-                self.refuse(request.number, Reason::Busy, sentence, &mut out)
+                let message = TransferClosed::Busy.to_string();
+                self.refuse(request.number, Reason::Busy, message, &mut out)
             };
-            if let Err(reason) = self.write(&out, answers, idle_max).await {
+            if let Err(reason) = self.write(&out, responses, idle_max).await {
                 return reason;
             }
             if let Some(bytes) = served_bytes {
@@ -215,10 +215,9 @@ impl Transfer {
             }
             Some(Ok(chunk)) => {
                 let (bytes, bytes_max) = (chunk.bytes.len(), bytes_max(number));
-                let sentence =
-                    format!("chunk {number} has {bytes} bytes, the limit is {bytes_max}");
+                let message = format!("chunk {number} has {bytes} bytes, the limit is {bytes_max}");
                 self.local.snapshots().unreadable += 1;
-                self.refuse(number, Reason::Unreadable, sentence, out)
+                self.refuse(number, Reason::Unreadable, message, out)
             }
             Some(Err(SnapshotError::Gone)) => {
                 self.local.snapshots().missed += 1;
@@ -241,10 +240,10 @@ impl Transfer {
         &self,
         number: u32,
         reason: Reason,
-        sentence: String,
+        message: String,
         out: &mut BytesMut,
     ) -> Option<u64> {
-        let none = NoChunk { number, reason, sentence };
+        let none = NoChunk { number, reason, message };
         put_frame(out, Kind::NoChunk, self.version, |out| none.encode(out));
         None
     }
@@ -253,7 +252,7 @@ impl Transfer {
     async fn write(
         &self,
         out: &[u8],
-        answers: &mut (impl AsyncWrite + Unpin),
+        responses: &mut (impl AsyncWrite + Unpin),
         idle_max: Duration,
     ) -> Result<(), TransferClosed> {
         let rate = &self.local.snapshot_server.rate;
@@ -261,7 +260,7 @@ impl Transfer {
             if let Some(turn) = rate.turn(now(), slice.len()) {
                 sleep_until(turn).await;
             }
-            match timeout(idle_max, write(answers, slice)).await {
+            match timeout(idle_max, write(responses, slice)).await {
                 Ok(written) => written.map_err(TransferClosed::Io)?,
                 Err(_) => return Err(TransferClosed::Silent(idle_max)),
             }

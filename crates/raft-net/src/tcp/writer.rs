@@ -280,9 +280,9 @@ mod tests {
         }
     }
 
-    struct Deaf;
+    struct IgnoreEvents;
 
-    impl InboundHandler for Deaf {
+    impl InboundHandler for IgnoreEvents {
         fn deliver(&self, _: Vec<TransportEvent>) {}
     }
 
@@ -293,7 +293,7 @@ mod tests {
         let me = Identity { cluster: ClusterId::new(1), peer: from };
         let config = TcpConfig { ping_interval: Duration::from_hours(1), ..TcpConfig::default() };
         let peer = Arc::new(Peer::new(to, &config));
-        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Deaf));
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents));
         let address = ([127, 0, 0, 1], 0).into();
         let local = Arc::new(LocalNode::new(me, inbox, config, address, Handle::current()));
         let writer = Writer { local, peer: Arc::clone(&peer), class: Class::Bulk, version: 1 };

@@ -40,7 +40,7 @@ pub(super) struct Authorities {
 
 /// What a certificate is shown for, and when.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Occasion {
+pub(super) struct VerifyContext {
     pub(super) now: UnixTime,
     pub(super) purpose: Purpose,
 }
@@ -83,7 +83,7 @@ impl Authorities {
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         algorithms: &[&'static dyn SignatureVerificationAlgorithm],
-        occasion: Occasion,
+        context: VerifyContext,
     ) -> Result<(), Error> {
         let read = Read::from(shown);
         let end = EndEntityCert::try_from(read.certificate()).map_err(refusal)?;
@@ -93,7 +93,7 @@ impl Authorities {
             if revoked.any(|found| !matches!(found, Ok(None))) {
                 return Err(CertificateError::Revoked.into());
             }
-            return check_alone(shown, occasion).map_err(refusal);
+            return check_alone(shown, context).map_err(refusal);
         }
         let lists: Vec<_> = self.revocations.iter().collect();
         let revocation = RevocationOptionsBuilder::new(&lists).ok().map(|options| {
@@ -111,13 +111,13 @@ impl Authorities {
         let algorithms: Vec<_> = algorithms.iter().map(|it| it as _).collect();
         let fault = Cell::new(None);
         let is_path = |path: &VerifiedPath<'_>| {
-            self.check_issuers(path, occasion).map_err(|found| {
+            self.check_issuers(path, context).map_err(|found| {
                 fault.set(Some(found));
                 webpki::Error::UnknownIssuer
             })
         };
         let anchors = &self.anchors.roots;
-        let (now, purpose) = (occasion.now, occasion.purpose);
+        let (now, purpose) = (context.now, context.purpose);
         let verified = end.verify_for_usage(
             &algorithms,
             anchors,
@@ -134,7 +134,7 @@ impl Authorities {
     fn check_issuers(
         &self,
         path: &VerifiedPath<'_>,
-        occasion: Occasion,
+        context: VerifyContext,
     ) -> Result<(), IssuerFault> {
         let mut intermediates = 0;
         for issuer in path.intermediate_certificates() {
@@ -151,7 +151,7 @@ impl Authorities {
                 && anchor.subject == path.subject
                 && anchor.subject_public_key_info == path.subject_public_key_info
             {
-                result = check_authority(certificate, intermediates, occasion);
+                result = check_authority(certificate, intermediates, context);
             }
         }
         result
@@ -161,12 +161,12 @@ impl Authorities {
 fn check_authority(
     certificate: &CertificateDer<'_>,
     intermediates: usize,
-    occasion: Occasion,
+    context: VerifyContext,
 ) -> Result<(), IssuerFault> {
     if !may_sign(certificate, intermediates) {
         return Err(IssuerFault::Signs);
     }
-    check_alone(certificate, occasion).map_err(|error| {
+    check_alone(certificate, context).map_err(|error| {
         if matches!(error, webpki::Error::CertExpired { .. }) {
             IssuerFault::Expired
         } else if matches!(error, webpki::Error::CertNotValidYet { .. }) {
@@ -181,17 +181,20 @@ fn check_authority(
 pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Option<Duration> {
     // `webpki` reads the dates, and tells them only when it is too late.
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let late = check_alone(certificate, Occasion { now, purpose: Purpose::Server });
+    let late = check_alone(certificate, VerifyContext { now, purpose: Purpose::Server });
     let Err(webpki::Error::CertExpired { not_after, .. }) = late else { return None };
     Some(Duration::from_secs(not_after.as_secs()))
 }
 
 /// Checks all that does not depend on the issuer: dates, purposes, and critical extensions.
-fn check_alone(certificate: &CertificateDer<'_>, occasion: Occasion) -> Result<(), webpki::Error> {
+fn check_alone(
+    certificate: &CertificateDer<'_>,
+    context: VerifyContext,
+) -> Result<(), webpki::Error> {
     let read = Read::from(certificate);
     let end = EndEntityCert::try_from(read.certificate())?;
     // The issuer is searched for last, and there is none.
-    match end.verify_for_usage(&[], &[], &[], occasion.now, occasion.purpose, None, None) {
+    match end.verify_for_usage(&[], &[], &[], context.now, context.purpose, None, None) {
         Ok(_) | Err(webpki::Error::UnknownIssuer) => Ok(()),
         Err(error) => Err(error),
     }
@@ -399,9 +402,9 @@ mod tests {
         let trusted = trusted.iter().map(|it| (*it).clone()).collect();
         let authorities = Authorities::new(Path::new("ca.crt"), trusted, Vec::new());
         let algorithms = provider().signature_verification_algorithms;
-        let occasion = Occasion { now: UnixTime::now(), purpose };
-        let checked = authorities.check(shown, &[], algorithms.all, occasion);
-        let described = |error| crate::TlsError::of(std::io::Error::other(error)).unwrap();
+        let context = VerifyContext { now: UnixTime::now(), purpose };
+        let checked = authorities.check(shown, &[], algorithms.all, context);
+        let described = |error| crate::TlsError::from_io(std::io::Error::other(error)).unwrap();
         checked.map_err(|error| described(error).to_string())
     }
 

@@ -104,11 +104,11 @@ impl TlsError {
     /// The error of a connection with its TLS errors in the words of this type.
     pub(super) fn explained(error: io::Error) -> io::Error {
         let kind = error.kind();
-        Self::of(error).map_or_else(|error| error, |own| io::Error::new(kind, own))
+        Self::from_io(error).map_or_else(|error| error, |own| io::Error::new(kind, own))
     }
 
     /// Converts an I/O error that was caused by TLS; returns others unchanged.
-    pub(crate) fn of(error: io::Error) -> Result<Self, io::Error> {
+    pub(crate) fn from_io(error: io::Error) -> Result<Self, io::Error> {
         let error = match error.downcast::<Self>() {
             Ok(own) => return Ok(own),
             Err(error) => error,
@@ -129,8 +129,8 @@ impl TlsError {
     }
 
     /// Converts the I/O error of a handshake.
-    pub(super) fn of_handshake(error: io::Error) -> Self {
-        Self::of(error).unwrap_or_else(|error| {
+    pub(super) fn from_handshake(error: io::Error) -> Self {
+        Self::from_io(error).unwrap_or_else(|error| {
             let is_end = matches!(
                 error.kind(),
                 io::ErrorKind::UnexpectedEof

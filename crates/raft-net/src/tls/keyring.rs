@@ -86,7 +86,7 @@ impl Keyring {
     ) -> Result<Socket, TlsError> {
         let handshake = async {
             let acceptor = self.configs().await.accept.ok_or(TlsError::NoIdentity)?;
-            let accepted = acceptor.accept(stream).await.map_err(TlsError::of_handshake)?;
+            let accepted = acceptor.accept(stream).await.map_err(TlsError::from_handshake)?;
             Ok(Socket::tls(accepted))
         };
         timeout(limit, handshake).await.unwrap_or(Err(TlsError::Silent(limit)))
@@ -111,7 +111,7 @@ impl Keyring {
         let name = ServerName::try_from(host.clone()).map_err(|_| TlsError::Name { host })?;
         let handshake = async {
             let connected = self.configs().await.dial.connect(name, stream).await;
-            Ok(Socket::tls(connected.map_err(TlsError::of_handshake)?))
+            Ok(Socket::tls(connected.map_err(TlsError::from_handshake)?))
         };
         timeout(limit, handshake).await.unwrap_or(Err(TlsError::Silent(limit)))
     }

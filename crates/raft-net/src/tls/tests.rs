@@ -24,9 +24,9 @@ use crate::{
 /// Nothing takes this long.
 const LIMIT: Duration = Duration::from_secs(20);
 
-struct Deaf;
+struct IgnoreEvents;
 
-impl InboundHandler for Deaf {
+impl InboundHandler for IgnoreEvents {
     fn deliver(&self, _: Vec<TransportEvent>) {}
 }
 
@@ -34,11 +34,11 @@ fn start(protection: Protection) -> Result<TcpTransport, NetError> {
     let peer = Peer { node: NodeId::new(7).unwrap(), incarnation: Incarnation::new(0x5eed) };
     let me = Identity { cluster: ClusterId::new(0xc1), peer };
     let transport = TcpTransport::new(TcpConfig { protection, ..TcpConfig::default() });
-    transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(Deaf)))?;
+    transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents)))?;
     Ok(transport)
 }
 
-async fn ask(node: &TcpTransport, protection: &Protection) -> Result<Identity, ProbeError> {
+async fn probe_node(node: &TcpTransport, protection: &Protection) -> Result<Identity, ProbeError> {
     probe(&node.local_addr().unwrap().to_string(), protection, LIMIT).await
 }
 
@@ -57,13 +57,13 @@ async fn counted(node: &TcpTransport, fault: Fault, times: u64) {
 /// not valid yet, for another host, not on the allow-list or of another authority is believed at
 /// neither end, and it is said why.
 #[tokio::test]
-async fn only_good_certificates_are_believed() {
+async fn only_valid_certificates_are_trusted() {
     let dir = tempfile::tempdir().unwrap();
     let (authority, other) = (Authority::new(dir.path(), "ca"), Authority::new(dir.path(), "no"));
     let allowed_names = vec![CertificateName::Common("node".to_owned())];
     let good = Protection::Tls(Tls { allowed_names, ..authority.tls("good", |_| ()) });
     let node = start(good.clone()).unwrap();
-    assert_eq!(ask(&node, &good).await.unwrap().peer.node.get(), 7);
+    assert_eq!(probe_node(&node, &good).await.unwrap().peer.node.get(), 7);
 
     let expired = authority.tls("a", |it| it.not_after = date_time_ymd(2001, 1, 1));
     let early = authority.tls("b", |it| it.not_before = date_time_ymd(4000, 1, 1));
@@ -84,28 +84,28 @@ async fn only_good_certificates_are_believed() {
         (foreign, "its certificate is not signed by a trusted CA"),
     ] {
         let bad = Protection::Tls(bad);
-        let error = ask(&start(bad.clone()).unwrap(), &good).await.unwrap_err();
+        let error = probe_node(&start(bad.clone()).unwrap(), &good).await.unwrap_err();
         assert!(error.to_string().contains(why), "{why}: {error}");
-        let error = ask(&node, &bad).await.unwrap_err();
+        let error = probe_node(&node, &bad).await.unwrap_err();
         assert!(error.to_string().contains("it rejected this end"), "{why}: {error}");
         refused += 1;
         counted(&node, Fault::Certificate, refused).await;
     }
     // Only the host name of the server is verified, not the address of the client.
     let elsewhere = Protection::Tls(elsewhere);
-    let error = ask(&start(elsewhere.clone()).unwrap(), &good).await.unwrap_err();
+    let error = probe_node(&start(elsewhere.clone()).unwrap(), &good).await.unwrap_err();
     assert!(error.to_string().contains("not valid for name"), "{error}");
-    ask(&node, &elsewhere).await.unwrap();
+    probe_node(&node, &elsewhere).await.unwrap();
 }
 
 /// A client without a certificate is refused, whether or not it verifies the server.
 #[tokio::test]
-async fn nobody_comes_in_without_a_certificate() {
+async fn a_client_without_a_certificate_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let node = start(Protection::Tls(authority.tls("n", |_| ()))).unwrap();
     for (times, trust) in (1..).zip([Trust::SignedBy(authority.file.clone()), Trust::Anybody]) {
-        ask(&node, &Protection::Tls(Tls::believing(trust))).await.unwrap_err();
+        probe_node(&node, &Protection::Tls(Tls::believing(trust))).await.unwrap_err();
         counted(&node, Fault::Certificate, times).await;
     }
 }
@@ -122,32 +122,32 @@ async fn a_certificate_that_was_taken_back_opens_no_door() {
         }
     };
     let list = dir.path().join("crl.pem");
-    fs::write(&list, other.take_back(&[7]).pem().unwrap()).unwrap();
+    fs::write(&list, other.revoke(&[7]).pem().unwrap()).unwrap();
     let revocations = Some(list.clone());
-    let check_hello = Tls { revocations, ..authority.tls("judge", serial(1)) };
+    let checking = Tls { revocations, ..authority.tls("judge", serial(1)) };
     let (good, bad) = (authority.tls("good", serial(6)), authority.tls("bad", serial(7)));
-    let node = start(Protection::Tls(check_hello.clone())).unwrap();
-    ask(&node, &Protection::Tls(bad.clone())).await.unwrap();
+    let node = start(Protection::Tls(checking.clone())).unwrap();
+    probe_node(&node, &Protection::Tls(bad.clone())).await.unwrap();
 
-    let lists = [other.take_back(&[7]).pem().unwrap(), authority.take_back(&[7]).pem().unwrap()];
+    let lists = [other.revoke(&[7]).pem().unwrap(), authority.revoke(&[7]).pem().unwrap()];
     fs::write(&list, lists.concat()).unwrap();
-    let node = start(Protection::Tls(check_hello.clone())).unwrap();
-    ask(&node, &Protection::Tls(good)).await.unwrap();
-    ask(&node, &Protection::Tls(bad.clone())).await.unwrap_err();
+    let node = start(Protection::Tls(checking.clone())).unwrap();
+    probe_node(&node, &Protection::Tls(good)).await.unwrap();
+    probe_node(&node, &Protection::Tls(bad.clone())).await.unwrap_err();
     counted(&node, Fault::Certificate, 1).await;
     let thief = start(Protection::Tls(bad)).unwrap();
-    let error = ask(&thief, &Protection::Tls(check_hello.clone())).await.unwrap_err();
+    let error = probe_node(&thief, &Protection::Tls(checking.clone())).await.unwrap_err();
     assert!(error.to_string().contains("its certificate is revoked"), "{error}");
 
-    fs::write(&list, authority.take_back(&[1]).der()).unwrap();
-    let error = ask(&node, &Protection::Tls(check_hello.clone())).await.unwrap_err();
+    fs::write(&list, authority.revoke(&[1]).der()).unwrap();
+    let error = probe_node(&node, &Protection::Tls(checking.clone())).await.unwrap_err();
     assert!(error.to_string().contains("its certificate is revoked"), "{error}");
-    let lists = [authority.take_back(&[1]), authority.take_back(&[1, 7])];
+    let lists = [authority.revoke(&[1]), authority.revoke(&[1, 7])];
     fs::write(&list, lists.map(|list| list.pem().unwrap()).concat()).unwrap();
-    let error = Keyring::open(check_hello.clone()).unwrap_err();
+    let error = Keyring::open(checking.clone()).unwrap_err();
     assert!(error.to_string().contains("two revocation lists of one CA"), "{error}");
     fs::write(&list, "nothing").unwrap();
-    let error = Keyring::open(check_hello).unwrap_err();
+    let error = Keyring::open(checking).unwrap_err();
     assert!(
         error.to_string().contains("crl.pem contains no valid revocation list in PEM"),
         "{error}"
@@ -164,12 +164,12 @@ async fn a_node_that_changes_speaks_to_both_sides() {
     let (tls, changes) = (Protection::Tls(tls), Protection::TlsOrPlaintext(changes));
     let changing = start(changes.clone()).unwrap();
     for protection in [&Protection::ThisMachine, &tls, &changes] {
-        ask(&changing, protection).await.unwrap();
+        probe_node(&changing, protection).await.unwrap();
     }
     let (before, after) = (start(Protection::ThisMachine).unwrap(), start(tls).unwrap());
-    ask(&before, &changes).await.unwrap();
+    probe_node(&before, &changes).await.unwrap();
     counted(&before, Fault::Encrypted, 1).await;
-    ask(&after, &changes).await.unwrap();
+    probe_node(&after, &changes).await.unwrap();
     for node in [&changing, &after] {
         assert_eq!(node.stats().strangers.count(Fault::Plaintext), 0);
     }
@@ -182,10 +182,10 @@ async fn plaintext_and_tls_do_not_mix() {
     let protection = Protection::Tls(Authority::new(dir.path(), "ca").tls("n", |_| ()));
     let (plain, tls) =
         (start(Protection::ThisMachine).unwrap(), start(protection.clone()).unwrap());
-    let error = ask(&tls, &Protection::ThisMachine).await.unwrap_err();
+    let error = probe_node(&tls, &Protection::ThisMachine).await.unwrap_err();
     assert!(matches!(error, ProbeError::Encrypted), "{error}");
     counted(&tls, Fault::Plaintext, 1).await;
-    let error = ask(&plain, &protection).await.unwrap_err();
+    let error = probe_node(&plain, &protection).await.unwrap_err();
     assert!(error.to_string().contains("it may use plaintext"), "{error}");
     counted(&plain, Fault::Encrypted, 1).await;
 }
@@ -211,7 +211,7 @@ async fn no_protection_ends_at_the_machine() {
         let config = TcpConfig { protection, ..TcpConfig::listening("0.0.0.0:0") };
         let transport = TcpTransport::new(config);
         let me = Identity { cluster: ClusterId::new(1), peer };
-        transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(Deaf)))
+        transport.start(me, Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents)))
     };
     let refused = start(Protection::ThisMachine);
     assert!(matches!(refused, Err(NetError::Unprotected { .. })), "{refused:?}");
@@ -219,7 +219,7 @@ async fn no_protection_ends_at_the_machine() {
 }
 
 /// Two ends of a new connection.
-async fn meet(dials: &Arc<Keyring>, accepts: &Arc<Keyring>) -> Result<[Socket; 2], TlsError> {
+async fn connect(dials: &Arc<Keyring>, accepts: &Arc<Keyring>) -> Result<[Socket; 2], TlsError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let dialling = async {
@@ -235,17 +235,17 @@ async fn meet(dials: &Arc<Keyring>, accepts: &Arc<Keyring>) -> Result<[Socket; 2
 }
 
 /// Both directions carry.
-async fn talk([one, other]: &mut [Socket; 2]) {
-    say(one, other).await;
-    say(other, one).await;
+async fn exchange([one, other]: &mut [Socket; 2]) {
+    send_hello(one, other).await;
+    send_hello(other, one).await;
 }
 
-async fn say(from: &mut Socket, to: &mut Socket) {
+async fn send_hello(from: &mut Socket, to: &mut Socket) {
     from.write_all(b"hello").await.unwrap();
     from.flush().await.unwrap();
-    let mut heard = [0; 5];
-    to.read_exact(&mut heard).await.unwrap();
-    assert_eq!(&heard, b"hello");
+    let mut received = [0; 5];
+    to.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"hello");
 }
 
 /// Certificate and authority are replaced while connections are in use: new connections use the new
@@ -262,25 +262,25 @@ async fn files_are_followed() {
     let node = Keyring::open(tls).unwrap();
     let of_old = Keyring::open(old.tls("x", |_| ())).unwrap();
     let of_new = Keyring::open(new.tls("y", |_| ())).unwrap();
-    let mut first = meet(&node, &node).await.unwrap();
-    talk(&mut first).await;
-    meet(&of_new, &node).await.unwrap_err();
+    let mut first = connect(&node, &node).await.unwrap();
+    exchange(&mut first).await;
+    connect(&of_new, &node).await.unwrap_err();
 
     fs::write(&bundle, &both).unwrap();
     node.reload();
-    meet(&of_old, &node).await.unwrap();
+    connect(&of_old, &node).await.unwrap();
 
     // One of the two files is there before the other.
     let newer = new.sign("newer", |_| ());
     fs::copy(&newer.certificate, &certificate).unwrap();
     node.reload();
     assert!(node.last_error().unwrap().contains("unusable certificates or keys"));
-    meet(&of_old, &node).await.unwrap();
+    connect(&of_old, &node).await.unwrap();
     fs::copy(&newer.key, &key).unwrap();
     node.reload();
     assert_eq!(node.last_error(), None);
-    meet(&of_new, &node).await.unwrap();
-    meet(&of_old, &node).await.unwrap_err();
+    connect(&of_new, &node).await.unwrap();
+    connect(&of_old, &node).await.unwrap_err();
 
     fs::copy(&new.file, &bundle).unwrap();
     node.reload();
@@ -289,12 +289,12 @@ async fn files_are_followed() {
         node.reload();
         let complaint = node.last_error().unwrap();
         assert!(complaint.contains("bundle.crt"), "{complaint}");
-        meet(&of_new, &node).await.unwrap();
+        connect(&of_new, &node).await.unwrap();
     }
     fs::remove_file(&bundle).unwrap();
     node.reload();
-    meet(&of_new, &node).await.unwrap();
-    talk(&mut first).await;
+    connect(&of_new, &node).await.unwrap();
+    exchange(&mut first).await;
 }
 
 /// What is in the files is looked at when they are opened, and named.
@@ -342,9 +342,9 @@ async fn every_kind_of_name_can_be_allowed() {
     ] {
         let mut tls = authority.tls("server", |_| ());
         tls.allowed_names.push(name.into());
-        let met = meet(&client, &Keyring::open(tls).unwrap()).await;
-        assert_eq!(met.is_ok(), is_allowed, "{name}: {met:?}");
-        if let Ok([dialled, accepted]) = met {
+        let connected = connect(&client, &Keyring::open(tls).unwrap()).await;
+        assert_eq!(connected.is_ok(), is_allowed, "{name}: {connected:?}");
+        if let Ok([dialled, accepted]) = connected {
             assert_eq!(accepted.client_name().as_deref(), Some("node"));
             assert_eq!(dialled.client_name(), None);
         }
@@ -365,11 +365,11 @@ async fn versions_have_a_range() {
     let new = at(TlsVersion::V1_3, TlsVersion::V1_3).unwrap();
     let both = at(TlsVersion::V1_2, TlsVersion::V1_3).unwrap();
     for (one, other) in [(&old, &both), (&both, &new), (&new, &new), (&old, &old)] {
-        let mut met = meet(one, other).await.unwrap();
-        talk(&mut met).await;
-        assert_eq!(met[1].client_name(), None, "nobody was asked");
+        let mut connected = connect(one, other).await.unwrap();
+        exchange(&mut connected).await;
+        assert_eq!(connected[1].client_name(), None, "no client certificate was requested");
     }
-    meet(&old, &new).await.unwrap_err();
+    connect(&old, &new).await.unwrap_err();
     at(TlsVersion::V1_3, TlsVersion::V1_2).unwrap_err();
 }
 
@@ -389,10 +389,10 @@ async fn a_certificate_that_signed_itself_serves_both_ends() {
     for version_max in [TlsVersion::V1_2, TlsVersion::V1_3] {
         let two = Tls { version_max, ..two.clone() };
         let [one, two] = [&one, &two].map(|tls| Keyring::open(tls.clone()).unwrap());
-        talk(&mut meet(&one, &two).await.unwrap()).await;
-        talk(&mut meet(&two, &one).await.unwrap()).await;
+        exchange(&mut connect(&one, &two).await.unwrap()).await;
+        exchange(&mut connect(&two, &one).await.unwrap()).await;
     }
     let authority = Authority::new(dir.path(), "ca");
-    let stranger = Keyring::open(authority.tls("x", |_| ())).unwrap();
-    meet(&stranger, &Keyring::open(one).unwrap()).await.unwrap_err();
+    let untrusted = Keyring::open(authority.tls("x", |_| ())).unwrap();
+    connect(&untrusted, &Keyring::open(one).unwrap()).await.unwrap_err();
 }

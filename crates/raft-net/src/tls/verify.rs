@@ -16,7 +16,7 @@ use rustls::{
 };
 
 use super::CertificateName;
-use super::authorities::{Authorities, Occasion, Purpose, Read};
+use super::authorities::{Authorities, Purpose, Read, VerifyContext};
 use super::names::{common_name, texts};
 
 /// Verifies servers and clients.
@@ -35,10 +35,10 @@ impl Verifier {
         &self,
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        occasion: Occasion,
+        context: VerifyContext,
     ) -> Result<(), Error> {
         let Some(authorities) = &self.authorities else { return Ok(()) };
-        authorities.check(shown, others, self.algorithms.all, occasion)?;
+        authorities.check(shown, others, self.algorithms.all, context)?;
         if self.names.is_empty() || self.names.iter().any(|name| has_name(shown, name)) {
             return Ok(());
         }
@@ -81,7 +81,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(end_entity, intermediates, Occasion { now, purpose: Purpose::Server })?;
+        self.check(end_entity, intermediates, VerifyContext { now, purpose: Purpose::Server })?;
         if self.authorities.is_some() {
             let read = Read::from(end_entity);
             verify_server_name(&ParsedCertificate::try_from(read.certificate())?, server_name)?;
@@ -125,7 +125,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(end_entity, intermediates, Occasion { now, purpose: Purpose::Client })?;
+        self.check(end_entity, intermediates, VerifyContext { now, purpose: Purpose::Client })?;
         Ok(ClientCertVerified::assertion())
     }
 

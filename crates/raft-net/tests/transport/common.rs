@@ -7,11 +7,11 @@ use raft_core::{
     Body, ClusterId, Envelope, Epoch, GroupId, Identity, Incarnation, Message, NodeId, Peer,
     ReadIndex, Term,
 };
-use raft_net::{InboundHandler, Inbox, InboxLimits, PeerAddress, Roster, TransportEvent};
+use raft_net::{InboundHandler, Inbox, InboxLimits, PeerAddress, PeerList, TransportEvent};
 use tokio::sync::mpsc;
 
 /// Nothing takes this long; a story that waits longer has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The receiving end of an inbox.
 pub(crate) struct Arrivals(mpsc::UnboundedReceiver<Vec<TransportEvent>>, Vec<TransportEvent>);
@@ -38,7 +38,7 @@ impl Arrivals {
             if let Some(arrival) = self.1.pop() {
                 return arrival;
             }
-            let batch = tokio::time::timeout(PATIENCE, self.0.recv()).await;
+            let batch = tokio::time::timeout(TIMEOUT, self.0.recv()).await;
             self.1 = batch.expect("an arrival in time").expect("the transport lives");
             self.1.reverse();
         }
@@ -86,13 +86,13 @@ impl Arrivals {
 }
 
 /// Returns once this is so.
-pub(crate) async fn eventually(mut is_so: impl FnMut() -> bool) {
+pub(crate) async fn eventually(mut condition: impl FnMut() -> bool) {
     let wait = async {
-        while !is_so() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.expect("it is so in time");
+    tokio::time::timeout(TIMEOUT, wait).await.expect("it is so in time");
 }
 
 pub(crate) fn node(id: u64) -> NodeId {
@@ -105,7 +105,7 @@ pub(crate) fn identity(id: u64) -> Identity {
     Identity { cluster: ClusterId::new(0xc1), peer }
 }
 
-pub(crate) fn roster(peers: &[(u64, &str)]) -> Roster {
+pub(crate) fn peer_list(peers: &[(u64, &str)]) -> PeerList {
     peers.iter().map(|(id, address)| (node(*id), PeerAddress::new(*address))).collect()
 }
 

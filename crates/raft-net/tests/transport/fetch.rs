@@ -13,7 +13,7 @@ use raft_net::{CHUNK_BYTES_MAX, Fault, TcpConfig, TcpTransport, Transport};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::{PATIENCE, eventually, identity, inbox, node, roster};
+use crate::common::{TIMEOUT, eventually, identity, inbox, node, peer_list};
 use crate::raw::{
     CHUNK, CHUNK_REQUEST, ENVELOPE, HELLO, Hello, NO_CHUNK, PING, Raw, WELCOME, frame,
 };
@@ -38,7 +38,7 @@ impl Store {
     }
 
     fn gate(&self) -> MutexGuard<'_, bool> {
-        self.is_open.lock().expect("nobody panics with it")
+        self.is_open.lock().expect("the lock is not poisoned")
     }
 
     pub(crate) fn open(&self, is_open: bool) {
@@ -84,7 +84,7 @@ pub(crate) fn fetch(by: &dyn Transport, from: u64, chunks: u32) -> oneshot::Rece
 }
 
 pub(crate) async fn end(outcome: oneshot::Receiver<FetchOutcome>) -> FetchOutcome {
-    tokio::time::timeout(PATIENCE, outcome).await.expect("in time").expect("it is closed")
+    tokio::time::timeout(TIMEOUT, outcome).await.expect("in time").expect("it is closed")
 }
 
 /// Does a handshake with node 1 as an unknown node that fetches a snapshot.
@@ -127,7 +127,7 @@ async fn the_written_format_of_chunks_is_the_spoken_one() {
 
 /// Each kind of nonsense from a node that fetches closes its connection and is counted.
 #[tokio::test]
-async fn nonsense_of_who_fetches_is_counted() {
+async fn invalid_chunk_requests_are_counted() {
     let (one, _at_one) = start(1, TcpConfig::default());
     one.serve(Store::new(&[b"manifest"]));
     let mut corrupt = frame(CHUNK_REQUEST, 1, &request(0));
@@ -164,11 +164,11 @@ async fn nonsense_of_who_fetches_is_counted() {
 
 /// An invalid response interrupts the fetch and is counted.
 #[tokio::test]
-async fn nonsense_of_who_serves_is_counted() {
+async fn invalid_chunk_responses_are_counted() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (one, _at_one) = start(1, TcpConfig::default());
     let place = listener.local_addr().unwrap().to_string();
-    one.set_roster(roster(&[(2, &place)]));
+    one.set_roster(peer_list(&[(2, &place)]));
     let mut corrupt = frame(CHUNK, 1, &[0, 0, 0, 0, 0]);
     *corrupt.last_mut().unwrap() ^= 1;
     let long = vec![0; (17 << 20) + 1];
@@ -197,7 +197,7 @@ async fn nonsense_of_who_serves_is_counted() {
     assert_eq!(end(outcome).await, FetchOutcome::Gone);
     let outcome = fetch(&one, 2, 1);
     let _served = serve_raw(&listener, 3, &[]).await;
-    assert_eq!(end(outcome).await, FetchOutcome::Broken, "it lets us in as somebody else");
+    assert_eq!(end(outcome).await, FetchOutcome::Broken, "another node answered");
 }
 
 /// Who fetches and asks for nothing is hung up on; who serves and stops in the middle of an answer
@@ -213,19 +213,19 @@ async fn silence_ends_a_fetch_at_either_end() {
     eventually(|| silent(9) == 1).await;
     assert_eq!(one.stats().snapshots.serving, 0);
 
-    one.set_roster(roster(&[(2, &listener.local_addr().unwrap().to_string())]));
+    one.set_roster(peer_list(&[(2, &listener.local_addr().unwrap().to_string())]));
     let outcome = fetch(&one, 2, 1);
     let _served = serve_raw(&listener, 2, &frame(CHUNK, 1, &[0, 0, 0, 0, 0])[..7]).await;
     assert_eq!(end(outcome).await, FetchOutcome::Broken);
-    assert!(silent(2) >= 1, "dials for messages that nobody accepts may add to it");
+    assert!(silent(2) >= 1, "unanswered dials for messages may add to it");
 }
 
 /// Plays the node that is dialled: lets the next one in that fetches, as node `id`, hears its
 /// request and answers it. Connections for messages are hung up on.
 async fn serve_raw(listener: &tokio::net::TcpListener, id: u8, answer: &[u8]) -> Raw {
     loop {
-        let accepted = tokio::time::timeout(PATIENCE, listener.accept()).await;
-        let (stream, _) = accepted.expect("in time").expect("somebody dials");
+        let accepted = tokio::time::timeout(TIMEOUT, listener.accept()).await;
+        let (stream, _) = accepted.expect("in time").expect("the node dials");
         let mut raw = Raw(stream);
         raw.preface().await;
         let (_, hello) = raw.frame().await;
@@ -263,7 +263,7 @@ async fn a_slow_fetch_is_not_a_silent_one() {
 /// Of two that fetch from a node with one place, one is told that it is busy; the place is free
 /// again once the first has what it wanted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_so_many_are_served_at_once() {
+async fn concurrent_transfers_are_limited() {
     let config = TcpConfig { serves_max: 1, ..TcpConfig::default() };
     let [(one, _at_one), (two, _at_two)] = pair(TcpConfig::default(), config).await;
     let store = Store::new(&[b"manifest", b"data"]);
@@ -277,7 +277,7 @@ async fn only_so_many_are_served_at_once() {
     assert_eq!(end(first).await, FetchOutcome::Complete);
     eventually(|| two.stats().snapshots.serving == 0).await;
     assert_eq!(end(fetch(&one, 2, 2)).await, FetchOutcome::Complete);
-    assert_eq!(two.stats().peers[&node(1)].faults.total(), 0, "that is nobody's fault");
+    assert_eq!(two.stats().peers[&node(1)].faults.total(), 0, "a busy node counts no fault");
 }
 
 /// A chunk that no frame holds is not sent, and the fetch is told.
@@ -295,12 +295,12 @@ async fn a_chunk_beyond_the_limit_is_not_sent() {
 /// A node that leaves the roster is hung up on at either end of a fetch; and one whose recorded
 /// incarnation is another is neither served nor fetched from.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_roster_ends_fetches() {
+async fn a_change_of_the_peer_list_ends_fetches() {
     let [(one, _at_one), (two, mut at_two)] =
         pair(TcpConfig::default(), TcpConfig::default()).await;
     at_two.up(node(1)).await;
     let (at_one, at_two) = (address(&one).to_string(), address(&two).to_string());
-    two.set_roster(roster(&[(1, &at_one)]));
+    two.set_roster(peer_list(&[(1, &at_one)]));
     let store = Store::new(&[b"manifest", b"data"]);
     two.serve(Arc::clone(&store) as _);
     for ends_at_one in [true, false] {
@@ -308,20 +308,20 @@ async fn the_roster_ends_fetches() {
         let under_way = fetch(&one, 2, 2);
         eventually(|| two.stats().snapshots.serving == 1).await;
         let (leaving, others) = if ends_at_one { (&one, &at_two) } else { (&two, &at_one) };
-        leaving.set_roster(roster(&[]));
+        leaving.set_roster(peer_list(&[]));
         assert_eq!(end(under_way).await, FetchOutcome::Broken);
         store.open(true);
-        leaving.set_roster(roster(&[(if ends_at_one { 2 } else { 1 }, others)]));
+        leaving.set_roster(peer_list(&[(if ends_at_one { 2 } else { 1 }, others)]));
         eventually(|| two.stats().snapshots.serving == 0).await;
         assert_eq!(end(fetch(&one, 2, 2)).await, FetchOutcome::Complete);
         eventually(|| two.stats().snapshots.serving == 0).await;
     }
     for (by, other, place) in [(&two, 1, &at_one), (&one, 2, &at_two)] {
-        let mut known = roster(&[(other, place)]);
+        let mut known = peer_list(&[(other, place)]);
         known.get_mut(&node(other)).unwrap().incarnation = Some(Incarnation::new(0xbad));
         by.set_roster(known);
         assert_eq!(end(fetch(&one, 2, 2)).await, FetchOutcome::Broken);
-        by.set_roster(roster(&[(other, place)]));
+        by.set_roster(peer_list(&[(other, place)]));
         assert_eq!(end(fetch(&one, 2, 2)).await, FetchOutcome::Complete);
     }
 }
@@ -337,7 +337,7 @@ async fn another_cluster_fetches_nothing() {
     let mut identity = identity(2);
     identity.cluster = ClusterId::new(0xc2);
     foreign.start(identity, inbox).unwrap();
-    foreign.set_roster(roster(&[(1, &address(&one).to_string())]));
+    foreign.set_roster(peer_list(&[(1, &address(&one).to_string())]));
     arrivals.refusal().await;
     assert_eq!(end(fetch(&foreign, 1, 1)).await, FetchOutcome::Broken);
     assert_eq!(one.stats().snapshots.served.chunks, 0);
@@ -353,7 +353,7 @@ async fn stopped_waits_until_sinks_are_closed() {
     let mut outcomes: Vec<_> = (0..3).map(|_| fetch(&one, 2, 2)).collect();
     eventually(|| two.stats().snapshots.serving == 3).await;
     one.stop();
-    tokio::time::timeout(PATIENCE, one.stopped()).await.expect("all tasks end");
+    tokio::time::timeout(TIMEOUT, one.stopped()).await.expect("all tasks end");
     for outcome in &mut outcomes {
         assert_eq!(outcome.try_recv(), Ok(FetchOutcome::Broken));
     }

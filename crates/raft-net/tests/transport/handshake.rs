@@ -5,62 +5,62 @@ use std::time::Duration;
 use raft_core::{ClusterId, Incarnation};
 use raft_net::{Class, Fault, RefusalCode, TcpConfig, TcpTransport, Transport, UnknownPeerPolicy};
 
-use crate::common::{Random, control, identity, inbox, node, number, roster};
+use crate::common::{Random, control, identity, inbox, node, number, peer_list};
 use crate::raw::{ENVELOPE, HELLO, Hello, PING, PREFACE, REFUSAL, Raw, WELCOME, frame, read_index};
 use crate::tcp::{address, start};
 
-/// Lets `asker` dial node 1, set up as told; gives the refusal as each side knows it.
+/// Lets `dialer` dial node 1, set up as told; gives the refusal as each side knows it.
 async fn refusal_of(
-    asker: raft_core::Identity,
+    dialer: raft_core::Identity,
     dials: u64,
     config: TcpConfig,
-    known: raft_net::Roster,
+    known: raft_net::PeerList,
 ) -> (RefusalCode, String) {
     let (one, _at_one) = start(1, config);
     one.set_roster(known);
     let transport = TcpTransport::new(TcpConfig::default());
     let (inbox, mut arrivals) = inbox();
-    transport.start(asker, inbox).expect("a free port");
-    transport.set_roster(roster(&[(dials, &address(&one).to_string())]));
+    transport.start(dialer, inbox).expect("a free port");
+    transport.set_roster(peer_list(&[(dials, &address(&one).to_string())]));
     let (by, refusal) = arrivals.refusal().await;
     assert_eq!(by, node(dials));
-    let refused = one.stats().refused[&asker.peer.node].clone();
+    let refused = one.stats().refused[&dialer.peer.node].clone();
     assert_eq!(refused.last, refusal, "both sides know the same");
-    let told = transport.stats().peers[&node(dials)].refused_by.clone();
-    assert_eq!(told.map(|told| told.last), Some(refusal.clone()));
+    let refused_by = transport.stats().peers[&node(dials)].refused_by.clone();
+    assert_eq!(refused_by.map(|refused_by| refused_by.last), Some(refusal.clone()));
     (refusal.code, refusal.sentence)
 }
 
-/// Each refusal reaches the node that dials with its code and its sentence, is counted on both
+/// Each refusal reaches the node that dials with its code and its message, is counted on both
 /// sides and lets no message through.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_refusal_is_told_to_both_sides() {
     let open = TcpConfig::default;
-    let none = raft_net::Roster::new;
+    let none = raft_net::PeerList::new;
     let mut foreign = identity(2);
     foreign.cluster = ClusterId::new(0xc2);
-    let (code, sentence) = refusal_of(foreign, 1, open(), none()).await;
+    let (code, message) = refusal_of(foreign, 1, open(), none()).await;
     assert_eq!(code, RefusalCode::Cluster);
-    assert!(sentence.contains("n2 belongs to cluster c2, n1 belongs to cluster c1"), "{sentence}");
+    assert!(message.contains("n2 belongs to cluster c2, n1 belongs to cluster c1"), "{message}");
 
-    let (code, sentence) = refusal_of(identity(2), 3, open(), none()).await;
+    let (code, message) = refusal_of(identity(2), 3, open(), none()).await;
     assert_eq!(code, RefusalCode::WrongNode);
-    assert_eq!(sentence, "n2 asked for n3, but this is n1: correct the address of n3");
+    assert_eq!(message, "n2 asked for n3, but this is n1: correct the address of n3");
 
-    let (code, sentence) = refusal_of(identity(1), 2, open(), none()).await;
+    let (code, message) = refusal_of(identity(1), 2, open(), none()).await;
     assert_eq!(code, RefusalCode::OwnId);
-    assert!(sentence.starts_with("both ends say they are n1"), "{sentence}");
+    assert!(message.starts_with("both ends say they are n1"), "{message}");
 
-    let mut known = roster(&[(2, "")]);
+    let mut known = peer_list(&[(2, "")]);
     known.get_mut(&node(2)).unwrap().incarnation = Some(Incarnation::new(0x02d));
-    let (code, sentence) = refusal_of(identity(2), 1, open(), known).await;
+    let (code, message) = refusal_of(identity(2), 1, open(), known).await;
     assert_eq!(code, RefusalCode::Incarnation);
-    assert!(sentence.contains("shows incarnation 2, the membership has recorded 2d"), "{sentence}");
+    assert!(message.contains("shows incarnation 2, the membership has recorded 2d"), "{message}");
 
     let closed = TcpConfig { strangers: UnknownPeerPolicy::Refuse, ..open() };
-    let (code, sentence) = refusal_of(identity(2), 1, closed, roster(&[(3, "")])).await;
+    let (code, message) = refusal_of(identity(2), 1, closed, peer_list(&[(3, "")])).await;
     assert_eq!(code, RefusalCode::UnknownNode);
-    assert_eq!(sentence, "n1 does not know n2: add n2 to the membership");
+    assert_eq!(message, "n1 does not know n2: add n2 to the membership");
 }
 
 /// A node of a later version hears which versions there are.
@@ -72,13 +72,13 @@ async fn another_version_is_refused_in_words() {
     let (kind, body) = raw.frame().await;
     assert_eq!((kind, body[0]), (REFUSAL, 1), "a refusal, of the version");
     let end = 2 + usize::from(body[1]);
-    let sentence = String::from_utf8(body[2..end].to_vec()).unwrap();
+    let message = String::from_utf8(body[2..end].to_vec()).unwrap();
     let mut identity = 0xc1u128.to_le_bytes().to_vec();
     identity.push(1);
     identity.extend(1u128.to_le_bytes());
-    assert_eq!(body[end..], identity, "who refuses says who it is");
+    assert_eq!(body[end..], identity, "a refusal has the identity of its sender");
     assert_eq!(
-        sentence,
+        message,
         "n9 speaks versions 2 to 3 of the protocol, n1 speaks version 1: upgrade the older of the \
          two"
     );
@@ -147,7 +147,7 @@ async fn nonsense_closes_the_connection_and_is_counted() {
 async fn random_bytes_are_survived_and_counted() {
     let (one, mut at_one) = start(1, TcpConfig::default());
     let mut random = Random(0x5eed);
-    let (mut strangers, mut known) = (0, 0);
+    let (mut unknown, mut known) = (0, 0);
     for round in 0..300 {
         let len = 1 + random.below(200);
         let noise = random.bytes(len);
@@ -162,18 +162,18 @@ async fn random_bytes_are_survived_and_counted() {
         if round % 3 == 2 {
             known += 1;
         } else {
-            strangers += 1;
+            unknown += 1;
         }
         raw.closed().await;
     }
     let stats = one.stats();
-    assert_eq!((stats.accepted, stats.strangers.total()), (300, strangers));
+    assert_eq!((stats.accepted, stats.strangers.total()), (300, unknown));
     let faults = stats.peers[&node(9)].faults;
     // Noise shorter than a header, or that looks like a frame's begin, just ends.
     assert!(faults.total() > known * 3 / 4 && faults.total() <= known, "{faults:?}");
 
     let (two, _at_two) = start(2, TcpConfig::default());
-    two.set_roster(roster(&[(1, &address(&one).to_string())]));
+    two.set_roster(peer_list(&[(1, &address(&one).to_string())]));
     two.send(control(2, 1, 4)).unwrap();
     assert_eq!(number(&at_one.message().await), 4);
 }
@@ -226,7 +226,7 @@ async fn a_recorded_incarnation_ends_older_connections() {
     raw.frame().await;
     raw.write(&frame(PING, 1, b"here")).await;
     raw.frame().await;
-    let mut known = roster(&[(9, "")]);
+    let mut known = peer_list(&[(9, "")]);
     known.get_mut(&node(9)).unwrap().incarnation = Some(Incarnation::new(0x99));
     one.set_roster(known);
     raw.closed().await;
@@ -239,11 +239,11 @@ async fn a_recorded_incarnation_ends_older_connections() {
 #[tokio::test]
 async fn only_so_many_strangers_come_in() {
     let (one, _at_one) = start(1, TcpConfig::default());
-    for stranger in 2..68 {
+    for id in 2..68 {
         let mut raw = Raw::connect(address(&one)).await;
-        raw.write(&Hello { node: stranger, ..HELLO }.bytes()).await;
+        raw.write(&Hello { node: id, ..HELLO }.bytes()).await;
         let (kind, body) = raw.frame().await;
-        assert_eq!(kind, if stranger < 66 { WELCOME } else { REFUSAL }, "n{stranger}");
+        assert_eq!(kind, if id < 66 { WELCOME } else { REFUSAL }, "n{id}");
         if kind == REFUSAL {
             assert!(String::from_utf8_lossy(&body).contains("let in 64 such nodes already"));
         }

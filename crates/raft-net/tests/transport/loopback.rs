@@ -4,7 +4,7 @@
 use raft_core::FetchOutcome;
 use raft_net::{Loopback, NetError, SendError, Transport};
 
-use crate::common::{control, identity, inbox, node, number, roster};
+use crate::common::{control, identity, inbox, node, number, peer_list};
 use crate::fetch::{Store, end, fetch};
 
 /// A cut is told to both, stops messages in both directions and fetches, and ends with `heal`.
@@ -40,11 +40,11 @@ async fn a_cut_is_noticed_and_heals() {
 /// One id is there once, until it leaves. Whom only the roster names is away, and a node is unknown
 /// to itself.
 #[tokio::test]
-async fn a_seat_is_taken_once() {
+async fn a_node_id_joins_a_network_once() {
     let network = Loopback::network();
     let (one, twin) = (network.join(), network.join());
     let (inbox_one, _at_one) = inbox();
-    one.set_roster(roster(&[(3, "")]));
+    one.set_roster(peer_list(&[(3, "")]));
     one.start(identity(1), inbox_one.clone()).unwrap();
     assert!(matches!(twin.start(identity(1), inbox_one.clone()), Err(NetError::Taken { .. })));
     assert_eq!(one.send(control(1, 3, 1)), Err(SendError::Down { to: node(3) }));

@@ -4,7 +4,7 @@ use raft_core::Checksum;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 
 pub(crate) const PREFACE: &[u8] = b"raft/net";
 
@@ -80,7 +80,7 @@ impl Raw {
     /// Takes the first bytes of a node that dials.
     pub(crate) async fn preface(&mut self) {
         let mut preface = [0; 8];
-        let read = tokio::time::timeout(PATIENCE, self.0.read_exact(&mut preface)).await;
+        let read = tokio::time::timeout(TIMEOUT, self.0.read_exact(&mut preface)).await;
         read.expect("in time").expect("it speaks first");
         assert_eq!(preface, PREFACE);
     }
@@ -97,7 +97,7 @@ impl Raw {
             assert_eq!(whole, frame(header[4], header[5], &body), "the checksum is right");
             std::io::Result::Ok((header[4], body))
         };
-        tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("a frame")
+        tokio::time::timeout(TIMEOUT, read).await.expect("in time").expect("a frame")
     }
 
     /// Waits until the other end hangs up.
@@ -106,6 +106,6 @@ impl Raw {
             let mut buffer = [0; 4096];
             while matches!(self.0.read(&mut buffer).await, Ok(1..)) {}
         };
-        tokio::time::timeout(PATIENCE, drain).await.expect("hung up in time");
+        tokio::time::timeout(TIMEOUT, drain).await.expect("hung up in time");
     }
 }

@@ -10,7 +10,7 @@ use raft_net::{
     Transport,
 };
 
-use crate::common::{eventually, identity, inbox, node, roster};
+use crate::common::{eventually, identity, inbox, node, peer_list};
 use crate::tcp::address;
 
 /// Answers a request with its reverse.
@@ -40,7 +40,7 @@ async fn hosts_answer_requests_over_tcp() {
     two.set_application_version(7);
     one.start(identity(1), inbox().0).unwrap();
     two.start(identity(2), inbox().0).unwrap();
-    one.set_roster(roster(&[(2, &address(&two).to_string())]));
+    one.set_roster(peer_list(&[(2, &address(&two).to_string())]));
     check(&one, &two).await;
     let unhandled = two.request(node(1), Bytes::new()).await;
     assert_eq!(unhandled, Err(RequestError::NoResponse));
@@ -65,7 +65,7 @@ async fn hosts_answer_requests_over_requests_of_the_application() {
     let [one, two] = [("one", 0), ("two", 7)].map(|(address, version)| {
         let transport = RpcTransport::new(servers.clone());
         transport.set_application_version(version);
-        transport.set_roster(roster(&[(1, "one"), (2, "two")]));
+        transport.set_roster(peer_list(&[(1, "one"), (2, "two")]));
         servers.0.lock().expect("no panic").insert(address.to_owned(), transport.server());
         transport
     });

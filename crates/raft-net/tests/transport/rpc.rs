@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_core::{FetchOutcome, NodeId};
 use raft_net::{RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, Transport};
 
-use crate::common::{control, eventually, identity, inbox, node, number, roster};
+use crate::common::{control, eventually, identity, inbox, node, number, peer_list};
 use crate::fetch::{Store, end, fetch};
 
 /// Reaches one server, with every request twice, as clients do that try again by themselves.
@@ -35,7 +35,7 @@ async fn a_repeated_request_is_delivered_once() {
     let one = RpcTransport::new(Twice(two.server()));
     let ((inbox_one, mut at_one), (inbox_two, mut at_two)) = (inbox(), inbox());
     two.start(identity(2), inbox_two).unwrap();
-    one.set_roster(roster(&[(2, "two")]));
+    one.set_roster(peer_list(&[(2, "two")]));
     one.start(identity(1), inbox_one).unwrap();
     at_one.up(node(2)).await;
     for sent in 0..20 {
@@ -57,7 +57,7 @@ async fn requests_for_chunks_take_turns() {
     for id in 3..9 {
         let one = RpcTransport::new(Twice(two.server()));
         let (inbox, arrivals) = inbox();
-        one.set_roster(roster(&[(2, "two")]));
+        one.set_roster(peer_list(&[(2, "two")]));
         one.start(identity(id), inbox).unwrap();
         fetches.push((fetch(&one, 2, 2), one, arrivals));
     }

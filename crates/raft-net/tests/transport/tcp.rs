@@ -8,7 +8,7 @@ use raft_core::Incarnation;
 use raft_net::{Class, NetError, SendError, TcpConfig, TcpTransport, Transport};
 
 use crate::common::{
-    Arrivals, PATIENCE, control, eventually, identity, inbox, node, number, roster,
+    Arrivals, TIMEOUT, control, eventually, identity, inbox, node, number, peer_list,
 };
 use crate::raw::{PING, PONG, Raw, WELCOME, frame};
 
@@ -28,7 +28,7 @@ pub(crate) fn address(transport: &TcpTransport) -> SocketAddr {
 pub(crate) async fn pair(one: TcpConfig, two: TcpConfig) -> [(TcpTransport, Arrivals); 2] {
     let (one, mut at_one) = start(1, one);
     let (two, at_two) = start(2, two);
-    one.set_roster(roster(&[(2, &address(&two).to_string())]));
+    one.set_roster(peer_list(&[(2, &address(&two).to_string())]));
     at_one.up(node(2)).await;
     [(one, at_one), (two, at_two)]
 }
@@ -53,10 +53,10 @@ async fn a_node_that_was_only_dialled_can_answer() {
 async fn a_node_that_never_answered_is_given_up() {
     let (one, mut at_one) = start(1, TcpConfig::default());
     let (gone, _at_gone) = start(2, TcpConfig::default());
-    let nobody = address(&gone).to_string();
+    let closed_address = address(&gone).to_string();
     gone.stop();
     gone.stopped().await;
-    one.set_roster(roster(&[(2, &nobody)]));
+    one.set_roster(peer_list(&[(2, &closed_address)]));
     one.send(control(1, 2, 1)).expect("the first attempt gives hope");
     at_one.down(node(2)).await;
     assert_eq!(one.send(control(1, 2, 1)), Err(SendError::Down { to: node(2) }));
@@ -73,7 +73,7 @@ async fn a_new_address_is_dialled() {
     moved.peer.incarnation = Incarnation::new(0x2e);
     elsewhere.start(moved, inbox_elsewhere).unwrap();
 
-    one.set_roster(roster(&[(2, &address(&elsewhere).to_string())]));
+    one.set_roster(peer_list(&[(2, &address(&elsewhere).to_string())]));
     at_one.down(node(2)).await;
     assert_eq!(at_one.up(node(2)).await, moved.peer);
     one.send(control(1, 2, 8)).unwrap();
@@ -87,7 +87,7 @@ async fn a_stopped_node_leaves_its_port() {
         pair(TcpConfig::default(), TcpConfig::default()).await;
     let place = address(&two).to_string();
     two.stop();
-    tokio::time::timeout(PATIENCE, two.stopped()).await.expect("all tasks end");
+    tokio::time::timeout(TIMEOUT, two.stopped()).await.expect("all tasks end");
     at_one.down(node(2)).await;
     let again = TcpTransport::new(TcpConfig::listening(place));
     let (inbox_again, _at_again) = inbox();
@@ -139,7 +139,7 @@ async fn heartbeats_come_after_a_packet_as_large_as_any() {
     };
     let (one, mut at_one) = start(1, config);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    one.set_roster(roster(&[(2, &listener.local_addr().unwrap().to_string())]));
+    one.set_roster(peer_list(&[(2, &listener.local_addr().unwrap().to_string())]));
     let [mut first, mut second] = welcomed(&listener).await;
     at_one.up(node(2)).await;
     let mut seen = [None, None];
@@ -179,7 +179,7 @@ async fn a_peer_that_answers_no_ping_is_given_up() {
     let (one, mut at_one) = start(1, config);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let place = listener.local_addr().unwrap().to_string();
-    one.set_roster(roster(&[(2, &place)]));
+    one.set_roster(peer_list(&[(2, &place)]));
     let _mute = welcomed(&listener).await;
     assert_eq!(at_one.up(node(2)).await.incarnation, Incarnation::new(2));
     at_one.down(node(2)).await;

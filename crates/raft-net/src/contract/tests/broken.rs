@@ -11,9 +11,11 @@ use raft_core::{
     Chunk, ChunkSink, ChunkStore, Envelope, GroupId, Identity, NodeId, SnapshotError, SnapshotId,
 };
 
-use super::super::{Nature, Network, Subject, check};
+use super::super::{Capabilities, Network, Subject, check};
 use super::LOOPBACK;
-use crate::{Inbox, Loopback, LoopbackTransport, NetError, NetStats, Roster, SendError, Transport};
+use crate::{
+    Inbox, Loopback, LoopbackTransport, NetError, NetStats, PeerList, SendError, Transport,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
@@ -28,27 +30,30 @@ enum Flaw {
 /// Each flaw is found, and the law it breaks is named.
 #[test]
 fn a_broken_transport_is_rejected_by_the_name_of_its_law() {
-    for (flaw, law) in [
+    for (flaw, property) in [
         (Flaw::LosesSome, "messages_of_a_class_arrive_in_order_without_a_gap"),
         (Flaw::Blocks, "sending_never_blocks"),
         (Flaw::ShowsDamage, "a_damaged_chunk_is_asked_for_again"),
     ] {
         let checked = catch_unwind(AssertUnwindSafe(|| check(&mut Broken(flaw))));
         let panic = checked.expect_err(&format!("{flaw:?} is rejected"));
-        let words = panic.downcast::<String>().expect("a sentence with names in it");
-        assert!(words.contains(&format!("`{law}`: ")), "{flaw:?} breaks {law}, said is: {words}");
+        let message = panic.downcast::<String>().expect("a formatted message");
+        assert!(
+            message.contains(&format!("`{property}`: ")),
+            "{flaw:?} breaks {property}, said is: {message}"
+        );
     }
 }
 
 struct Broken(Flaw);
 
 impl Subject for Broken {
-    fn nature(&self) -> Nature {
+    fn nature(&self) -> Capabilities {
         LOOPBACK
     }
 
     fn network(&mut self) -> Box<dyn Network> {
-        Box::new(Air(Loopback::network(), self.0))
+        Box::new(FlawedNetwork(Loopback::network(), self.0))
     }
 
     /// What a broken transport does not do, it will not do later either.
@@ -57,9 +62,9 @@ impl Subject for Broken {
     }
 }
 
-struct Air(Loopback, Flaw);
+struct FlawedNetwork(Loopback, Flaw);
 
-impl Network for Air {
+impl Network for FlawedNetwork {
     fn transport(&mut self, _: NodeId) -> Box<dyn Transport> {
         Box::new(Flawed { inner: self.0.join(), flaw: self.1, sent: AtomicU64::new(0) })
     }
@@ -81,8 +86,8 @@ impl Transport for Flawed {
         self.inner.start(me, inbox)
     }
 
-    fn set_roster(&self, roster: Roster) {
-        self.inner.set_roster(roster);
+    fn set_roster(&self, peer_list: PeerList) {
+        self.inner.set_roster(peer_list);
     }
 
     fn send(&self, envelope: Envelope) -> Result<(), SendError> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raft_core::NodeId;
 use tokio::sync::watch;
 
-use super::super::{Nature, Network, Property, Queueing, Subject};
+use super::super::{Capabilities, Network, Property, Queueing, Subject};
 use crate::{RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, Transport};
 
 pub(super) struct OverCalls;
@@ -18,8 +18,8 @@ const MESSAGE_BYTES_MAX: u64 = 4 << 20;
 const BULK_BYTES_MAX: u64 = 1 << 20;
 
 impl Subject for OverCalls {
-    fn nature(&self) -> Nature {
-        Nature {
+    fn nature(&self) -> Capabilities {
+        Capabilities {
             message_bytes_max: Property::Has(MESSAGE_BYTES_MAX),
             queueing: Queueing::Own { bulk_bytes_max: BULK_BYTES_MAX },
             hangs_up: Property::Has(()),

@@ -9,7 +9,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::super::{Nature, Network, Property, Queueing, Subject};
+use super::super::{Capabilities, Network, Property, Queueing, Subject};
 use crate::{Protection, TcpConfig, TcpTransport, Transport};
 
 /// With this protection.
@@ -19,8 +19,8 @@ const MESSAGE_BYTES_MAX: u64 = 4 << 20;
 const BULK_BYTES_MAX: u64 = 1 << 20;
 
 impl Subject for OverTcp {
-    fn nature(&self) -> Nature {
-        Nature {
+    fn nature(&self) -> Capabilities {
+        Capabilities {
             message_bytes_max: Property::Has(MESSAGE_BYTES_MAX),
             queueing: Queueing::Own { bulk_bytes_max: BULK_BYTES_MAX },
             hangs_up: Property::Has(()),
@@ -28,17 +28,17 @@ impl Subject for OverTcp {
     }
 
     fn network(&mut self) -> Box<dyn Network> {
-        Box::new(Wires { nodes: BTreeMap::new(), protection: self.0.clone() })
+        Box::new(Proxies { nodes: BTreeMap::new(), protection: self.0.clone() })
     }
 }
 
-struct Wires {
-    nodes: BTreeMap<NodeId, MaybeTls>,
+struct Proxies {
+    nodes: BTreeMap<NodeId, Proxy>,
     protection: Protection,
 }
 
 /// Where others dial a node, for all its lives.
-struct MaybeTls {
+struct Proxy {
     place: SocketAddr,
     /// Where it listens in this life.
     target: watch::Sender<Option<SocketAddr>>,
@@ -46,11 +46,11 @@ struct MaybeTls {
     cut: watch::Sender<()>,
 }
 
-impl Network for Wires {
+impl Network for Proxies {
     fn transport(&mut self, node: NodeId) -> Box<dyn Transport> {
-        let wire = self.nodes.entry(node).or_insert_with(lay);
+        let proxy = self.nodes.entry(node).or_insert_with(start_proxy);
         Box::new(TcpTransport::new(TcpConfig {
-            advertise: Some(wire.place.to_string()),
+            advertise: Some(proxy.place.to_string()),
             bulk_queue_bytes_max: BULK_BYTES_MAX,
             frame_bytes_max: MESSAGE_BYTES_MAX,
             redial_min: Duration::from_millis(1),
@@ -61,9 +61,9 @@ impl Network for Wires {
     }
 
     fn address(&mut self, node: NodeId, listens: Option<SocketAddr>) -> String {
-        let wire = &self.nodes[&node];
-        wire.target.send_replace(listens);
-        wire.place.to_string()
+        let proxy = &self.nodes[&node];
+        proxy.target.send_replace(listens);
+        proxy.place.to_string()
     }
 
     fn sever(&mut self, a: NodeId, b: NodeId) {
@@ -74,7 +74,7 @@ impl Network for Wires {
 }
 
 /// Starts a proxy that forwards connections to the target until it is cut.
-fn lay() -> MaybeTls {
+fn start_proxy() -> Proxy {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.set_nonblocking(true).expect("it can be told");
     let listener = TcpListener::from_std(listener).expect("inside a runtime");
@@ -88,7 +88,7 @@ fn lay() -> MaybeTls {
             tokio::spawn(carry(near, is_at.clone(), is_cut));
         }
     });
-    MaybeTls { place, target, cut }
+    Proxy { place, target, cut }
 }
 
 async fn carry(

@@ -48,7 +48,7 @@ impl Authority {
     }
 
     /// A list of the certificates that the authority took back, by their serial numbers.
-    pub(crate) fn take_back(&self, serials: &[u64]) -> CertificateRevocationList {
+    pub(crate) fn revoke(&self, serials: &[u64]) -> CertificateRevocationList {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: date_time_ymd(2020, 1, 1),
