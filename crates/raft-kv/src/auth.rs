@@ -16,7 +16,7 @@ mod proposal;
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::cover::is_sound;
+use self::cover::is_valid;
 use crate::AuthError;
 
 pub use self::proposal::{Action, Proposal, forget};
@@ -389,7 +389,7 @@ impl AuthStore {
 
     fn grant(&mut self, role: &str, permission: Permission<'_>) -> Result<bool, AuthError> {
         let Permission { access, key, range_end } = permission;
-        if !is_sound(key, range_end) {
+        if !is_valid(key, range_end) {
             return Err(AuthError::InvalidAuthMgmt);
         }
         let role = self.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;

@@ -49,22 +49,22 @@ impl Export {
     ///
     /// # Errors
     ///
-    /// The first error of `show`, which ends the reading.
+    /// The first error of `visit`, which ends the reading.
     pub fn each_change<E>(
         &self,
-        mut show: impl FnMut(i64, Event) -> Result<(), E>,
+        mut visit: impl FnMut(i64, Event) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut last = (Revision::NEVER, 0);
-        let mut show = |version: &Version| {
+        let mut visit = |version: &Version| {
             let sub = if last.0 == version.modified() { last.1 + 1 } else { 0 };
             last = (version.modified(), sub);
-            show(sub, Event::of(version))
+            visit(sub, Event::from_version(version))
         };
         let mut after = None;
         loop {
-            let part = self.ground_after(after);
-            for Ground { version, .. } in &part {
-                show(version)?;
+            let part = self.base_after(after);
+            for BaseKey { version, .. } in &part {
+                visit(version)?;
             }
             match part.last() {
                 Some(last) if part.len() == SORTED_MAX => {
@@ -74,16 +74,16 @@ impl Export {
             }
         }
         let changes = self.mvcc.changes_from(self.mvcc.compacted());
-        changes.into_iter().try_for_each(|change| show(&change.version))
+        changes.into_iter().try_for_each(|change| visit(&change.version))
     }
 
     /// The next keys that did not change since the compacted revision, in the order of their last
     /// change.
-    fn ground_after(&self, after: Option<Ground<'_>>) -> Vec<Ground<'_>> {
+    fn base_after(&self, after: Option<BaseKey<'_>>) -> Vec<BaseKey<'_>> {
         // The greatest one is at the top and gives way to a smaller one.
         let mut first = BinaryHeap::new();
-        for version in self.mvcc.ground(None) {
-            let next = Ground { modified: version.modified(), version };
+        for version in self.mvcc.base_versions(None) {
+            let next = BaseKey { modified: version.modified(), version };
             if after.is_some_and(|after| next <= after) {
                 continue;
             }
@@ -103,28 +103,28 @@ const SORTED_MAX: usize = 1 << 20;
 
 /// A key that did not change since the compacted revision; ordered by its last change.
 #[derive(Clone, Copy)]
-struct Ground<'a> {
+struct BaseKey<'a> {
     modified: Revision,
     version: &'a Version,
 }
 
-impl Ord for Ground<'_> {
+impl Ord for BaseKey<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
         let by_key = || self.version.key().cmp(other.version.key());
         self.modified.cmp(&other.modified).then_with(by_key)
     }
 }
 
-impl PartialOrd for Ground<'_> {
+impl PartialOrd for BaseKey<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Ground<'_> {
+impl PartialEq for BaseKey<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Ground<'_> {}
+impl Eq for BaseKey<'_> {}

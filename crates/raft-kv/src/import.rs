@@ -101,7 +101,7 @@ impl Import {
         };
         let created = Revision::new(create_revision);
         let written = Written { value: &kv.value, lease, created, puts: version };
-        self.change((place, &kv.key), mod_revision, is_next, written)
+        self.change(place, &kv.key, mod_revision, is_next, written)
     }
 
     /// Adds the deletion of a key.
@@ -112,12 +112,13 @@ impl Import {
     pub fn delete(&mut self, key: &[u8], revision: i64) -> Result<(), String> {
         let (place, before) = self.mvcc.newest_version(key);
         let is_next = before.is_some_and(|before| !before.is_tombstone());
-        self.change((place, key), revision, is_next, Written::TOMBSTONE)
+        self.change(place, key, revision, is_next, Written::TOMBSTONE)
     }
 
     fn change(
         &mut self,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         revision: i64,
         is_next: bool,
         written: Written<'_>,
@@ -130,7 +131,7 @@ impl Import {
         if !is_next {
             self.torn = at;
         }
-        self.mvcc.record(at, (place, key), written);
+        self.mvcc.record(at, place, key, written);
         Ok(())
     }
 
@@ -138,9 +139,9 @@ impl Import {
     /// if it was never compacted.
     pub fn finish(self, auth: AuthStore, revision: i64, compacted: i64) -> Imported {
         let Self { mut mvcc, mut leases, last, torn } = self;
-        let told = Revision::new(compacted).max(Revision::NEVER);
-        let revision = Revision::new(revision).max(last).max(told).max(Revision::FRESH);
-        let mut compacted = told.max(torn);
+        let reported = Revision::new(compacted).max(Revision::NEVER);
+        let revision = Revision::new(revision).max(last).max(reported).max(Revision::FRESH);
+        let mut compacted = reported.max(torn);
         if revision > last.max(Revision::FRESH) {
             // Revisions without changes are compacted before they can be asked.
             compacted = revision;
@@ -154,7 +155,7 @@ impl Import {
             }
             leases.attach(lease, key);
         }
-        let incomplete_until = (torn > told).then_some(torn.get());
+        let incomplete_until = (torn > reported).then_some(torn.get());
         let store = KvStore::from_parts(mvcc, auth, leases);
         Imported { store, missing_leases, incomplete_until }
     }

@@ -222,7 +222,7 @@ impl Leases {
 
     /// Gives all leases their whole time again, which others will measure: the leaders of a cluster
     /// that was made from a backup of this one count their terms from the start.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.last_tick = (0, 0);
         self.renew_all();
     }
@@ -339,11 +339,11 @@ impl Leases {
 }
 
 /// The leases that puts of these operations name, also in transactions inside.
-fn named<'a>(ops: impl Iterator<Item = &'a RequestOp<'a>>, leases: &mut Vec<i64>) {
+fn collect_leases<'a>(ops: impl Iterator<Item = &'a RequestOp<'a>>, leases: &mut Vec<i64>) {
     for op in ops {
         match op {
             RequestOp::Put(put) => leases.push(put.lease),
-            RequestOp::Txn(txn) => named(txn.success.iter().chain(&txn.failure), leases),
+            RequestOp::Txn(txn) => collect_leases(txn.success.iter().chain(&txn.failure), leases),
             RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => {}
         }
     }
@@ -355,7 +355,7 @@ impl Command<'_> {
         let mut leases = Vec::new();
         match self {
             Self::Put(put) => leases.push(put.lease),
-            Self::Txn(txn) => named(txn.success.iter().chain(&txn.failure), &mut leases),
+            Self::Txn(txn) => collect_leases(txn.success.iter().chain(&txn.failure), &mut leases),
             Self::DeleteRange(_) | Self::Compact(_) => {}
         }
         leases

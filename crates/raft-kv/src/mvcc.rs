@@ -143,7 +143,7 @@ impl Mvcc {
 
     /// What each key was at the compacted revision, if its last change was before: the ground on
     /// which the changes that are not compacted stand.
-    pub(crate) fn ground<'a>(
+    pub(crate) fn base_versions<'a>(
         &'a self,
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = &'a Version> {
@@ -156,7 +156,7 @@ impl Mvcc {
 
     /// Deletes a key, which exists, at `revision`.
     fn delete(&mut self, revision: Revision, key: &[u8]) {
-        self.record(revision, (self.index.locate(key), key), Written::TOMBSTONE);
+        self.record(revision, self.index.locate(key), key, Written::TOMBSTONE);
     }
 
     /// The one mutator: adds a change to the index and to the history. While a snapshot is
@@ -164,7 +164,8 @@ impl Mvcc {
     pub(crate) fn record(
         &mut self,
         revision: Revision,
-        (place, key): (Place, &[u8]),
+        place: Place,
+        key: &[u8],
         written: Written<'_>,
     ) {
         assert!(revision >= self.compacted, "the past does not change");
@@ -181,7 +182,7 @@ impl Mvcc {
     }
 
     /// Restores a key of the ground from a snapshot, before any change.
-    pub(crate) fn restore_ground(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
+    pub(crate) fn restore_base(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
         let version = Version::new(key, modified, written, Links::FORGOTTEN);
         self.bytes += SLOT_BYTES + version_bytes(&version);
         self.index.write(self.index.locate(key), &version);

@@ -251,7 +251,7 @@ impl SharedStore {
             let store = self.read();
             let keys = store.lease_keys_after(lease, last.as_ref());
             let page: Vec<SharedBytes> = keys.take(PAGE_KEYS).cloned().collect();
-            store.auth().check_told(caller, page.iter())?;
+            store.auth().check_readable(caller, page.iter())?;
             drop(store);
             last = page.last().cloned();
             let is_end = page.len() < PAGE_KEYS;
@@ -390,7 +390,7 @@ impl SharedStore {
     pub fn change<T>(&self, change: impl FnOnce(&mut KvStore) -> T) -> T {
         let mut store = self.write();
         let changed = change(&mut store);
-        self.copy_switch(&store);
+        self.copy_auth_enabled(&store);
         self.copy_bytes(&store);
         changed
     }
@@ -401,7 +401,7 @@ impl SharedStore {
     pub fn replace(&self, other: KvStore) {
         let mut store = self.write();
         let before = core::mem::replace(&mut *store, other);
-        self.copy_switch(&store);
+        self.copy_auth_enabled(&store);
         self.copy_bytes(&store);
         // Freeing a large store takes long, so it is dropped outside of the lock.
         drop(store);
@@ -430,7 +430,7 @@ impl SharedStore {
                 let answer = store.apply_proposal(&proposal);
                 self.copy_bytes(&store);
                 if let Action::Auth(_) = proposal.action {
-                    self.copy_switch(&store);
+                    self.copy_auth_enabled(&store);
                 }
                 drop(store);
                 see(&proposal.action, &answer);
@@ -459,7 +459,7 @@ impl SharedStore {
         self.0.store.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn copy_switch(&self, store: &KvStore) {
+    fn copy_auth_enabled(&self, store: &KvStore) {
         self.0.is_auth_enabled.store(store.auth().is_enabled(), Ordering::Release);
     }
 

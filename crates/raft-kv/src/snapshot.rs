@@ -46,19 +46,18 @@ const CHUNK_BYTES: usize = 256 * 1024;
 ///
 /// `leases` are those of [`lease_bytes`].
 pub(crate) fn digest(mvcc: &Mvcc, auth: &AuthStore, leases: &[u8]) -> u64 {
-    let sides = (&*auth_bytes(auth), leases);
-    let digest = begin_digest(mvcc.revision(), mvcc.compacted(), sides);
+    let digest = begin_digest(mvcc.revision(), mvcc.compacted(), &auth_bytes(auth), leases);
     digest_history(digest, mvcc, mvcc.revision())
 }
 
 /// Hashes the keys alone, as if nothing had happened after a revision, which is not compacted.
 pub(crate) fn digest_keys(mvcc: &Mvcc, until: Revision) -> u64 {
-    digest_history(begin_digest(until, mvcc.compacted(), (&[], &[])), mvcc, until)
+    digest_history(begin_digest(until, mvcc.compacted(), &[], &[]), mvcc, until)
 }
 
 fn digest_history(mut digest: Digest, mvcc: &Mvcc, until: Revision) -> u64 {
-    for version in mvcc.ground(None) {
-        feed(&mut digest, TAG_GROUND, version);
+    for version in mvcc.base_versions(None) {
+        feed(&mut digest, TAG_BASE, version);
     }
     let changes = mvcc.changes_from(mvcc.compacted());
     for change in changes.take_while(|change| change.version.modified() <= until) {
@@ -67,7 +66,7 @@ fn digest_history(mut digest: Digest, mvcc: &Mvcc, until: Revision) -> u64 {
     digest.finish()
 }
 
-fn begin_digest(revision: Revision, compacted: Revision, (auth, leases): (&[u8], &[u8])) -> Digest {
+fn begin_digest(revision: Revision, compacted: Revision, auth: &[u8], leases: &[u8]) -> Digest {
     let mut digest = Digest::default();
     digest.number(revision.get());
     digest.number(compacted.get());
@@ -92,15 +91,10 @@ fn auth_bytes(auth: &AuthStore) -> Vec<u8> {
 }
 
 fn feed(digest: &mut Digest, tag: u8, version: &Version) {
-    feed_record(digest, tag, (version.key(), version.modified()), version.written());
+    feed_record(digest, tag, version.key(), version.modified(), version.written());
 }
 
-fn feed_record(
-    digest: &mut Digest,
-    tag: u8,
-    (key, modified): (&[u8], Revision),
-    written: Written<'_>,
-) {
+fn feed_record(digest: &mut Digest, tag: u8, key: &[u8], modified: Revision, written: Written<'_>) {
     digest.number(i64::from(tag));
     digest.slice(key);
     digest.number(modified.get());
@@ -139,7 +133,7 @@ pub(crate) struct FrozenStore {
 enum Stage {
     Header,
     /// The ground after this key.
-    Ground(Option<SharedBytes>),
+    Base(Option<SharedBytes>),
     /// The changes from this one on.
     Changes(ChangeNumber),
     End,
@@ -173,15 +167,15 @@ impl FrozenStore {
                 if version >= VERSION_WITH_LEASES {
                     self.buffer.slice(&self.leases);
                 }
-                self.digest = begin_digest(revision, compacted, (&auth, &self.leases));
-                Stage::Ground(None)
+                self.digest = begin_digest(revision, compacted, &auth, &self.leases);
+                Stage::Base(None)
             }
-            Stage::Ground(after) => {
-                for version in self.mvcc.ground(after.as_deref()) {
-                    write_record(&mut self.buffer, TAG_GROUND, version);
-                    feed(&mut self.digest, TAG_GROUND, version);
+            Stage::Base(after) => {
+                for version in self.mvcc.base_versions(after.as_deref()) {
+                    write_record(&mut self.buffer, TAG_BASE, version);
+                    feed(&mut self.digest, TAG_BASE, version);
                     if self.buffer.len() >= CHUNK_BYTES {
-                        return Stage::Ground(Some(version.shared_key()));
+                        return Stage::Base(Some(version.shared_key()));
                     }
                 }
                 Stage::Changes(0)
@@ -240,18 +234,18 @@ pub(crate) fn restore(
 ) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
     let mut stream = Stream { source, chunk: Bytes::new(), at: 0 };
     let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
-    let sides = (&*auth_bytes(&auth), &*lease_bytes(&leases));
+
     let mut restored = Restored {
         mvcc: Mvcc::new(revision, compacted),
         revision,
         compacted,
         last_key: Bytes::new(),
         last_revision: None,
-        digest: begin_digest(revision, compacted, sides),
+        digest: begin_digest(revision, compacted, &auth_bytes(&auth), &lease_bytes(&leases)),
     };
     loop {
         match stream.byte()? {
-            TAG_GROUND => restored.ground(&mut stream)?,
+            TAG_BASE => restored.base(&mut stream)?,
             TAG_PUT => restored.change(&mut stream, TAG_PUT)?,
             TAG_DELETE => restored.change(&mut stream, TAG_DELETE)?,
             TAG_END => break,
@@ -286,8 +280,8 @@ fn read_header(stream: &mut Stream<'_>) -> Result<Header, SnapshotError> {
         return Err(stream.malformed(&text));
     }
     let (revision, compacted) = (stream.signed()?, stream.signed()?);
-    let is_sound = revision >= Revision::FRESH.get() && (-1..=revision).contains(&compacted);
-    if !is_sound {
+    let is_valid = revision >= Revision::FRESH.get() && (-1..=revision).contains(&compacted);
+    if !is_valid {
         let text = format!("invalid revisions: {revision} compacted at {compacted}");
         return Err(stream.malformed(&text));
     }
@@ -338,18 +332,18 @@ struct Record {
 }
 
 impl Restored {
-    fn ground(&mut self, stream: &mut Stream<'_>) -> Result<(), SnapshotError> {
-        let record = Record::read(stream, TAG_GROUND)?;
-        let is_sound = self.last_revision.is_none()
+    fn base(&mut self, stream: &mut Stream<'_>) -> Result<(), SnapshotError> {
+        let record = Record::read(stream, TAG_BASE)?;
+        let is_valid = self.last_revision.is_none()
             && record.key > self.last_key
             && record.numbers.modified < self.compacted
             && record.numbers.created <= record.numbers.modified
             && record.numbers.version > 0;
-        if !is_sound {
+        if !is_valid {
             return Err(stream.malformed("invalid key at the compacted revision"));
         }
-        self.feed(TAG_GROUND, &record);
-        self.mvcc.restore_ground(&record.key, record.written(), record.numbers.modified);
+        self.feed(TAG_BASE, &record);
+        self.mvcc.restore_base(&record.key, record.written(), record.numbers.modified);
         self.last_key = record.key;
         Ok(())
     }
@@ -366,7 +360,7 @@ impl Restored {
             return Err(stream.malformed("invalid change"));
         }
         self.feed(tag, &record);
-        self.mvcc.record(record.numbers.modified, (place, &record.key), record.written());
+        self.mvcc.record(record.numbers.modified, place, &record.key, record.written());
         self.last_revision = Some(record.numbers.modified);
         Ok(())
     }
@@ -412,12 +406,7 @@ impl Restored {
     }
 
     fn feed(&mut self, tag: u8, record: &Record) {
-        feed_record(
-            &mut self.digest,
-            tag,
-            (&record.key, record.numbers.modified),
-            record.written(),
-        );
+        feed_record(&mut self.digest, tag, &record.key, record.numbers.modified, record.written());
     }
 }
 
@@ -520,6 +509,6 @@ const VERSION_WITH_AUTH: u8 = 2;
 const VERSION_WITH_LEASES: u8 = 3;
 
 const TAG_END: u8 = 0;
-const TAG_GROUND: u8 = 1;
+const TAG_BASE: u8 = 1;
 const TAG_PUT: u8 = 2;
 const TAG_DELETE: u8 = 3;

@@ -331,7 +331,7 @@ impl KvStore {
     ///
     /// Not replicated: only for a store that is not in use yet.
     pub fn restart_leases(&mut self) {
-        self.leases.begin_anew();
+        self.leases.restart();
     }
 
     /// Sets the seconds that are left of a lease; 0 is its whole time. No effect on a lease that
@@ -387,13 +387,13 @@ impl KvStore {
 
     pub(crate) fn event(&self, change: &Change) -> Event {
         let prev_kv = self.mvcc.before(change).map(Version::key_value);
-        Event { prev_kv, ..Event::of(&change.version) }
+        Event { prev_kv, ..Event::from_version(&change.version) }
     }
 }
 
 impl Event {
     /// The change that made this version, without the key before it.
-    pub(crate) fn of(version: &Version) -> Self {
+    pub(crate) fn from_version(version: &Version) -> Self {
         if version.is_tombstone() {
             let (key, mod_revision) = (version.shared_key(), version.modified().get());
             let kv = KeyValue { key, mod_revision, ..KeyValue::default() };

@@ -108,7 +108,7 @@ impl TxnRequest<'_> {
             let mut writing = branch.iter().filter(|op| !matches!(op, RequestOp::Range(_)));
             // Most transactions write once, and one write cannot be a duplicate.
             if !matches!((writing.next(), writing.next()), (None | Some(RequestOp::Put(_)), None)) {
-                Writes::of(branch)?;
+                Writes::collect(branch)?;
             }
         }
         Ok(())
@@ -151,12 +151,12 @@ struct Writes<'a> {
 
 impl<'a> Writes<'a> {
     /// The writes of a branch, or the proof that it writes a key twice.
-    fn of(branch: &'a [RequestOp<'a>]) -> Result<Self, RequestError> {
+    fn collect(branch: &'a [RequestOp<'a>]) -> Result<Self, RequestError> {
         let mut writes = Self::default();
         for op in branch {
             if let RequestOp::Txn(txn) = op {
-                let then = Self::of(&txn.success)?;
-                let otherwise = Self::of(&txn.failure)?;
+                let then = Self::collect(&txn.success)?;
+                let otherwise = Self::collect(&txn.failure)?;
                 // Only one of the two is executed: they may overlap each other, not what is
                 // outside.
                 writes.refuse_overlap(&then)?;

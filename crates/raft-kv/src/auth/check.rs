@@ -87,7 +87,7 @@ impl AuthStore {
     }
 
     /// Checks that the caller may read these keys.
-    pub(crate) fn check_told<'a>(
+    pub(crate) fn check_readable<'a>(
         &self,
         caller: Option<Caller<'_>>,
         mut keys: impl Iterator<Item = &'a SharedBytes>,

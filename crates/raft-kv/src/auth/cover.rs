@@ -9,7 +9,7 @@ use crate::mvcc::KeyRange;
 
 /// Whether a permission can have this range: it must not be empty. An end of one zero byte means
 /// all keys from the first on.
-pub(super) fn is_sound(key: &[u8], range_end: &[u8]) -> bool {
+pub(super) fn is_valid(key: &[u8], range_end: &[u8]) -> bool {
     match KeyRange::new(key, range_end) {
         KeyRange::One(key) => !key.is_empty(),
         KeyRange::Between(start, end) => start < end,
@@ -31,7 +31,7 @@ pub(super) fn is_covered<'a>(
         KeyRange::Between(start, end) => (start, Some(end)),
         KeyRange::From(start) => (start, None),
     };
-    let mut spans: Vec<Span<'a>> = granted.map(Span::of).collect();
+    let mut spans: Vec<Span<'a>> = granted.map(Span::from_range).collect();
     spans.sort_unstable_by(|one, other| one.start.cmp(other.start));
     // Every wanted key before this one is granted.
     let mut reached = start;
@@ -55,7 +55,7 @@ struct Span<'a> {
 }
 
 impl<'a> Span<'a> {
-    fn of(range: KeyRange<'a>) -> Self {
+    fn from_range(range: KeyRange<'a>) -> Self {
         match range {
             // The next key of all is the same with a zero byte behind it.
             KeyRange::One(key) => Self { start: key, end: Some(Cow::Owned([key, b"\0"].concat())) },

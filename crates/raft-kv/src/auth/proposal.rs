@@ -97,13 +97,13 @@ pub(crate) fn is_compaction_or_signed(proposal: &[u8]) -> bool {
 
 /// Encodes a change with its caller.
 pub(crate) fn encode_for(caller: Option<Caller<'_>>, change: &impl Encode) -> Vec<u8> {
-    Asked(caller, change).encode_exactly()
+    WithCaller(caller, change).encode_exactly()
 }
 
 /// A value that follows its caller.
-struct Asked<'a, T>(Option<Caller<'a>>, &'a T);
+struct WithCaller<'a, T>(Option<Caller<'a>>, &'a T);
 
-impl<T: Encode> Encode for Asked<'_, T> {
+impl<T: Encode> Encode for WithCaller<'_, T> {
     fn encode_to(&self, sink: &mut impl Sink) {
         if let Some(caller) = self.0 {
             sink.byte(VERSION);

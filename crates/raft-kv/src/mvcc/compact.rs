@@ -48,8 +48,8 @@ impl Mvcc {
     pub(crate) fn bump(&mut self, by: u64) -> Option<Revision> {
         let bumped = Revision::new(self.revision.get().checked_add_unsigned(by)?);
         // The revisions left out have no changes, so they are compacted before they can be asked.
-        let is_room = bumped < Revision::NEWEST;
-        is_room.then(|| {
+        let fits = bumped < Revision::NEWEST;
+        fits.then(|| {
             (self.revision, self.compacted) = (bumped, bumped);
             bumped
         })

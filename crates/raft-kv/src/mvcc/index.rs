@@ -89,7 +89,7 @@ impl Index {
     /// that was the newest.
     pub(crate) fn write(&mut self, place: Place, newest: &Version) -> Option<Version> {
         if self.root.items().is_empty() {
-            self.plant(newest.clone());
+            self.insert_first(newest.clone());
             return None;
         }
         let is_live = !newest.is_tombstone();
@@ -237,7 +237,7 @@ impl Index {
     }
 
     /// Writes the first key of all.
-    fn plant(&mut self, newest: Version) {
+    fn insert_first(&mut self, newest: Version) {
         self.live = usize::from(!newest.is_tombstone());
         let mut slots = Node::default();
         slots.insert(0, newest);

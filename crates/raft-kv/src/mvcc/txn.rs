@@ -85,7 +85,7 @@ impl Mvcc {
     fn check_txn(&self, request: &TxnRequest<'_>, leases: &Leases) -> Result<Path, RequestError> {
         let mut path = Path::new();
         self.find_path(request, &mut path);
-        self.check_ops((request, leases), &mut path.iter().copied(), &mut None)?;
+        self.check_ops(request, leases, &mut path.iter().copied(), &mut None)?;
         Ok(path)
     }
 
@@ -108,7 +108,8 @@ impl Mvcc {
     /// or lease to keep.
     fn check_ops<'a>(
         &self,
-        (request, leases): (&'a TxnRequest<'a>, &Leases),
+        request: &'a TxnRequest<'a>,
+        leases: &Leases,
         path: &mut impl Iterator<Item = bool>,
         deleted_from: &mut Option<&'a [u8]>,
     ) -> Result<(), RequestError> {
@@ -129,7 +130,7 @@ impl Mvcc {
                         *deleted_from = Some(deleted_from.map_or(key, |start| start.min(key)));
                     }
                 }
-                RequestOp::Txn(inner) => self.check_ops((inner, leases), path, deleted_from)?,
+                RequestOp::Txn(inner) => self.check_ops(inner, leases, path, deleted_from)?,
                 // Refused by validation.
                 RequestOp::Unset => return Err(RequestError::KeyNotFound),
             }
@@ -167,7 +168,7 @@ impl Mvcc {
                 written.lease = before.lease;
             }
         }
-        self.record(revision, (place, request.key), written);
+        self.record(revision, place, request.key, written);
         PutResponse { revision: self.revision.get(), prev_kv }
     }
 

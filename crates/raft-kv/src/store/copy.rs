@@ -32,7 +32,7 @@ impl KvStore {
                 }
             };
             let (place, _) = self.mvcc.newest_version(&kv.key);
-            self.mvcc.record(revision, (place, &kv.key), written);
+            self.mvcc.record(revision, place, &kv.key, written);
         }
         for change in self.mvcc.made_since(first) {
             self.leases.follow(change);

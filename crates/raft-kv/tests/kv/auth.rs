@@ -56,7 +56,7 @@ fn caller<'a>(store: &KvStore, user: &'a str) -> Caller<'a> {
     Caller { user, auth_revision: store.auth().revision() }
 }
 
-fn ask(store: &mut KvStore, user: &str, command: Command<'_>) -> Answer {
+fn apply_as(store: &mut KvStore, user: &str, command: Command<'_>) -> Answer {
     let caller = Some(caller(store, user));
     store.apply_proposal(&Proposal { caller, action: Action::Command(command) })
 }
@@ -150,19 +150,23 @@ fn auth_15_a_write_needs_what_it_touches_and_tells() {
     for (key, prev_kv, expected) in
         [("w/1", false, true), ("w/1", true, false), ("r/1", false, false), ("x", false, false)]
     {
-        let asked = PutRequest { prev_kv, ..put(key, "v") };
-        let answer = ask(&mut store, "ann", Command::Put(asked));
+        let request = PutRequest { prev_kv, ..put(key, "v") };
+        let answer = apply_as(&mut store, "ann", Command::Put(request));
         assert_eq!(answer.is_ok(), expected, "put {key} {prev_kv}");
-        let asked = DeleteRangeRequest { prev_kv, ..delete(key, "") };
-        let answer = ask(&mut store, "ann", Command::DeleteRange(asked));
+        let request = DeleteRangeRequest { prev_kv, ..delete(key, "") };
+        let answer = apply_as(&mut store, "ann", Command::DeleteRange(request));
         assert_eq!(answer.is_ok(), expected, "delete {key} {prev_kv}");
     }
-    assert_eq!(ask(&mut store, "bob", Command::Put(put("w/1", "v"))), Err(DENIED));
-    assert_eq!(ask(&mut store, "eve", Command::Put(put("w/1", "v"))), Err(DENIED));
+    assert_eq!(apply_as(&mut store, "bob", Command::Put(put("w/1", "v"))), Err(DENIED));
+    assert_eq!(apply_as(&mut store, "eve", Command::Put(put("w/1", "v"))), Err(DENIED));
     let all = DeleteRangeRequest { prev_kv: false, ..delete("w/", "w1") };
     let all = Command::DeleteRange(all);
-    assert_eq!(ask(&mut store, "ann", all.clone()), Err(DENIED), "a range beyond the granted one");
-    ask(&mut store, "root", all).unwrap();
+    assert_eq!(
+        apply_as(&mut store, "ann", all.clone()),
+        Err(DENIED),
+        "a range beyond the granted one"
+    );
+    apply_as(&mut store, "root", all).unwrap();
 }
 
 /// A transaction needs every right that any of its parts needs, however deep inside and whichever
@@ -170,7 +174,7 @@ fn auth_15_a_write_needs_what_it_touches_and_tells() {
 #[test]
 fn auth_15_no_transaction_hides_what_it_touches() {
     let mut store = guarded();
-    ask(&mut store, "root", Command::Put(put("secret", "s"))).unwrap();
+    apply_as(&mut store, "root", Command::Put(put("secret", "s"))).unwrap();
     let before = store.digest();
     let nested = |op: RequestOp<'static>| {
         let inner = TxnRequest { failure: vec![op], ..TxnRequest::default() };
@@ -187,17 +191,17 @@ fn auth_15_no_transaction_hides_what_it_touches() {
         RequestOp::DeleteRange(delete("secret", "")),
         RequestOp::Txn(guess.clone()),
     ] {
-        assert_eq!(ask(&mut store, "ann", nested(op.clone())), Err(DENIED), "{op:?}");
+        assert_eq!(apply_as(&mut store, "ann", nested(op.clone())), Err(DENIED), "{op:?}");
         let other = TxnRequest { failure: vec![op.clone()], ..TxnRequest::default() };
-        assert_eq!(ask(&mut store, "ann", Command::Txn(other)), Err(DENIED), "{op:?} alone");
+        assert_eq!(apply_as(&mut store, "ann", Command::Txn(other)), Err(DENIED), "{op:?} alone");
     }
-    assert_eq!(ask(&mut store, "ann", Command::Txn(guess.clone())), Err(DENIED));
-    let asks = Some(caller(&store, "ann"));
-    let refused = store.auth().check_query(asks, &Query::Txn(guess));
+    assert_eq!(apply_as(&mut store, "ann", Command::Txn(guess.clone())), Err(DENIED));
+    let ann = Some(caller(&store, "ann"));
+    let refused = store.auth().check_query(ann, &Query::Txn(guess));
     assert_eq!(refused, Err(AuthError::PermissionDenied));
     assert_eq!(store.digest(), before);
     for op in [RequestOp::Range(range("r/", "r0")), RequestOp::Put(put("w/1", "v"))] {
-        ask(&mut store, "ann", nested(op)).unwrap();
+        apply_as(&mut store, "ann", nested(op)).unwrap();
     }
 }
 
@@ -211,12 +215,12 @@ fn auth_16_what_is_for_root_is_for_nobody_else() {
         let role = AuthChange::UserGrantRole { user: "ann", role: "root" };
         assert_eq!(change(&mut store, name, role), Err(refusal), "{name}");
         let compact = Command::Compact(CompactionRequest { revision: 1, physical: false });
-        assert_eq!(ask(&mut store, name, compact), Err(DENIED), "{name}");
+        assert_eq!(apply_as(&mut store, name, compact), Err(DENIED), "{name}");
     }
-    let nobody = Err(RequestError::Auth(AuthError::UserEmpty));
+    let anonymous = Err(RequestError::Auth(AuthError::UserEmpty));
     for action in [Action::Auth(AuthChange::Disable), Action::Command(Command::Put(put("k", "v")))]
     {
-        assert_eq!(store.apply_proposal(&Proposal { caller: None, action }), nobody);
+        assert_eq!(store.apply_proposal(&Proposal { caller: None, action }), anonymous);
     }
     assert_eq!(store.auth().check_root(None), Err(AuthError::UserEmpty));
     let eve = store.auth().check_root(Some(caller(&store, "eve")));
@@ -281,8 +285,8 @@ fn a_shared_store_reads_for_who_may() {
     shared.range_for(Some(ann), &range("r/", "r0")).unwrap();
     let more = RangeRequest { count_only: true, ..range("r/", "\0") };
     assert_eq!(shared.range_for(Some(ann), &more), Err(DENIED));
-    let nobody = Err(RequestError::Auth(AuthError::UserEmpty));
-    assert_eq!(shared.range_for(None, &more), nobody);
+    let anonymous = Err(RequestError::Auth(AuthError::UserEmpty));
+    assert_eq!(shared.range_for(None, &more), anonymous);
     let root = Caller { user: "root", ..ann };
     let off = AuthChange::Disable.encode_for(Some(root));
     let answer = shared.apply(EntryId::ZERO, &off).unwrap();
@@ -296,7 +300,7 @@ fn a_shared_store_reads_for_who_may() {
 #[test]
 fn users_and_roles_survive_a_snapshot() {
     let mut store = guarded();
-    ask(&mut store, "root", Command::Put(put("k", "v"))).unwrap();
+    apply_as(&mut store, "root", Command::Put(put("k", "v"))).unwrap();
     let bytes = store.freeze().read_all().unwrap();
     let restore = |bytes: Vec<u8>| KvStore::from_snapshot(&mut Some(Bytes::from(bytes)));
     let restored = restore(bytes.clone()).unwrap();
@@ -349,7 +353,7 @@ fn golden_bytes_of_changes() {
         }
     }
     let command = Command::Put(put("k", "v"));
-    assert_eq!(command.encode_for(None), command.encode(), "nothing is added for nobody");
+    assert_eq!(command.encode_for(None), command.encode(), "nothing is added without a caller");
     let caller = Some(Caller { user: "ann", auth_revision: 300 });
     let bytes = command.encode_for(caller);
     assert_eq!(bytes, b"\x01\x21\x03ann\xac\x02\x01\x01\0\x01k\x01v");

@@ -9,7 +9,7 @@ use raft_kv::{
     Response, TxnRequest, decode_answer, encode_answer,
 };
 
-use crate::fixture::{Story, compare, delete, put, range};
+use crate::fixture::{Fixture, compare, delete, put, range};
 use crate::random::Random;
 
 /// The bytes of one of each, so that a format cannot change unnoticed.
@@ -56,7 +56,7 @@ fn golden_bytes_of_version_1() {
 
 #[test]
 fn a_command_of_a_newer_build_stops_the_node_and_nonsense_is_an_answer() {
-    let mut store = Story::abc().0;
+    let mut store = Fixture::abc().0;
     let digest = store.digest();
     let error = store.apply(EntryId::ZERO, b"\x02\x01").unwrap_err();
     assert!(error.to_string().contains("version 2"), "{error}");
@@ -95,7 +95,7 @@ fn mutated_bytes_never_panic_and_what_decodes_encodes_to_the_same_bytes() {
             0 => random.command(20).encode(),
             1 => Query::Txn(random.read_txn(20)).encode(),
             _ => {
-                let mut store = Story::abc().0;
+                let mut store = Fixture::abc().0;
                 encode_answer(&store.apply_command(&random.command(4))).to_vec()
             }
         };
@@ -157,12 +157,12 @@ fn try_all(bytes: &[u8]) -> bool {
         if let Command::Txn(txn) = &command {
             assert_memory(txn, bytes);
         }
-        let _refused_or_not = Story::abc().apply(&command);
+        let _refused_or_not = Fixture::abc().apply(&command);
     }
     if let Ok(query) = Query::decode(bytes) {
         any = true;
         assert_eq!(query.encode(), bytes, "one form per value");
-        let _refused_or_not = Story::abc().0.answer(&query);
+        let _refused_or_not = Fixture::abc().0.answer(&query);
     }
     if let Ok(answer) = decode_answer(bytes) {
         any = true;

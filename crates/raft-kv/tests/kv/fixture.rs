@@ -8,16 +8,16 @@ use raft_kv::{
 
 /// A store that one story is told about.
 #[derive(Default)]
-pub(crate) struct Story(pub(crate) KvStore);
+pub(crate) struct Fixture(pub(crate) KvStore);
 
-impl Story {
+impl Fixture {
     /// A store with the keys `a`, `b`, `c` at revisions 2, 3, 4.
     pub(crate) fn abc() -> Self {
-        let mut story = Self::default();
+        let mut fixture = Self::default();
         for key in ["a", "b", "c"] {
-            story.put(key, &format!("{key}1"));
+            fixture.put(key, &format!("{key}1"));
         }
-        story
+        fixture
     }
 
     pub(crate) fn apply(&mut self, command: &Command<'_>) -> Answer {

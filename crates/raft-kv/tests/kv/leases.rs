@@ -9,7 +9,7 @@ use raft_kv::{
     LeaseChange, Proposal, PutRequest, RequestError, RequestOp, Response,
 };
 
-use crate::fixture::{Story, always, delete, put};
+use crate::fixture::{Fixture, always, delete, put};
 
 /// Changes a lease; gives its time to live.
 fn change(store: &mut KvStore, change: LeaseChange) -> Result<i64, RequestError> {
@@ -58,76 +58,76 @@ fn lse_1_to_2_a_lease_needs_an_id_of_its_own_and_a_time_that_can_be() {
 
 #[test]
 fn lse_7_and_rev_3_with_a_lease_its_keys_vanish_in_one_revision_in_order() {
-    let mut story = Story::default();
-    grant(&mut story.0, 5, 60).unwrap();
+    let mut fixture = Fixture::default();
+    grant(&mut fixture.0, 5, 60).unwrap();
     for key in ["c", "a", "b"] {
-        story.try_put(leased(key, 5)).unwrap();
+        fixture.try_put(leased(key, 5)).unwrap();
     }
-    story.put("other", "stays");
-    assert_eq!(change(&mut story.0, LeaseChange::Revoke { lease: 5 }), Ok(0));
-    assert_eq!(story.0.revision(), 6);
-    let events: Vec<_> = story.0.events(6).unwrap().collect();
+    fixture.put("other", "stays");
+    assert_eq!(change(&mut fixture.0, LeaseChange::Revoke { lease: 5 }), Ok(0));
+    assert_eq!(fixture.0.revision(), 6);
+    let events: Vec<_> = fixture.0.events(6).unwrap().collect();
     let keys: Vec<_> = events.iter().map(|event| event.kv.key.clone()).collect();
     assert_eq!(keys, ["a", "b", "c"]);
     assert!(events.iter().all(|event| event.kind == EventKind::Delete));
-    let unknown = change(&mut story.0, LeaseChange::Revoke { lease: 5 });
+    let unknown = change(&mut fixture.0, LeaseChange::Revoke { lease: 5 });
     assert_eq!(unknown, Err(RequestError::LeaseNotFound { lease: 5 }));
 
-    grant(&mut story.0, 6, 60).unwrap();
-    assert_eq!(change(&mut story.0, LeaseChange::Revoke { lease: 6 }), Ok(0));
-    assert_eq!(story.0.revision(), 6, "nothing was attached");
+    grant(&mut fixture.0, 6, 60).unwrap();
+    assert_eq!(change(&mut fixture.0, LeaseChange::Revoke { lease: 6 }), Ok(0));
+    assert_eq!(fixture.0.revision(), 6, "nothing was attached");
 }
 
 #[test]
 fn put_4_and_del_4_a_key_follows_the_lease_of_its_last_put() {
-    let mut story = Story::default();
+    let mut fixture = Fixture::default();
     for lease in [1, 2] {
-        grant(&mut story.0, lease, 60).unwrap();
+        grant(&mut fixture.0, lease, 60).unwrap();
     }
-    let attached = |story: &Story, lease| {
-        let keys = story.0.lease(lease).unwrap().keys;
+    let attached = |fixture: &Fixture, lease| {
+        let keys = fixture.0.lease(lease).unwrap().keys;
         keys.iter().map(|key| key.escape_ascii().to_string()).collect::<Vec<_>>().join(" ")
     };
     for key in ["a", "b", "c", "d"] {
-        story.try_put(leased(key, 1)).unwrap();
+        fixture.try_put(leased(key, 1)).unwrap();
     }
-    assert_eq!(story.get("a").unwrap().lease, 1);
-    story.try_put(leased("a", 2)).unwrap();
-    story.put("b", "without");
-    story.delete("c", "");
-    story.try_put(PutRequest { ignore_lease: true, ..put("d", "kept") }).unwrap();
-    assert_eq!((attached(&story, 1), attached(&story, 2)), ("d".into(), "a".into()));
+    assert_eq!(fixture.get("a").unwrap().lease, 1);
+    fixture.try_put(leased("a", 2)).unwrap();
+    fixture.put("b", "without");
+    fixture.delete("c", "");
+    fixture.try_put(PutRequest { ignore_lease: true, ..put("d", "kept") }).unwrap();
+    assert_eq!((attached(&fixture, 1), attached(&fixture, 2)), ("d".into(), "a".into()));
 
     let both = vec![RequestOp::DeleteRange(delete("a", "")), RequestOp::Put(leased("e", 2))];
-    story.txn(always(both)).unwrap();
-    assert_eq!(attached(&story, 2), "e");
+    fixture.txn(always(both)).unwrap();
+    assert_eq!(attached(&fixture, 2), "e");
     let unknown = always(vec![RequestOp::Put(put("x", "")), RequestOp::Put(leased("y", 9))]);
-    assert_eq!(story.txn(unknown), Err(RequestError::LeaseNotFound { lease: 9 }));
-    assert_eq!(story.get("x"), None, "an error refuses the whole transaction");
+    assert_eq!(fixture.txn(unknown), Err(RequestError::LeaseNotFound { lease: 9 }));
+    assert_eq!(fixture.get("x"), None, "an error refuses the whole transaction");
 }
 
 #[test]
 fn lse_9_a_lease_ends_when_all_its_time_passed_and_not_before() {
-    let (mut story, mut clock) = (Story::default(), Clock(0));
-    grant(&mut story.0, 5, 10).unwrap();
-    story.try_put(leased("k", 5)).unwrap();
+    let (mut fixture, mut clock) = (Fixture::default(), Clock(0));
+    grant(&mut fixture.0, 5, 10).unwrap();
+    fixture.try_put(leased("k", 5)).unwrap();
     // The first tick may have been on its way for longer than the lease exists; the second one
     // tells that the first was there before, and what both count may be older.
-    clock.pass(&mut story.0, 100);
-    clock.pass(&mut story.0, 100);
-    assert_eq!(story.0.lease(5).unwrap().left, 9, "some time passed since the last tick");
-    clock.pass(&mut story.0, 8);
-    assert_eq!(story.0.lease(5).unwrap().left, 1);
-    assert_eq!(change(&mut story.0, LeaseChange::Renew { lease: 5 }), Ok(10));
-    clock.pass(&mut story.0, 100);
-    clock.pass(&mut story.0, 0);
-    clock.pass(&mut story.0, 100);
-    clock.pass(&mut story.0, 9);
-    assert!(story.get("k").is_some());
-    clock.pass(&mut story.0, 1);
-    assert_eq!((story.get("k"), story.0.lease(5)), (None, None));
+    clock.pass(&mut fixture.0, 100);
+    clock.pass(&mut fixture.0, 100);
+    assert_eq!(fixture.0.lease(5).unwrap().left, 9, "some time passed since the last tick");
+    clock.pass(&mut fixture.0, 8);
+    assert_eq!(fixture.0.lease(5).unwrap().left, 1);
+    assert_eq!(change(&mut fixture.0, LeaseChange::Renew { lease: 5 }), Ok(10));
+    clock.pass(&mut fixture.0, 100);
+    clock.pass(&mut fixture.0, 0);
+    clock.pass(&mut fixture.0, 100);
+    clock.pass(&mut fixture.0, 9);
+    assert!(fixture.get("k").is_some());
+    clock.pass(&mut fixture.0, 1);
+    assert_eq!((fixture.get("k"), fixture.0.lease(5)), (None, None));
     assert_eq!(
-        change(&mut story.0, LeaseChange::Renew { lease: 5 }),
+        change(&mut fixture.0, LeaseChange::Renew { lease: 5 }),
         Ok(0),
         "an expired lease cannot be renewed"
     );
@@ -158,41 +158,41 @@ fn time_is_never_counted_twice() {
 /// long. Whoever asks for one of them meanwhile hears that it is over, and finds its key gone.
 #[test]
 fn many_leases_end_in_pieces() {
-    let (mut story, mut clock) = (Story::default(), Clock(0));
+    let (mut fixture, mut clock) = (Fixture::default(), Clock(0));
     for lease in 1..=10_000 {
-        grant(&mut story.0, lease, 5).unwrap();
+        grant(&mut fixture.0, lease, 5).unwrap();
     }
-    story.try_put(leased("late", 9_999)).unwrap();
+    fixture.try_put(leased("late", 9_999)).unwrap();
     for seconds in [0, 1, 5] {
-        clock.pass(&mut story.0, seconds);
+        clock.pass(&mut fixture.0, seconds);
     }
-    assert_eq!(story.0.stats().leases, 9_000);
-    assert_eq!(story.0.lease(9_999).unwrap().left, 0);
-    assert_eq!(change(&mut story.0, LeaseChange::Renew { lease: 9_999 }), Ok(0));
-    assert_eq!((story.get("late"), story.0.stats().leases), (None, 8_999));
+    assert_eq!(fixture.0.stats().leases, 9_000);
+    assert_eq!(fixture.0.lease(9_999).unwrap().left, 0);
+    assert_eq!(change(&mut fixture.0, LeaseChange::Renew { lease: 9_999 }), Ok(0));
+    assert_eq!((fixture.get("late"), fixture.0.stats().leases), (None, 8_999));
     for _ in 0..9 {
-        clock.pass(&mut story.0, 0);
+        clock.pass(&mut fixture.0, 0);
     }
-    assert_eq!(story.0.stats().leases, 0);
+    assert_eq!(fixture.0.stats().leases, 0);
 }
 
 /// A cluster that is made from a backup of another one counts its terms from the start, and its
 /// leases live as long as they may.
 #[test]
 fn leases_of_a_backup_begin_anew() {
-    let mut story = Story::default();
-    grant(&mut story.0, 5, 3).unwrap();
+    let mut fixture = Fixture::default();
+    grant(&mut fixture.0, 5, 3).unwrap();
     for number in 0..2 {
-        change(&mut story.0, LeaseChange::Tick { term: 9, number, passed: 1_000 }).unwrap();
+        change(&mut fixture.0, LeaseChange::Tick { term: 9, number, passed: 1_000 }).unwrap();
     }
-    story.0.restart_leases();
+    fixture.0.restart_leases();
     let mut clock = Clock(0);
     for (seconds, left) in [(1, 2), (1, 2), (1, 1), (1, 0)] {
-        clock.pass(&mut story.0, seconds);
-        assert_eq!(story.0.lease(5).unwrap().left, left);
+        clock.pass(&mut fixture.0, seconds);
+        assert_eq!(fixture.0.lease(5).unwrap().left, left);
     }
-    clock.pass(&mut story.0, 1);
-    assert_eq!(story.0.lease(5), None);
+    clock.pass(&mut fixture.0, 1);
+    assert_eq!(fixture.0.lease(5), None);
 }
 
 #[test]
@@ -231,8 +231,8 @@ fn auth_15_to_touch_a_lease_is_to_write_its_keys() {
     ] {
         assert_eq!(as_user(&mut store, "anna", action.clone()), denied, "{action:?}");
     }
-    let nobody = apply(&mut store, None, lease(LeaseChange::Grant { lease: 2, ttl: 9 }));
-    assert_eq!(nobody, Err(RequestError::Auth(AuthError::UserEmpty)));
+    let anonymous = apply(&mut store, None, lease(LeaseChange::Grant { lease: 2, ttl: 9 }));
+    assert_eq!(anonymous, Err(RequestError::Auth(AuthError::UserEmpty)));
 }
 
 /// Thousands of random changes against a naive model that looks at every key for every lease. Now
@@ -241,31 +241,31 @@ fn auth_15_to_touch_a_lease_is_to_write_its_keys() {
 fn leases_are_those_of_a_naive_model() {
     for seed in 0..30 {
         let (mut random, mut clock) = (Random(seed), Clock(0));
-        let mut story = Story::default();
+        let mut fixture = Fixture::default();
         let mut model: Model = BTreeMap::new();
         for _ in 0..600 {
             let (lease, key) = (random.below(12) + 1, format!("k{}", random.below(20)));
             match random.below(10) {
                 0..=1 => {
                     let ttl = random.below(20) + 1;
-                    let granted = grant(&mut story.0, lease, ttl);
+                    let granted = grant(&mut fixture.0, lease, ttl);
                     assert_eq!(granted.is_ok(), !model.contains_key(&lease));
                     model.entry(lease).or_insert((ttl, -2));
                 }
                 2..=5 => {
                     let lease = if random.below(4) == 0 { 0 } else { lease };
-                    let is_put = story.try_put(leased(&key, lease)).is_ok();
+                    let is_put = fixture.try_put(leased(&key, lease)).is_ok();
                     assert_eq!(is_put, lease == 0 || model.contains_key(&lease));
                 }
-                6 => _ = story.delete(&key, ""),
+                6 => _ = fixture.delete(&key, ""),
                 7 => {
-                    let renewed = change(&mut story.0, LeaseChange::Renew { lease }).unwrap();
+                    let renewed = change(&mut fixture.0, LeaseChange::Renew { lease }).unwrap();
                     assert_eq!(renewed, model.get(&lease).map_or(0, |(ttl, _)| *ttl));
                     model.entry(lease).and_modify(|(_, age)| *age = -2);
                 }
                 8 => {
                     let passed = random.below(6);
-                    clock.pass(&mut story.0, passed.unsigned_abs());
+                    clock.pass(&mut fixture.0, passed.unsigned_abs());
                     for (_, age) in model.values_mut() {
                         *age += match *age {
                             -2 => 1,
@@ -276,13 +276,13 @@ fn leases_are_those_of_a_naive_model() {
                     model.retain(|_, (ttl, age)| *age < *ttl);
                 }
                 _ => {
-                    let bytes = story.0.freeze().read_all().unwrap();
-                    let digest = story.0.digest();
-                    story.0 = KvStore::from_snapshot(&mut Some(Bytes::from(bytes))).unwrap();
-                    assert_eq!(story.0.digest(), digest);
+                    let bytes = fixture.0.freeze().read_all().unwrap();
+                    let digest = fixture.0.digest();
+                    fixture.0 = KvStore::from_snapshot(&mut Some(Bytes::from(bytes))).unwrap();
+                    assert_eq!(fixture.0.digest(), digest);
                 }
             }
-            compare(&story, &model);
+            compare(&fixture, &model);
         }
     }
 }
@@ -290,14 +290,14 @@ fn leases_are_those_of_a_naive_model() {
 /// How long each lease may live, and how long it was not renewed: below 0 before that counts.
 type Model = BTreeMap<i64, (i64, i64)>;
 
-fn compare(story: &Story, model: &Model) {
-    let mut leases: Vec<_> = story.0.leases().collect();
+fn compare(fixture: &Fixture, model: &Model) {
+    let mut leases: Vec<_> = fixture.0.leases().collect();
     leases.sort_unstable();
     assert!(leases.iter().eq(model.keys()), "{leases:?} {model:?}");
-    let all = story.0.range(&crate::fixture::range("k", "l")).unwrap().kvs;
+    let all = fixture.0.range(&crate::fixture::range("k", "l")).unwrap().kvs;
     assert!(all.iter().all(|kv| kv.lease == 0 || model.contains_key(&kv.lease)));
     for (lease, (ttl, age)) in model {
-        let status = story.0.lease(*lease).unwrap();
+        let status = fixture.0.lease(*lease).unwrap();
         let keys = all.iter().filter(|kv| kv.lease == *lease).map(|kv| &kv.key);
         assert!(status.keys.iter().eq(keys), "lease {lease}");
         assert_eq!((status.ttl, status.left), (*ttl, ttl - age.max(&0) - 1));

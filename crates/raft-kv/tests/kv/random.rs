@@ -35,16 +35,16 @@ impl Random {
         self.below(n) == 0
     }
 
-    pub(crate) fn of<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 
     fn key(&mut self) -> &'static [u8] {
-        if self.once_in(200) { b"" } else { self.of(&KEYS) }
+        if self.once_in(200) { b"" } else { self.pick(&KEYS) }
     }
 
     fn range_end(&mut self) -> &'static [u8] {
-        if self.once_in(3) { b"" } else { self.of(&ENDS) }
+        if self.once_in(3) { b"" } else { self.pick(&ENDS) }
     }
 
     /// A revision around what exists.
@@ -79,7 +79,7 @@ impl Random {
         let has_value = !ignore_value || self.once_in(10);
         PutRequest {
             key: self.key(),
-            value: if has_value { self.of(&VALUES) } else { b"" },
+            value: if has_value { self.pick(&VALUES) } else { b"" },
             lease: if self.once_in(60) { 7 } else { 0 },
             prev_kv: self.once_in(2),
             ignore_value,
@@ -101,8 +101,8 @@ impl Random {
             range_end: self.range_end(),
             limit: if self.once_in(2) { i64::try_from(self.below(7)).unwrap() - 1 } else { 0 },
             revision: if self.once_in(2) { self.revision(current) } else { 0 },
-            sort_order: self.of(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]),
-            sort_target: self.of(&[
+            sort_order: self.pick(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]),
+            sort_target: self.pick(&[
                 SortTarget::Key,
                 SortTarget::Key,
                 SortTarget::Version,
@@ -179,7 +179,7 @@ impl Random {
         Compare {
             key: self.key(),
             range_end: if self.once_in(2) { b"" } else { self.range_end() },
-            result: self.of(&[
+            result: self.pick(&[
                 CompareResult::Equal,
                 CompareResult::Greater,
                 CompareResult::Less,
@@ -190,7 +190,7 @@ impl Random {
                 1 => CompareTarget::Create(number),
                 2 => CompareTarget::Mod(number),
                 3 => CompareTarget::Lease(number),
-                _ => CompareTarget::Value(self.of(&VALUES)),
+                _ => CompareTarget::Value(self.pick(&VALUES)),
             },
         }
     }

@@ -6,24 +6,24 @@ use bytes::Bytes;
 use raft_core::{SnapshotError, SnapshotSource, StateMachine};
 use raft_kv::{Command, KvStore, RangeRequest, RequestError, RequestOp, SharedStore};
 
-use crate::fixture::{Story, always, put, range};
+use crate::fixture::{Fixture, always, put, range};
 use crate::random::Random;
 
 /// A store with a ground, a history, tombstones and something to reclaim.
 fn eventful() -> KvStore {
     let mut random = Random::new(11);
-    let mut story = Story::default();
-    while story.0.revision() < 60 {
-        let revision = story.0.revision();
+    let mut fixture = Fixture::default();
+    while fixture.0.revision() < 60 {
+        let revision = fixture.0.revision();
         let _refused_or_not = match random.command(revision) {
             Command::Compact(_) => continue,
             command @ (Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_)) => {
-                story.apply(&command)
+                fixture.apply(&command)
             }
         };
     }
-    story.compact(30).unwrap();
-    story.0
+    fixture.compact(30).unwrap();
+    fixture.0
 }
 
 fn restore(bytes: Vec<u8>) -> Result<KvStore, SnapshotError> {
@@ -32,24 +32,24 @@ fn restore(bytes: Vec<u8>) -> Result<KvStore, SnapshotError> {
 
 #[test]
 fn a_snapshot_is_of_the_moment_it_was_frozen() {
-    let mut story = Story(eventful());
-    let digest = story.0.digest();
-    let mut frozen = story.0.freeze();
-    story.put("later", "");
-    story.delete("\0", "\0");
-    story.compact(story.0.revision()).unwrap();
-    story.0.reclaim(usize::MAX);
+    let mut fixture = Fixture(eventful());
+    let digest = fixture.0.digest();
+    let mut frozen = fixture.0.freeze();
+    fixture.put("later", "");
+    fixture.delete("\0", "\0");
+    fixture.compact(fixture.0.revision()).unwrap();
+    fixture.0.reclaim(usize::MAX);
     let restored = restore(frozen.read_all().unwrap()).unwrap();
     assert_eq!(restored.digest(), digest);
-    assert_eq!(restored.revision() + 2, story.0.revision());
+    assert_eq!(restored.revision() + 2, fixture.0.revision());
 }
 
 #[test]
 fn the_revision_of_a_store_without_changes_left_is_carried() {
-    let mut story = Story::abc();
-    story.delete("a", "z");
-    story.compact(5).unwrap();
-    let restored = restore(story.0.freeze().read_all().unwrap()).unwrap();
+    let mut fixture = Fixture::abc();
+    fixture.delete("a", "z");
+    fixture.compact(5).unwrap();
+    let restored = restore(fixture.0.freeze().read_all().unwrap()).unwrap();
     assert_eq!((restored.revision(), restored.compacted_revision()), (5, 5));
     assert_eq!(restored.stats().keys, 0);
     let fresh = restore(KvStore::new().freeze().read_all().unwrap()).unwrap();
@@ -60,13 +60,13 @@ fn the_revision_of_a_store_without_changes_left_is_carried() {
 /// revision; a snapshot carries all of it.
 #[test]
 fn a_bumped_revision_forgets_what_was_before() {
-    let mut story = Story(eventful());
-    let (before, keys) = (story.0.revision(), story.0.stats().keys);
-    let all = story.0.range(&range("\0", "\0")).unwrap();
-    assert_eq!(story.0.bump_revision(1000), Some(before + 1000));
-    let restored = restore(story.0.freeze().read_all().unwrap()).unwrap();
-    assert_eq!(restored.digest(), story.0.digest());
-    for mut store in [story.0, restored] {
+    let mut fixture = Fixture(eventful());
+    let (before, keys) = (fixture.0.revision(), fixture.0.stats().keys);
+    let all = fixture.0.range(&range("\0", "\0")).unwrap();
+    assert_eq!(fixture.0.bump_revision(1000), Some(before + 1000));
+    let restored = restore(fixture.0.freeze().read_all().unwrap()).unwrap();
+    assert_eq!(restored.digest(), fixture.0.digest());
+    for mut store in [fixture.0, restored] {
         assert_eq!((store.revision(), store.stats().keys), (before + 1000, keys));
         assert_eq!(store.range(&range("\0", "\0")).unwrap().kvs, all.kvs);
         let past = RangeRequest { revision: before, ..range("\0", "\0") };
@@ -85,13 +85,13 @@ fn a_bumped_revision_forgets_what_was_before() {
 
 #[test]
 fn chunks_are_bounded_however_large_a_value_is() {
-    let mut story = Story::default();
+    let mut fixture = Fixture::default();
     let large = "x".repeat(3_000_000);
-    story.put("large", &large);
+    fixture.put("large", &large);
     for number in 0..20_000 {
-        story.put(&format!("small/{number}"), "value");
+        fixture.put(&format!("small/{number}"), "value");
     }
-    let (mut frozen, mut chunks) = (story.0.freeze(), vec![]);
+    let (mut frozen, mut chunks) = (fixture.0.freeze(), vec![]);
     while let Some(chunk) = frozen.next_chunk().unwrap() {
         chunks.push(chunk);
     }
@@ -100,7 +100,7 @@ fn chunks_are_bounded_however_large_a_value_is() {
     assert!(!last.is_empty(), "none is empty");
     assert!(full.len() > 12);
     let restored = restore(chunks.concat()).unwrap();
-    assert_eq!(restored.digest(), story.0.digest());
+    assert_eq!(restored.digest(), fixture.0.digest());
     assert_eq!(restored.range(&range("large", "")).unwrap().kvs[0].value, large.as_str());
 }
 
@@ -123,14 +123,14 @@ fn every_damaged_byte_and_every_cut_is_noticed() {
 
 #[test]
 fn a_refused_snapshot_leaves_the_store_as_it_was() {
-    let mut story = Story::abc();
-    let digest = story.0.digest();
+    let mut fixture = Fixture::abc();
+    let digest = fixture.0.digest();
     let mut bytes = eventful().freeze().read_all().unwrap();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
-    let error = story.0.restore(&mut Some(Bytes::from(bytes))).unwrap_err();
+    let error = fixture.0.restore(&mut Some(Bytes::from(bytes))).unwrap_err();
     assert!(error.to_string().contains("digest"), "{error}");
-    assert_eq!(story.0.digest(), digest);
+    assert_eq!(fixture.0.digest(), digest);
     let mut shared = SharedStore::new();
     assert!(shared.restore(&mut Some(Bytes::from_static(b"no snapshot"))).is_err());
     assert_eq!(shared.revision(), 1);

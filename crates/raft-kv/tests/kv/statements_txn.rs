@@ -5,7 +5,7 @@ use raft_kv::{
     RequestError, RequestOp, ResponseOp, SortOrder, TXN_DEPTH_MAX, TxnRequest,
 };
 
-use crate::fixture::{Story, always, compare, delete, keys, put, range};
+use crate::fixture::{Fixture, always, compare, delete, keys, put, range};
 
 const EQUAL: CompareResult = CompareResult::Equal;
 
@@ -19,8 +19,8 @@ fn validate(txn: &TxnRequest<'_>) -> Result<(), RequestError> {
 
 #[test]
 fn rev_8_every_answer_in_a_transaction_carries_its_revision() {
-    let mut story = Story::abc();
-    let response = story
+    let mut fixture = Fixture::abc();
+    let response = fixture
         .txn(always(vec![
             RequestOp::Range(range("a", "")),
             RequestOp::DeleteRange(delete("x", "")),
@@ -43,26 +43,26 @@ fn rev_8_every_answer_in_a_transaction_carries_its_revision() {
 
 #[test]
 fn txn_1_all_compares_must_hold_and_none_means_success() {
-    let mut story = Story::abc();
-    assert!(story.txn(always(vec![])).unwrap().succeeded);
+    let mut fixture = Fixture::abc();
+    assert!(fixture.txn(always(vec![])).unwrap().succeeded);
     let holds = compare("a", EQUAL, CompareTarget::Version(1));
     let fails = compare("b", EQUAL, CompareTarget::Version(2));
     for (compare, expected) in
         [(vec![holds], true), (vec![holds, holds], true), (vec![holds, fails], false)]
     {
         let txn = TxnRequest { compare, ..TxnRequest::default() };
-        assert_eq!(story.txn(txn).unwrap().succeeded, expected);
+        assert_eq!(fixture.txn(txn).unwrap().succeeded, expected);
     }
 }
 
 #[test]
 fn txn_2_a_range_compare_asks_each_key_and_an_empty_range_is_one_missing_key() {
-    let mut story = Story::abc();
-    story.put("b", "b2");
+    let mut fixture = Fixture::abc();
+    fixture.put("b", "b2");
     let mut succeeds = |key: &str, range_end: &str, result, target| {
         let (key, range_end) = (key.as_bytes(), range_end.as_bytes());
         let compare = vec![Compare { key, range_end, result, target }];
-        story.txn(TxnRequest { compare, ..TxnRequest::default() }).unwrap().succeeded
+        fixture.txn(TxnRequest { compare, ..TxnRequest::default() }).unwrap().succeeded
     };
     assert!(!succeeds("a", "z", EQUAL, CompareTarget::Version(1)), "b has version 2");
     assert!(succeeds("a", "z", CompareResult::Greater, CompareTarget::Version(0)));
@@ -87,10 +87,10 @@ fn txn_2_a_range_compare_asks_each_key_and_an_empty_range_is_one_missing_key() {
 
 #[test]
 fn txn_3_four_operators_on_five_targets() {
-    let mut story = Story::default();
-    story.put("pad", "");
-    story.put("a", "m"); // created 3
-    story.put("a", "m"); // modified 4, version 2
+    let mut fixture = Fixture::default();
+    fixture.put("pad", "");
+    fixture.put("a", "m"); // created 3
+    fixture.put("a", "m"); // modified 4, version 2
     let targets = |less: bool| {
         let number = |number: i64| if less { number - 1 } else { number };
         [
@@ -104,7 +104,7 @@ fn txn_3_four_operators_on_five_targets() {
     let mut check = |result, target, expected| {
         let compare = vec![compare("a", result, target)];
         let txn = TxnRequest { compare, ..TxnRequest::default() };
-        assert_eq!(story.txn(txn).unwrap().succeeded, expected, "{result:?} {target:?}");
+        assert_eq!(fixture.txn(txn).unwrap().succeeded, expected, "{result:?} {target:?}");
     };
     for (same, less) in targets(false).into_iter().zip(targets(true)) {
         for (result, holds_same, holds_less) in [
@@ -142,7 +142,7 @@ fn txn_4_the_longest_of_three_lists_counts_and_depth_costs() {
     assert_eq!(nested(28), Ok(()));
     assert_eq!(nested(29), Err(RequestError::TooManyOps));
     // Apply does not know the limit: it is a setting, and settings do not decide there.
-    assert!(Story::default().txn(txn(0, 129, 0)).is_ok());
+    assert!(Fixture::default().txn(txn(0, 129, 0)).is_ok());
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn txn_5_operations_of_both_branches_are_checked_like_requests_of_their_own() {
         let nested = always(vec![RequestOp::Txn(failure.clone())]);
         for txn in [success, failure, nested] {
             assert_eq!(validate(&txn), Err(error), "{op:?}");
-            assert_eq!(Story::default().txn(txn), Err(error), "{op:?}: apply does not trust");
+            assert_eq!(Fixture::default().txn(txn), Err(error), "{op:?}: apply does not trust");
         }
     }
     let compare = vec![compare("", EQUAL, CompareTarget::Version(0))];
@@ -203,7 +203,7 @@ fn txn_5_operations_of_both_branches_are_checked_like_requests_of_their_own() {
 
 #[test]
 fn txn_6_the_executed_branch_answers_each_of_its_operations_in_order() {
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let inner = TxnRequest {
         compare: vec![compare("a", EQUAL, CompareTarget::Version(9))],
         success: ops(1),
@@ -219,7 +219,7 @@ fn txn_6_the_executed_branch_answers_each_of_its_operations_in_order() {
         ],
         failure: ops(1),
     };
-    let response = story.txn(txn).unwrap();
+    let response = fixture.txn(txn).unwrap();
     match &response.responses[..] {
         [
             ResponseOp::Range(range),
@@ -261,9 +261,9 @@ fn txn_7_no_key_is_written_twice_in_any_way_that_can_be_executed() {
         let failure = TxnRequest { failure: ops, ..TxnRequest::default() };
         for txn in [success, failure] {
             assert_eq!(validate(&txn), Err(RequestError::DuplicateKey), "{txn:?}");
-            let mut story = Story::abc();
-            assert_eq!(story.txn(txn), Err(RequestError::DuplicateKey), "in apply as well");
-            assert_eq!(story.0.revision(), 4);
+            let mut fixture = Fixture::abc();
+            assert_eq!(fixture.txn(txn), Err(RequestError::DuplicateKey), "in apply as well");
+            assert_eq!(fixture.0.revision(), 4);
         }
     }
     let allowed = [
@@ -281,36 +281,36 @@ fn txn_7_no_key_is_written_twice_in_any_way_that_can_be_executed() {
     for ops in allowed {
         let txn = always(ops);
         assert_eq!(validate(&txn), Ok(()), "{txn:?}");
-        assert!(Story::abc().txn(txn).is_ok());
+        assert!(Fixture::abc().txn(txn).is_ok());
     }
 }
 
 #[test]
 fn txn_7_a_deletion_without_end_and_a_put_of_one_key_run_in_their_order() {
     let everything = || RequestOp::DeleteRange(delete("\0", "\0"));
-    let mut story = Story::abc();
-    story.txn(always(vec![everything(), RequestOp::Put(put("a", "new"))])).unwrap();
-    assert_eq!(story.keys(&range("\0", "\0")), "a");
-    let kv = story.get("a").unwrap();
+    let mut fixture = Fixture::abc();
+    fixture.txn(always(vec![everything(), RequestOp::Put(put("a", "new"))])).unwrap();
+    assert_eq!(fixture.keys(&range("\0", "\0")), "a");
+    let kv = fixture.get("a").unwrap();
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (5, 5, 1));
 
-    story.txn(always(vec![RequestOp::Put(put("b", "")), everything()])).unwrap();
-    assert_eq!(story.keys(&range("\0", "\0")), "");
-    assert_eq!(story.keys(&RangeRequest { revision: 5, ..range("\0", "\0") }), "a");
-    assert_eq!(story.keys(&RangeRequest { revision: 4, ..range("\0", "\0") }), "a b c");
+    fixture.txn(always(vec![RequestOp::Put(put("b", "")), everything()])).unwrap();
+    assert_eq!(fixture.keys(&range("\0", "\0")), "");
+    assert_eq!(fixture.keys(&RangeRequest { revision: 5, ..range("\0", "\0") }), "a");
+    assert_eq!(fixture.keys(&RangeRequest { revision: 4, ..range("\0", "\0") }), "a b c");
 
     // What was deleted a moment ago has no value to keep: refused before the first write.
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let keep = RequestOp::Put(PutRequest { ignore_value: true, ..put("a", "") });
     let txn = always(vec![everything(), keep]);
-    assert_eq!(story.txn(txn), Err(RequestError::KeyNotFound));
-    assert_eq!((story.0.revision(), story.keys(&range("\0", "\0")).as_str()), (4, "a b c"));
+    assert_eq!(fixture.txn(txn), Err(RequestError::KeyNotFound));
+    assert_eq!((fixture.0.revision(), fixture.keys(&range("\0", "\0")).as_str()), (4, "a b c"));
 }
 
 #[test]
 fn txn_8_operations_see_what_earlier_ones_of_the_transaction_wrote() {
-    let mut story = Story::abc();
-    let response = story
+    let mut fixture = Fixture::abc();
+    let response = fixture
         .txn(always(vec![
             RequestOp::Put(put("a", "new")),
             RequestOp::Range(range("a", "")),
@@ -331,9 +331,9 @@ fn txn_8_operations_see_what_earlier_ones_of_the_transaction_wrote() {
 
 #[test]
 fn txn_9_a_fault_that_only_the_state_knows_refuses_the_whole_transaction() {
-    let mut story = Story::abc();
-    story.compact(3).unwrap();
-    let digest = story.0.digest();
+    let mut fixture = Fixture::abc();
+    fixture.compact(3).unwrap();
+    let digest = fixture.0.digest();
     let at = |revision| RequestOp::Range(RangeRequest { revision, ..range("a", "") });
     let keep = RequestOp::Put(PutRequest { ignore_value: true, ..put("x", "") });
     let leased = RequestOp::Put(PutRequest { lease: 7, ..put("x", "") });
@@ -349,46 +349,46 @@ fn txn_9_a_fault_that_only_the_state_knows_refuses_the_whole_transaction() {
         let direct = vec![RequestOp::Put(put("a", "2")), op.clone()];
         let nested = vec![RequestOp::Put(put("a", "2")), RequestOp::Txn(always(vec![op.clone()]))];
         for ops in [direct, nested] {
-            assert_eq!(story.txn(always(ops)), Err(error), "{op:?}");
-            assert_eq!((story.0.revision(), story.0.digest()), (4, digest), "{op:?}");
+            assert_eq!(fixture.txn(always(ops)), Err(error), "{op:?}");
+            assert_eq!((fixture.0.revision(), fixture.0.digest()), (4, digest), "{op:?}");
         }
         // In the branch that is not executed nobody minds.
         let other = TxnRequest { failure: vec![op], ..TxnRequest::default() };
-        assert!(story.txn(other).is_ok());
+        assert!(fixture.txn(other).is_ok());
     }
 }
 
 #[test]
 fn txn_9_minus_one_is_a_revision_of_a_store_that_was_never_compacted() {
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let at = |revision| RequestOp::Range(RangeRequest { revision, ..range("a", "") });
     let write = |revision| always(vec![RequestOp::Put(put("x", "1")), at(revision)]);
     let compacted = |requested, compacted| RequestError::Compacted { requested, compacted };
-    let seen = story.txn(always(vec![at(-1)])).unwrap();
-    assert_eq!(story.0.read_txn(&always(vec![at(-1)])), Ok(seen.clone()));
+    let seen = fixture.txn(always(vec![at(-1)])).unwrap();
+    assert_eq!(fixture.0.read_txn(&always(vec![at(-1)])), Ok(seen.clone()));
     let ResponseOp::Range(range) = &seen.responses[0] else { panic!("{seen:?}") };
     assert_eq!(range.kvs[0].value, "a1", "it means the newest one");
-    assert!(story.txn(write(-1)).is_ok());
-    assert_eq!(story.txn(write(-2)), Err(compacted(-2, -1)));
+    assert!(fixture.txn(write(-1)).is_ok());
+    assert_eq!(fixture.txn(write(-2)), Err(compacted(-2, -1)));
     // Revision 0 is the oldest one from now on.
-    story.compact(0).unwrap();
-    assert_eq!(story.txn(write(-1)), Err(compacted(-1, 0)));
-    assert_eq!(story.0.read_txn(&always(vec![at(-1)])), Err(compacted(-1, 0)));
+    fixture.compact(0).unwrap();
+    assert_eq!(fixture.txn(write(-1)), Err(compacted(-1, 0)));
+    assert_eq!(fixture.0.read_txn(&always(vec![at(-1)])), Err(compacted(-1, 0)));
 }
 
 #[test]
 fn txn_9_of_two_faults_of_a_put_its_transaction_names_the_key_and_it_alone_the_lease() {
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let both = PutRequest { ignore_value: true, lease: 7, ..put("x", "") };
-    assert_eq!(story.try_put(both), Err(RequestError::LeaseNotFound { lease: 7 }));
-    assert_eq!(story.txn(always(vec![RequestOp::Put(both)])), Err(RequestError::KeyNotFound));
+    assert_eq!(fixture.try_put(both), Err(RequestError::LeaseNotFound { lease: 7 }));
+    assert_eq!(fixture.txn(always(vec![RequestOp::Put(both)])), Err(RequestError::KeyNotFound));
     let lease = RequestOp::Put(PutRequest { key: b"a", ..both });
-    assert_eq!(story.txn(always(vec![lease])), Err(RequestError::LeaseNotFound { lease: 7 }));
+    assert_eq!(fixture.txn(always(vec![lease])), Err(RequestError::LeaseNotFound { lease: 7 }));
 }
 
 #[test]
 fn txn_11_a_transaction_of_ranges_alone_is_read_only_and_answered_as_a_query() {
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let reads = TxnRequest {
         compare: vec![compare("a", EQUAL, CompareTarget::Version(1))],
         success: vec![RequestOp::Range(range("a", "z"))],
@@ -396,27 +396,27 @@ fn txn_11_a_transaction_of_ranges_alone_is_read_only_and_answered_as_a_query() {
     };
     assert!(reads.is_read_only());
     assert!(TxnRequest::default().is_read_only());
-    let answer = story.0.read_txn(&reads);
-    assert_eq!(answer, story.txn(reads.clone()), "both ways answer alike");
+    let answer = fixture.0.read_txn(&reads);
+    assert_eq!(answer, fixture.txn(reads.clone()), "both ways answer alike");
 
     let mut writes = reads.clone();
     writes.failure.push(RequestOp::Put(put("a", "")));
     let nested = always(vec![RequestOp::Txn(reads)]);
     for txn in [writes, nested] {
         assert!(!txn.is_read_only());
-        assert_eq!(story.0.read_txn(&txn), Err(RequestError::WriteInQuery));
+        assert_eq!(fixture.0.read_txn(&txn), Err(RequestError::WriteInQuery));
     }
 }
 
 #[test]
 fn txn_12_nested_compares_see_the_state_before_the_transaction() {
-    let mut story = Story::abc();
+    let mut fixture = Fixture::abc();
     let inner = TxnRequest {
         compare: vec![compare("a", EQUAL, CompareTarget::Value(b"a1"))],
         success: vec![RequestOp::Put(put("seen", "before"))],
         failure: vec![RequestOp::Put(put("seen", "after"))],
     };
     let txn = always(vec![RequestOp::Put(put("a", "new")), RequestOp::Txn(inner)]);
-    story.txn(txn).unwrap();
-    assert_eq!(story.get("seen").unwrap().value, "before");
+    fixture.txn(txn).unwrap();
+    assert_eq!(fixture.get("seen").unwrap().value, "before");
 }
