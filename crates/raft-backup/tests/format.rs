@@ -131,7 +131,7 @@ fn a_file_that_is_cut_or_longer_is_noticed() {
 
 /// Damage inside of a large state is told with the chunk it lies in.
 #[test]
-fn damage_is_told_by_its_chunk() {
+fn damage_is_reported_with_its_chunk() {
     let mut file = write(&vec![b'x'; (2 << 20) + 10]);
     file[(1 << 20) + 500] ^= 4;
     let text = verify(&file[..]).unwrap_err().to_string();
@@ -149,15 +149,17 @@ fn what_is_no_backup_of_ours_is_told_apart() {
     let body = later.len() - HASH_BYTES;
     let hash = Sha256::digest(&later[..body]);
     later[body..].copy_from_slice(&hash);
-    let said = |file: &[u8]| verify(file).unwrap_err().to_string();
-    assert_eq!(said(&later), "a backup of unsupported version 2: expected 1");
+    let error_text = |file: &[u8]| verify(file).unwrap_err().to_string();
+    assert_eq!(error_text(&later), "a backup of unsupported version 2: expected 1");
     later[100] ^= 1;
-    assert!(said(&later).starts_with("damaged at byte 8: version 2 with an invalid SHA-256"));
-    assert_eq!(said(b""), "damaged at byte 0: unexpected end of the file");
-    assert_eq!(said(b"key=value"), "not a backup of raftd or etcd");
+    assert!(error_text(&later).starts_with("damaged at byte 8: version 2 with an invalid SHA-256"));
+    assert_eq!(error_text(b""), "damaged at byte 0: unexpected end of the file");
+    assert_eq!(error_text(b"key=value"), "not a backup of raftd or etcd");
     let mut bolt = vec![0; 4096];
     bolt[16..20].copy_from_slice(&[0xed, 0xda, 0x0c, 0xed]);
-    assert!(said(&bolt).starts_with("a database of etcd, not a backup in the format of raftd"));
+    assert!(
+        error_text(&bolt).starts_with("a database of etcd, not a backup in the format of raftd")
+    );
 }
 
 /// If the size of the state differs from the header, the encoder fails before the hash.

@@ -31,13 +31,13 @@ fn the_status_of_a_snapshot_is_that_of_etcdutl() {
         let found = status(&mut Database::open(Cursor::new(&file)).unwrap()).unwrap();
         let expect: Value =
             serde_json::from_slice(&sample(&format!("{version}/expect.json"))).unwrap();
-        let told = &expect["snapshot_status"];
-        assert_eq!(told["hash"], found.hash, "{version}");
-        assert_eq!(told["revision"], found.revision, "{version}");
-        assert_eq!(told["totalSize"], found.bytes, "{version}");
+        let expected = &expect["snapshot_status"];
+        assert_eq!(expected["hash"], found.hash, "{version}");
+        assert_eq!(expected["revision"], found.revision, "{version}");
+        assert_eq!(expected["totalSize"], found.bytes, "{version}");
         if version >= "3.6" {
-            assert_eq!(told["totalKey"], found.keys);
-            assert_eq!(told["version"], *found.version);
+            assert_eq!(expected["totalKey"], found.keys);
+            assert_eq!(expected["version"], *found.version);
         }
     }
 }
@@ -251,8 +251,8 @@ fn records_that_are_lost_are_damage() {
         (7, vec![a(), create((8, 0), "a")], "key \"a\" before revision 8"),
         (7, vec![delete((8, 0), "a")], "key \"a\" before revision 8"),
     ] {
-        let said = damage_of(&database(compacted, records)).unwrap_or_default();
-        assert!(said.contains(expected), "{said:?}, expected {expected}");
+        let message = damage_of(&database(compacted, records)).unwrap_or_default();
+        assert!(message.contains(expected), "{message:?}, expected {expected}");
     }
 }
 
@@ -286,14 +286,17 @@ fn a_page_that_lost_entries_is_damage_in_every_place() {
         for left in [0, file[count] - 1] {
             let mut damaged = file.clone();
             damaged[count] = left;
-            let said = damage_of(&damaged).unwrap_or_default();
-            assert!(said.contains(&format!("page {page} of bucket ")), "{page}, {left}: {said}");
+            let message = damage_of(&damaged).unwrap_or_default();
+            assert!(
+                message.contains(&format!("page {page} of bucket ")),
+                "{page}, {left}: {message}"
+            );
         }
     }
     let mut blank = file;
     blank[3 * 4096 + 10..4 * 4096].fill(0);
-    let said = damage_of(&blank).unwrap_or_default();
-    assert!(said.contains("page 3 of bucket key has lost entries"), "{said}");
+    let message = damage_of(&blank).unwrap_or_default();
+    assert!(message.contains("page 3 of bucket key has lost entries"), "{message}");
 }
 
 /// An archive that does not compress has the meta data of the database at the start of a block.

@@ -86,7 +86,7 @@ pub struct Connection {
     skipped: Range<u32>,
     /// Streams that were reset while the client may have been sending, the latest last. What comes
     /// on them is ignored (§5.1).
-    cut: VecDeque<u32>,
+    reset_streams: VecDeque<u32>,
     recv_window: RecvWindow,
     send_window: SendWindow,
     /// Initial send window of each stream, as set by the client.
@@ -166,9 +166,9 @@ impl Connection {
         let settings: Vec<u8> = settings
             .flat_map(|(name, value)| [&name.to_be_bytes()[..], &value.to_be_bytes()].concat())
             .collect();
-        frame::write(&mut output, (frame::SETTINGS, 0), 0, &settings);
+        frame::write(&mut output, frame::SETTINGS, 0, 0, &settings);
         if more > 0 {
-            frame::write(&mut output, (frame::WINDOW_UPDATE, 0), 0, &more.to_be_bytes());
+            frame::write(&mut output, frame::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
         }
         Self {
             limits,
@@ -179,7 +179,7 @@ impl Connection {
             streams: BTreeMap::new(),
             last_stream: 0,
             skipped: 0..0,
-            cut: VecDeque::new(),
+            reset_streams: VecDeque::new(),
             recv_window: RecvWindow::new(limits.connection_window_bytes),
             send_window: SendWindow::default(),
             initial_send_window: WINDOW_BYTES,
@@ -265,13 +265,13 @@ impl Connection {
                 self.check_not_idle(frame.stream)?;
                 let _: &[u8; 4] = fixed(frame.payload)?;
                 let was_open = self.streams.remove(&frame.stream).is_some();
-                self.cut.retain(|cut| *cut != frame.stream);
+                self.reset_streams.retain(|id| *id != frame.stream);
                 Ok(was_open.then_some(Event::Reset { stream: frame.stream }))
             }
             frame::PING => {
                 let ping: &[u8; 8] = fixed(frame.payload)?;
                 if !frame.has(frame::ACK) {
-                    frame::write(&mut self.output, (frame::PING, frame::ACK), 0, ping);
+                    frame::write(&mut self.output, frame::PING, frame::ACK, 0, ping);
                 } else if ping == GO_AWAY_PING && self.go_away == GoAwayState::Announced {
                     self.go_away = GoAwayState::Acknowledged;
                     self.send_go_away(self.last_stream, ErrorCode::NoError);
@@ -305,7 +305,7 @@ impl Connection {
         }
         let error = |code| FrameError::Stream(frame.stream, code);
         let is_complete = frame.has(frame::END_STREAM);
-        if self.is_cut(frame.stream, is_complete) {
+        if self.was_reset(frame.stream, is_complete) {
             return Ok(None);
         }
         let stream = self.streams.get_mut(&frame.stream).filter(|stream| !stream.is_complete);
@@ -327,12 +327,12 @@ impl Connection {
             return Err(ErrorCode::ProtocolError.into());
         }
         let is_open = stream > self.last_stream || self.streams.contains_key(&stream);
-        if !is_open && !self.cut.contains(&stream) {
+        if !is_open && !self.reset_streams.contains(&stream) {
             return Err(ErrorCode::StreamClosed.into());
         }
         let block = frame.content()?;
         if frame.has(frame::END_HEADERS) {
-            return self.take_headers((stream, is_complete), block);
+            return self.take_headers(stream, is_complete, block);
         }
         self.continuation =
             Some(ContinuationBlock { stream, is_complete, block: block.to_vec(), pieces: 1 });
@@ -358,24 +358,25 @@ impl Connection {
             return Ok(None);
         }
         let ContinuationBlock { stream, is_complete, block, .. } = continuation;
-        self.take_headers((stream, is_complete), &block)
+        self.take_headers(stream, is_complete, &block)
     }
 
     /// Handles a complete header block: the headers of a new request, or trailers.
     fn take_headers<'a>(
         &mut self,
-        (stream, is_complete): (u32, bool),
+        stream: u32,
+        is_complete: bool,
         block: &[u8],
     ) -> FrameResult<'a> {
         let error = |code| Err(FrameError::Stream(stream, code));
         let is_first = stream > self.last_stream;
-        let (mut head, mut bytes, mut is_well) = (Head::default(), 0, true);
+        let (mut head, mut bytes, mut is_valid) = (Head::default(), 0, true);
         // An invalid block is decoded to its end, too: later blocks depend on the HPACK table.
         let decoded = self.decoder.decode(block, |field| {
             bytes += field.bytes();
-            if is_well && bytes <= self.limits.headers_bytes_max as usize {
+            if is_valid && bytes <= self.limits.headers_bytes_max as usize {
                 let taken = if is_first { head.take(field) } else { check(&field).map(drop) };
-                is_well = taken.is_ok();
+                is_valid = taken.is_ok();
             }
         });
         decoded.ok_or(ErrorCode::CompressionError)?;
@@ -385,14 +386,14 @@ impl Connection {
             }
             self.last_stream = stream;
         }
-        if self.is_cut(stream, is_complete) {
+        if self.was_reset(stream, is_complete) {
             return Ok(None);
         }
         if bytes > self.limits.headers_bytes_max as usize {
             return error(ErrorCode::EnhanceYourCalm);
         }
         if !is_first {
-            return self.take_trailers((stream, is_complete), is_well);
+            return self.take_trailers(stream, is_complete, is_valid);
         }
         if self.go_away == GoAwayState::Acknowledged {
             return error(ErrorCode::RefusedStream);
@@ -402,7 +403,7 @@ impl Connection {
             return error(ErrorCode::RefusedStream);
         }
         let is_short = is_complete && head.content_len.is_some_and(|len| len > 0);
-        if !is_well || !head.is_whole() || is_short {
+        if !is_valid || !head.is_whole() || is_short {
             return error(ErrorCode::ProtocolError);
         }
         let recv_window = RecvWindow::new(self.limits.stream_window_bytes);
@@ -413,10 +414,12 @@ impl Connection {
 
     /// Whether a stream was reset while the client may have been sending. `is_complete`: the
     /// client ends it with this frame.
-    fn is_cut(&mut self, stream: u32, is_complete: bool) -> bool {
-        let Some(place) = self.cut.iter().position(|cut| *cut == stream) else { return false };
+    fn was_reset(&mut self, stream: u32, is_complete: bool) -> bool {
+        let Some(place) = self.reset_streams.iter().position(|id| *id == stream) else {
+            return false;
+        };
         if is_complete {
-            self.cut.remove(place);
+            self.reset_streams.remove(place);
         }
         true
     }
@@ -424,13 +427,14 @@ impl Connection {
     /// Trailers are ignored, except that they end the body (§8.1).
     fn take_trailers<'a>(
         &mut self,
-        (number, is_complete): (u32, bool),
-        is_well: bool,
+        number: u32,
+        is_complete: bool,
+        is_valid: bool,
     ) -> FrameResult<'a> {
         let error = |code| FrameError::Stream(number, code);
         let stream = self.streams.get_mut(&number).filter(|stream| !stream.is_complete);
         let stream = stream.ok_or_else(|| error(ErrorCode::StreamClosed))?;
-        if !is_complete || !is_well {
+        if !is_complete || !is_valid {
             return Err(error(ErrorCode::ProtocolError));
         }
         stream.receive(0, true).map_err(error)?;
@@ -460,7 +464,7 @@ impl Connection {
                 _ => {}
             }
         }
-        frame::write(&mut self.output, (frame::SETTINGS, frame::ACK), 0, &[]);
+        frame::write(&mut self.output, frame::SETTINGS, frame::ACK, 0, &[]);
         Ok((!self.streams.is_empty()).then_some(Event::Room))
     }
 
@@ -506,7 +510,7 @@ impl Connection {
     }
 
     fn grant(&mut self, stream: u32, more: u32) {
-        frame::write(&mut self.output, (frame::WINDOW_UPDATE, 0), stream, &more.to_be_bytes());
+        frame::write(&mut self.output, frame::WINDOW_UPDATE, 0, stream, &more.to_be_bytes());
     }
 
     /// Sends the headers or the trailers of a response. `is_end` closes the stream. Does nothing if
@@ -520,13 +524,14 @@ impl Connection {
             block.to_mut().insert(0, NO_TABLE);
         }
         let mut pieces = block.chunks(PAYLOAD_BYTES_MAX).peekable();
-        let mut kind = (frame::HEADERS, if is_end { frame::END_STREAM } else { 0 });
+        let mut kind = frame::HEADERS;
+        let mut flags = if is_end { frame::END_STREAM } else { 0 };
         while let Some(piece) = pieces.next() {
             if pieces.peek().is_none() {
-                kind.1 |= frame::END_HEADERS;
+                flags |= frame::END_HEADERS;
             }
-            frame::write(&mut self.output, kind, stream, piece);
-            kind = (frame::CONTINUATION, 0);
+            frame::write(&mut self.output, kind, flags, stream, piece);
+            (kind, flags) = (frame::CONTINUATION, 0);
         }
         if is_end {
             self.end(stream);
@@ -537,11 +542,11 @@ impl Connection {
     /// is all of it, `is_end` closes the stream.
     pub fn send_data(&mut self, stream: u32, data: &[u8], is_end: bool) -> usize {
         let Some(open) = self.streams.get_mut(&stream) else { return data.len() };
-        let room = open
+        let window_bytes = open
             .send_window
             .bytes(self.initial_send_window)
             .min(self.send_window.bytes(WINDOW_BYTES));
-        let len = data.len().min(room);
+        let len = data.len().min(window_bytes);
         open.send_window.use_up(len);
         self.send_window.use_up(len);
         let is_end = is_end && len == data.len();
@@ -549,11 +554,11 @@ impl Connection {
         while let Some(piece) = pieces.next() {
             let is_last = is_end && pieces.peek().is_none();
             let flags = if is_last { frame::END_STREAM } else { 0 };
-            frame::write(&mut self.output, (frame::DATA, flags), stream, piece);
+            frame::write(&mut self.output, frame::DATA, flags, stream, piece);
         }
         if is_end {
             if data.is_empty() {
-                frame::write(&mut self.output, (frame::DATA, frame::END_STREAM), stream, &[]);
+                frame::write(&mut self.output, frame::DATA, frame::END_STREAM, stream, &[]);
             }
             self.end(stream);
         }
@@ -578,20 +583,20 @@ impl Connection {
 
     /// Resets a stream, once.
     fn reset(&mut self, stream: u32, code: ErrorCode) {
-        if self.cut.contains(&stream) {
+        if self.reset_streams.contains(&stream) {
             return;
         }
-        if self.cut.len() == CUT_MAX {
-            self.cut.pop_front();
+        if self.reset_streams.len() == RESET_STREAMS_MAX {
+            self.reset_streams.pop_front();
         }
-        self.cut.push_back(stream);
+        self.reset_streams.push_back(stream);
         let code = (code as u32).to_be_bytes();
-        frame::write(&mut self.output, (frame::RST_STREAM, 0), stream, &code);
+        frame::write(&mut self.output, frame::RST_STREAM, 0, stream, &code);
     }
 
     /// Sends a PING to check that the client is alive. Any later input counts as the answer.
     pub fn ping(&mut self) {
-        frame::write(&mut self.output, (frame::PING, 0), 0, KEEPALIVE_PING);
+        frame::write(&mut self.output, frame::PING, 0, 0, KEEPALIVE_PING);
     }
 
     /// Starts a graceful shutdown (§6.8): the client sends new requests on another connection.
@@ -601,7 +606,7 @@ impl Connection {
         if self.go_away == GoAwayState::Open {
             self.go_away = GoAwayState::Announced;
             self.send_go_away(WINDOW_BYTES_MAX, ErrorCode::NoError);
-            frame::write(&mut self.output, (frame::PING, 0), 0, GO_AWAY_PING);
+            frame::write(&mut self.output, frame::PING, 0, 0, GO_AWAY_PING);
         }
     }
 
@@ -616,7 +621,7 @@ impl Connection {
     fn send_go_away(&mut self, stream: u32, code: ErrorCode) {
         self.go_away_stream = self.go_away_stream.min(stream);
         let payload = [self.go_away_stream, code as u32].map(u32::to_be_bytes).concat();
-        frame::write(&mut self.output, (frame::GOAWAY, 0), 0, &payload);
+        frame::write(&mut self.output, frame::GOAWAY, 0, 0, &payload);
     }
 }
 
@@ -646,7 +651,7 @@ const MAX_HEADER_LIST_SIZE: u16 = 6;
 const FRAMES_MAX: u32 = 64;
 
 /// Streams that are remembered after they were reset. What comes on an older one resets it again.
-const CUT_MAX: usize = 128;
+const RESET_STREAMS_MAX: usize = 128;
 
 const KEEPALIVE_PING: &[u8; 8] = b"there?  ";
 const GO_AWAY_PING: &[u8; 8] = b"farewell";

@@ -86,7 +86,7 @@ impl<'a> Frame<'a> {
 }
 
 /// Writes the header of a frame; the caller appends the payload.
-pub(crate) fn write_head(output: &mut Vec<u8>, len: usize, (kind, flags): (u8, u8), stream: u32) {
+pub(crate) fn write_head(output: &mut Vec<u8>, len: usize, kind: u8, flags: u8, stream: u32) {
     let [_, length @ ..] = u32::try_from(len).expect("payloads are cut before").to_be_bytes();
     output.extend_from_slice(&length);
     output.extend_from_slice(&[kind, flags]);
@@ -94,7 +94,7 @@ pub(crate) fn write_head(output: &mut Vec<u8>, len: usize, (kind, flags): (u8, u
 }
 
 /// Writes a whole frame.
-pub(crate) fn write(output: &mut Vec<u8>, kind: (u8, u8), stream: u32, payload: &[u8]) {
-    write_head(output, payload.len(), kind, stream);
+pub(crate) fn write(output: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+    write_head(output, payload.len(), kind, flags, stream);
     output.extend_from_slice(payload);
 }

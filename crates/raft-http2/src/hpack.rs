@@ -55,7 +55,7 @@ impl Decoder {
                 0x80.. => self.entry(integer(&mut block, 7)?)?,
                 0x40.. => {
                     let field = self.literal(&mut block, 6)?;
-                    self.remember(field.clone());
+                    self.insert(field.clone());
                     field
                 }
                 0x20.. => {
@@ -64,7 +64,7 @@ impl Decoder {
                         return None;
                     }
                     self.bytes_max = bytes_max;
-                    self.make_room(0);
+                    self.evict_for(0);
                     continue;
                 }
                 _ => self.literal(&mut block, 4)?,
@@ -78,8 +78,8 @@ impl Decoder {
     /// An entry of the static table, or of the dynamic table behind it (§2.3.3).
     fn entry(&self, index: usize) -> Option<Field> {
         let index = index.checked_sub(1)?;
-        let Some((name, value)) = KNOWN.get(index) else {
-            return self.table.get(index - KNOWN.len()).cloned();
+        let Some((name, value)) = STATIC_TABLE.get(index) else {
+            return self.table.get(index - STATIC_TABLE.len()).cloned();
         };
         Some(Field {
             name: Bytes::from_static(name.as_bytes()),
@@ -96,9 +96,9 @@ impl Decoder {
         Some(Field { name, value: text(block)? })
     }
 
-    fn remember(&mut self, field: Field) {
+    fn insert(&mut self, field: Field) {
         let bytes = field.bytes();
-        self.make_room(bytes);
+        self.evict_for(bytes);
         if bytes <= self.bytes_max {
             self.bytes += bytes;
             self.table.push_front(field);
@@ -106,7 +106,7 @@ impl Decoder {
     }
 
     /// Evicts the oldest entries until `bytes` fit, or the table is empty (§4.4).
-    fn make_room(&mut self, bytes: usize) {
+    fn evict_for(&mut self, bytes: usize) {
         while self.bytes + bytes > self.bytes_max {
             let Some(oldest) = self.table.pop_back() else { return };
             self.bytes -= oldest.bytes();
@@ -135,11 +135,11 @@ fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
 
 /// A string literal, plain or Huffman-coded (§5.2).
 fn text(block: &mut &[u8]) -> Option<Bytes> {
-    let is_short = block.first()? & 0x80 != 0;
+    let is_huffman = block.first()? & 0x80 != 0;
     let len = integer(block, 7)?;
     let (text, rest) = block.split_at_checked(len)?;
     *block = rest;
-    if is_short {
+    if is_huffman {
         huffman::decode(text).map(Into::into)
     } else {
         Some(Bytes::copy_from_slice(text))
@@ -166,11 +166,11 @@ impl Block {
     /// Adds a header. The name must be in lower case.
     pub fn push(&mut self, name: &str, value: &[u8]) {
         let known = |(known, text): &(&str, &str)| *known == name && text.as_bytes() == value;
-        if let Some(index) = KNOWN.iter().position(known) {
-            return push_integer(&mut self.0, (0x80, 7), index + 1);
+        if let Some(index) = STATIC_TABLE.iter().position(known) {
+            return push_integer(&mut self.0, 0x80, 7, index + 1);
         }
-        if let Some(index) = KNOWN.iter().position(|(known, _)| *known == name) {
-            push_integer(&mut self.0, (0, 4), index + 1);
+        if let Some(index) = STATIC_TABLE.iter().position(|(known, _)| *known == name) {
+            push_integer(&mut self.0, 0, 4, index + 1);
         } else {
             self.0.push(0);
             self.push_text(name.as_bytes());
@@ -179,7 +179,7 @@ impl Block {
     }
 
     fn push_text(&mut self, text: &[u8]) {
-        push_integer(&mut self.0, (0, 7), text.len());
+        push_integer(&mut self.0, 0, 7, text.len());
         self.0.extend_from_slice(text);
     }
 
@@ -191,7 +191,7 @@ impl Block {
 /// A dynamic table size update to zero, at the start of a block (§6.3).
 pub(crate) const NO_TABLE: u8 = 0x20;
 
-fn push_integer(output: &mut Vec<u8>, (first, bits): (u8, u32), number: usize) {
+fn push_integer(output: &mut Vec<u8>, first: u8, bits: u32, number: usize) {
     let most = (1 << bits) - 1;
     let low = |number: usize| number.to_le_bytes()[0];
     if number < most {
@@ -207,7 +207,7 @@ fn push_integer(output: &mut Vec<u8>, (first, bits): (u8, u32), number: usize) {
 }
 
 /// The static table (Appendix A).
-const KNOWN: [(&str, &str); 61] = [
+const STATIC_TABLE: [(&str, &str); 61] = [
     (":authority", ""),
     (":method", "GET"),
     (":method", "POST"),

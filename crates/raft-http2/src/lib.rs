@@ -10,9 +10,9 @@
 //!
 //! let mut server = Connection::new(Limits::default());
 //! // The preface, empty settings, and GET / without a body on stream 1.
-//! let said = [&PREFACE[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0], &[0, 0, 3, 1, 5, 0, 0, 0, 1],
+//! let sent = [&PREFACE[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0], &[0, 0, 3, 1, 5, 0, 0, 0, 1],
 //!             &[0x82, 0x86, 0x84]].concat();
-//! let event = server.next(&mut &said[..]);
+//! let event = server.next(&mut &sent[..]);
 //! let Ok(Some(Event::Request { stream, head, is_complete: true })) = event else {
 //!     panic!("that is a request")
 //! };

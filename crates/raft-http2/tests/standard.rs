@@ -33,11 +33,11 @@ fn greeting() -> Vec<u8> {
 
 /// Sends frames after the preface; returns which streams the server reset and why, and how the
 /// connection ended.
-fn say(frames: &[Vec<u8>]) -> (Vec<(u32, u32)>, Option<ErrorCode>) {
+fn send_frames(frames: &[Vec<u8>]) -> (Vec<(u32, u32)>, Option<ErrorCode>) {
     let mut server = Connection::new(Limits { streams_max: Some(3), ..Limits::default() });
-    let said = [greeting(), frames.concat()].concat();
+    let sent = [greeting(), frames.concat()].concat();
     server.output().clear();
-    let mut input = &said[..];
+    let mut input = &sent[..];
     let end = loop {
         match server.next(&mut input) {
             Ok(Some(_)) => {}
@@ -73,9 +73,9 @@ fn mistakes_about_the_connection_end_it() {
     };
     let continuations = |payload: &[u8], count| vec![frame(CONTINUATION, 0, 1, payload); count];
     let cases = [
-        ("data of nobody", vec![frame(DATA, 0, 0, b"x")], ProtocolError),
+        ("data on stream 0", vec![frame(DATA, 0, 0, b"x")], ProtocolError),
         ("data before headers", vec![frame(DATA, 0, 1, b"x")], ProtocolError),
-        ("headers of nobody", vec![frame(HEADERS, END_HEADERS, 0, POST)], ProtocolError),
+        ("headers on stream 0", vec![frame(HEADERS, END_HEADERS, 0, POST)], ProtocolError),
         ("a stream of the server", vec![frame(HEADERS, END_HEADERS, 2, POST)], ProtocolError),
         (
             "an older stream",
@@ -122,7 +122,7 @@ fn mistakes_about_the_connection_end_it() {
         ("a long frame", vec![frame(DATA, 0, 1, &[0; (1 << 14) + 1])], FrameSizeError),
     ];
     for (what, frames, expected) in cases {
-        assert_eq!(say(&frames).1, Some(expected), "{what}");
+        assert_eq!(send_frames(&frames).1, Some(expected), "{what}");
     }
     let mut server = Connection::new(Limits::default());
     assert_eq!(server.next(&mut &b"GET / HTTP/1.1\r\nHost: x\r\n"[..]), Err(ProtocolError));
@@ -178,14 +178,14 @@ fn mistakes_on_a_stream_end_the_stream() {
     ];
     for (what, frames, expected) in cases {
         let last = if what == "many requests" { 11 } else { 1 };
-        assert_eq!(say(&frames), (vec![(last, expected as u32)], None), "{what}");
+        assert_eq!(send_frames(&frames), (vec![(last, expected as u32)], None), "{what}");
     }
 }
 
 /// The result does not depend on how the input is split, and unknown frames are ignored.
 #[test]
 fn pieces_of_any_size_are_understood() {
-    let said = [
+    let sent = [
         greeting(),
         frame(HEADERS, 0, 1, &POST[..1]),
         frame(CONTINUATION, END_HEADERS, 1, &POST[1..]),
@@ -197,10 +197,10 @@ fn pieces_of_any_size_are_understood() {
         frame(RST_STREAM, 0, 3, &[0; 4]),
     ]
     .concat();
-    let hear = |size: usize| {
+    let receive = |size: usize| {
         let (mut server, mut rest) = (Connection::new(Limits::default()), Vec::new());
         let mut events = Vec::new();
-        for piece in said.chunks(size) {
+        for piece in sent.chunks(size) {
             rest.extend_from_slice(piece);
             let mut input = &rest[..];
             while let Some(event) = server.next(&mut input).unwrap() {
@@ -211,7 +211,7 @@ fn pieces_of_any_size_are_understood() {
         assert!(rest.is_empty());
         (events, std::mem::take(server.output()))
     };
-    let (events, output) = hear(said.len());
+    let (events, output) = receive(sent.len());
     let expected = [
         "Request { stream: 1, ",
         "Data { stream: 1, data: [98, 111, 100, 121], is_complete: false }",
@@ -223,8 +223,8 @@ fn pieces_of_any_size_are_understood() {
     for (event, expected) in events.iter().zip(expected) {
         assert!(event.starts_with(expected), "{event}");
     }
-    for size in 1..said.len() {
-        assert_eq!(hear(size), (events.clone(), output.clone()), "in pieces of {size}");
+    for size in 1..sent.len() {
+        assert_eq!(receive(size), (events.clone(), output.clone()), "in pieces of {size}");
     }
 }
 
@@ -253,21 +253,21 @@ fn the_first_window_can_change() {
     let mut server = Connection::new(Limits::default());
     let window = |bytes: u32| frame(SETTINGS, 0, 0, &[&[0, 4][..], &bytes.to_be_bytes()].concat());
     let grant = |bytes: u32| frame(WINDOW_UPDATE, 0, 1, &bytes.to_be_bytes());
-    let hear = |server: &mut Connection, said: &[u8]| {
-        let mut input = said;
+    let receive = |server: &mut Connection, sent: &[u8]| {
+        let mut input = sent;
         while server.next(&mut input).unwrap().is_some() {}
     };
     let begin = [greeting(), window(10), frame(HEADERS, END_HEADERS, 1, POST)].concat();
-    hear(&mut server, &begin);
+    receive(&mut server, &begin);
     server.send_headers(1, &Block::answer(200), false);
     assert_eq!(server.send_data(1, &[7; 8], false), 8);
-    hear(&mut server, &window(5));
+    receive(&mut server, &window(5));
     assert_eq!(server.send_data(1, &[7; 8], false), 0);
-    hear(&mut server, &grant(3));
+    receive(&mut server, &grant(3));
     assert_eq!(server.send_data(1, &[7; 8], false), 0);
-    hear(&mut server, &grant(1));
+    receive(&mut server, &grant(1));
     assert_eq!(server.send_data(1, &[7; 8], false), 1);
-    hear(&mut server, &window(6));
+    receive(&mut server, &window(6));
     assert_eq!(server.send_data(1, &[7; 8], true), 1);
 }
 
@@ -298,7 +298,7 @@ fn trailers_after_an_early_response_are_ignored() {
 /// A response before the end of the request lets the client stop sending. A graceful shutdown sends
 /// GOAWAY twice, and later requests are refused.
 #[test]
-fn ends_are_told() {
+fn early_responses_and_shutdowns_are_announced() {
     let mut server = Connection::new(Limits::default());
     let begin = [greeting(), frame(HEADERS, END_HEADERS, 1, POST)].concat();
     let mut input = &begin[..];

@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Starts a member with its flags behind those of `program`, unless it runs. Its lines go to
-    /// `hear`.
+    /// `on_line`.
     ///
     /// # Errors
     ///
@@ -113,11 +113,11 @@ impl Cluster {
         &mut self,
         index: usize,
         mut program: Command,
-        hear: impl FnMut(&str) + Send + 'static,
+        on_line: impl FnMut(&str) + Send + 'static,
     ) -> io::Result<()> {
         if self.processes[index].is_none() {
             program.args(self.arguments(index));
-            self.processes[index] = Some(Process::start(program, hear)?);
+            self.processes[index] = Some(Process::start(program, on_line)?);
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Cluster {
             if let Some(ended) = self.take_ended() {
                 return ended;
             }
-            sleep(ASK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -182,7 +182,7 @@ impl Cluster {
                     self.processes[index] = None;
                     return Err(NotReady::Ended(index, status));
                 }
-                match ask(|| connect(index)).await {
+                match probe_readiness(|| connect(index)).await {
                     Ok(()) => is_ready(index),
                     Err(answer) => {
                         last_answer = format!("{}: {answer}", self.members[index].name);
@@ -197,7 +197,7 @@ impl Cluster {
                 return Err(NotReady::Late(still, last_answer));
             }
             waiting = still;
-            sleep(ASK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -228,13 +228,13 @@ impl Cluster {
 }
 
 /// Asks a member whether it is ready; the error is its answer.
-async fn ask<S, F>(connect: impl Fn() -> F) -> Result<(), String>
+async fn probe_readiness<S, F>(connect: impl Fn() -> F) -> Result<(), String>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = io::Result<S>>,
 {
     // Versions of etcd before 3.5.11 know only the second path.
-    let mut said = String::new();
+    let mut summary = String::new();
     for path in ["/readyz", "/health"] {
         let answer = async {
             let headers = [("host", "localhost"), ("connection", "close")];
@@ -245,18 +245,18 @@ where
             answer.map_err(|_| format!("no answer within {} ms", ANSWER_TIME_MAX.as_millis()))?;
         let answer = answer.map_err(|error| error.to_string())?;
         let body: Vec<_> = answer.body.split_whitespace().collect();
-        said = format!("{path} answers {}: {}", answer.status, body.join(" "));
+        summary = format!("{path} answers {}: {}", answer.status, body.join(" "));
         match answer.status {
             200 => return Ok(()),
             404 => {}
             _ => break,
         }
     }
-    Err(said)
+    Err(summary)
 }
 
 /// How often members are looked at: often enough that a start feels immediate.
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member that is well answers at once; one that has no leader yet may wait with its answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);

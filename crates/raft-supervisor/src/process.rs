@@ -24,14 +24,14 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command. Each line that it writes to stdout or stderr goes to `hear`.
+    /// Starts a command. Each line that it writes to stdout or stderr goes to `on_line`.
     ///
     /// # Errors
     ///
     /// The program is not there, or the system starts no more.
     pub fn start(
         mut command: Command,
-        hear: impl FnMut(&str) + Send + 'static,
+        on_line: impl FnMut(&str) + Send + 'static,
     ) -> io::Result<Self> {
         let (source, sink) = io::pipe()?;
         command.env(SUPERVISED, "1").stdin(Stdio::piped());
@@ -46,7 +46,7 @@ impl Process {
         // It holds the sink, and the end of the child should be the end of what is read.
         drop(command);
         let stdin = child.stdin.take();
-        let reader = thread::spawn(move || read(source, hear));
+        let reader = thread::spawn(move || read(source, on_line));
         Ok(Self { child, _stdin: stdin, reader, end: None })
     }
 
@@ -64,8 +64,8 @@ impl Process {
         }
         let (status, since) = self.end?;
         // A child of the child may keep the pipe open.
-        let is_heard = self.reader.is_finished() || since.elapsed() > LAST_WORDS;
-        is_heard.then_some(status)
+        let is_output_read = self.reader.is_finished() || since.elapsed() > OUTPUT_TIME_MAX;
+        is_output_read.then_some(status)
     }
 
     /// Waits for its end, for as long as it takes.
@@ -74,7 +74,7 @@ impl Process {
             if let Some(status) = self.exited() {
                 return status;
             }
-            sleep(PACE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -125,20 +125,20 @@ impl Drop for Process {
 }
 
 /// Reads until the last process that writes has ended.
-fn read(source: PipeReader, mut hear: impl FnMut(&str)) {
+fn read(source: PipeReader, mut on_line: impl FnMut(&str)) {
     let mut source = BufReader::new(source);
     let mut line = Vec::new();
     while (&mut source).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|len| len > 0) {
-        hear(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
+        on_line(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']));
         line.clear();
     }
 }
 
 /// Time between two checks whether a process has exited.
-const PACE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long after the end of a process its last lines may take to be read.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const OUTPUT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// SIGKILL works at once, unless the process hangs in the kernel.
 const KILL_TIME_MAX: Duration = Duration::from_secs(10);
@@ -155,19 +155,19 @@ mod tests {
     fn start(script: &str) -> (Process, Receiver<String>) {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]);
-        let (lines, heard) = channel();
+        let (lines, output) = channel();
         let process = Process::start(command, move |line| _ = lines.send(line.to_owned()));
-        (process.unwrap(), heard)
+        (process.unwrap(), output)
     }
 
     /// When the exit of a process is reported, all its output has been read.
     #[tokio::test]
-    async fn the_last_words_come_before_the_end() {
-        let (mut process, heard) = start("echo out; echo err >&2; printf more; exit 3");
+    async fn all_output_is_read_before_the_exit_is_reported() {
+        let (mut process, output) = start("echo out; echo err >&2; printf more; exit 3");
         assert!(process.pid().is_some());
         assert_eq!(process.ended().await.code(), Some(3));
         assert_eq!(process.pid(), None);
-        assert_eq!(heard.iter().collect::<Vec<_>>(), ["out", "err", "more"]);
+        assert_eq!(output.iter().collect::<Vec<_>>(), ["out", "err", "more"]);
     }
 
     /// SIGTERM is asked for and obeyed; SIGKILL ends a process that ignores other signals; one
@@ -178,9 +178,9 @@ mod tests {
         let obedient = "trap 'exit 0' TERM; echo up; while :; do read x || exit 1; done";
         let deaf = "trap '' TERM; echo up; while :; do read x || exit 1; done";
         for (script, code) in [(obedient, Some(0)), (deaf, None)] {
-            let (mut process, heard) = start(script);
+            let (mut process, output) = start(script);
             // The trap is set by then.
-            assert_eq!(heard.recv().unwrap(), "up");
+            assert_eq!(output.recv().unwrap(), "up");
             process.terminate();
             if script == deaf {
                 process.kill();

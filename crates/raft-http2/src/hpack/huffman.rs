@@ -5,15 +5,15 @@
 
 /// Decodes a string; `None` if it is not a sequence of complete codes with less than one byte of
 /// padding ones.
-pub(super) fn decode(short: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     // The shortest code has five bits.
-    let mut text = Vec::with_capacity(short.len() * 8 / 5);
-    let mut short = short.iter();
+    let mut text = Vec::with_capacity(encoded.len() * 8 / 5);
+    let mut encoded = encoded.iter();
     // Bits that are not decoded yet, left-aligned, and their number.
     let (mut bits, mut count) = (0_u64, 0);
     loop {
         while count <= 56
-            && let Some(byte) = short.next()
+            && let Some(byte) = encoded.next()
         {
             bits |= u64::from(*byte) << (56 - count);
             count += 8;
