@@ -321,8 +321,8 @@ pub(crate) fn check_hello(
             Some(recorded) if recorded != incarnation => {
                 let message = format!(
                     "{node} shows incarnation {incarnation}, the membership has recorded \
-                     {recorded}: its disk is not the one it promised with; readmit it, or remove \
-                     it and add it again; if two nodes have this id, change one of them"
+                     {recorded}: its data directory was replaced; readmit it, or remove it and \
+                     add it again; if two nodes have this id, change one of them"
                 );
                 refuse(RefusalCode::Incarnation, message)
             }
@@ -437,8 +437,8 @@ mod tests {
             incarnation: Some(Incarnation::new(0xdef)),
         };
         let peer_list = PeerList::from([(NodeId::new(1).unwrap(), known)]);
-        let expected = "n1 shows incarnation abc, the membership has recorded def: its disk is \
-                        not the one it promised with; readmit it, or remove it and add it again; \
+        let expected = "n1 shows incarnation abc, the membership has recorded def: its data \
+                        directory was replaced; readmit it, or remove it and add it again; \
                         if two nodes have this id, change one of them";
         assert_eq!(
             check(&hello(), &peer_list, UnknownPeerPolicy::Welcome),
