@@ -3,13 +3,11 @@
 //! ```text
 //! ChunkRequest   group varint · snapshot u128 · number varint
 //! Chunk          number varint · checksum u32 · bytes, to the end
-//! NoChunk        number varint · reason u8 · sentence text
+//! NoChunk        number varint · reason u8 · message text
 //! ```
 //!
 //! The checksum is the stored one, which also detects damage on disk, unlike the checksum of the
 //! frame.
-//!
-//! Read next: `fetch.rs`, which requests chunks.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
@@ -134,7 +132,7 @@ mod tests {
         ChunkRequest { group: GroupId::new(300), id: SnapshotId::new(0xabcd), number: 2 }
     }
 
-    /// The examples in `docs/internals/WIRE_FORMAT.md` are what is written.
+    /// The encoded frames equal the examples in `docs/internals/WIRE_FORMAT.md`.
     #[test]
     fn the_frames_are_as_drawn() {
         let mut out = BytesMut::new();
@@ -157,7 +155,7 @@ mod tests {
         assert_eq!(out[..], [&header[..], &[2, 1, 2], b"no"].concat());
     }
 
-    /// What is encoded is decoded again, and every cut of what has an end is an error.
+    /// Encoding round-trips, and a truncated request or error is rejected.
     #[test]
     fn requests_and_answers_survive() {
         let whole = bytes(|out| request().encode(out));
@@ -180,7 +178,7 @@ mod tests {
         }
     }
 
-    /// A number that is none of a chunk is named as what it is.
+    /// A chunk number that does not fit in 32 bits is rejected.
     #[test]
     fn a_number_beyond_all_chunks_is_refused() {
         let body = bytes(|out| put_varint(out, 1 << 32));

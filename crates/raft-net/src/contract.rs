@@ -1,9 +1,9 @@
 //! A conformance test suite for implementations of [`Transport`].
 //!
-//! Each property (*law*) is a function with a descriptive name. [`check`] tests all of them, each
-//! on a new network and tokio runtime, and panics with a list of the violations; [`run_checks`] returns
-//! them. The suite waits for events, not
-//! for fixed times: only a faulty transport runs into the timeout [`Subject::patience`].
+//! Each property is a function with a descriptive name. [`check`] tests all of them, each on a new
+//! network and tokio runtime, and panics with a list of the violations; [`run_checks`] returns
+//! them. The suite waits for events, not for fixed times: only a faulty transport runs into the
+//! timeout [`Subject::patience`].
 //!
 //! ```
 //! use raft_core::NodeId;
@@ -43,9 +43,6 @@
 //! // Properties that could not be tested are listed with the reason.
 //! assert_eq!(report.not_run.len(), 2, "{report}");
 //! ```
-//!
-//! Read next: `contract/messages.rs`, `limits.rs`, `membership.rs` and `fetch.rs`, the properties;
-//! `transport.rs`, which documents them.
 
 mod fetch;
 mod harness;
@@ -73,8 +70,8 @@ use crate::Transport;
 
 /// Provides the transports to test.
 pub trait Subject {
-    /// The kind of transport. Properties that it cannot have are declared here, and shown in the
-    /// [`Report`].
+    /// Returns the capabilities of the transport. Properties that it cannot have are declared here,
+    /// and shown in the [`Report`].
     fn nature(&self) -> Capabilities;
 
     /// Creates a network without nodes. Called inside a tokio runtime, once per property.
@@ -87,8 +84,8 @@ pub trait Subject {
     }
 }
 
-/// A network under test. The suite starts and stops transports on it and sets their rosters, inside
-/// a tokio runtime.
+/// A network under test. The suite starts and stops transports on it and sets their peer lists,
+/// inside a tokio runtime.
 ///
 /// To simulate a crash, a transport is stopped and dropped. It must then drop its
 /// [`Inbox`](crate::Inbox), by which the suite detects its end.
@@ -110,7 +107,7 @@ pub trait Network {
     fn sever(&mut self, a: NodeId, b: NodeId);
 }
 
-/// The kind of a transport.
+/// The limits of a transport, and the optional properties that it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
     /// The maximum size of a message with its framing, as in [`SendError::TooLarge`]. The suite
@@ -120,7 +117,7 @@ pub struct Capabilities {
     pub message_bytes_max: Property<u64>,
     /// Where messages are queued for a slow node.
     pub queueing: Queueing,
-    /// Whether the transport disconnects from nodes that are removed from the roster.
+    /// Whether the transport disconnects from nodes that are removed from the peer list.
     pub hangs_up: Property<()>,
 }
 
@@ -170,7 +167,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// The result of a check that violations do not end.
+/// The result of [`run_checks`]: the verified, the untested and the violated properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FullReport {
@@ -242,7 +239,7 @@ fn ensure(condition: bool, how: impl FnOnce() -> String) -> CheckResult {
 }
 
 impl<T> Property<T> {
-    /// The value of the property; otherwise the current test is not run.
+    /// Returns the value, or the finding that the current test cannot run.
     fn needed(self) -> Result<T, Finding> {
         match self {
             Self::Has(property) => Ok(property),

@@ -3,8 +3,6 @@
 //! * The sink determines the missing chunks, so a fetch can continue an interrupted one.
 //! * The sink is always closed exactly once, by [`OpenSink`].
 //! * Sinks may block, so they are called on blocking threads.
-//!
-//! Read next: `tcp/fetch_client.rs` and `tcp/snapshot_server.rs`, the two ends over TCP.
 
 use std::fmt;
 use std::panic::resume_unwind;

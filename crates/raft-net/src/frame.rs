@@ -8,8 +8,6 @@
 //! * The length is checked before memory is allocated, and the buffer never exceeds twice the
 //!   received bytes.
 //! * The header has the same format in every protocol version.
-//!
-//! Read next: `tcp.rs`, the transport.
 
 use std::fmt;
 use std::io;
@@ -264,24 +262,25 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Makes place for the rest of the frame at the front, and for a good read at least.
+    /// Reserves buffer space for the rest of the first frame, and at least for one read.
     fn reserve(&mut self) {
         let missing = match self.body_len() {
             Ok(Some(len)) => (HEADER_BYTES + len).saturating_sub(self.buffer.len()),
             Ok(None) | Err(_) => 0,
         };
-        // A length is only a claim: no more is reserved than has arrived already.
+        // A peer can send any length, so the reader reserves no more than it has received already.
         let believed = missing.min(self.buffer.len());
-        // Entries in memory keep the buffer they arrived in, so each is filled before the next.
+        // Entries keep the buffer in which they arrived alive, so the reader fills each buffer
+        // before it allocates the next.
         if self.buffer.capacity() - self.buffer.len() < believed.max(READ_BYTES_MIN) {
             self.buffer.reserve(believed.max(READ_BYTES));
         }
     }
 }
 
-/// At least this much is asked for in one read: many small entries at once.
+/// The minimum allocation of the read buffer, so that one read gets many small entries.
 const READ_BYTES: usize = 64 << 10;
-/// With less room than this in the buffer another one is begun.
+/// The reader allocates a new buffer when the free space is below this.
 const READ_BYTES_MIN: usize = 4 << 10;
 
 #[cfg(test)]
@@ -360,7 +359,8 @@ mod tests {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             match read_all(&bytes, 1 << 20).await {
-                // A longer length waits for more, which a connection's silence limit ends.
+                // With a larger length the reader waits for more data, until the connection times
+                // out.
                 Ok(frames) => assert!(frames.is_empty() && bit < 32, "bit {bit} passed"),
                 Err(FrameError::Checksum { .. } | FrameError::Oversize { .. }) => {}
                 Err(other) => panic!("bit {bit}: {other}"),

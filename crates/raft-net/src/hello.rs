@@ -4,10 +4,8 @@
 //! node answers with its own identity, or with a refusal that names the mismatch and the remedy.
 //!
 //! * These frames have the same format in every protocol version, because they negotiate it.
-//! * By default a node that is not in the roster is accepted: a follower that was offline may not
-//!   know the current leader yet (§6).
-//!
-//! Read next: `frame.rs`, the framing.
+//! * By default a node that is not in the peer list is accepted: a follower that was offline may
+//!   not know the current leader yet (§6).
 
 use std::fmt;
 
@@ -58,7 +56,7 @@ pub(crate) struct Hello {
     pub(crate) to: NodeId,
     /// The purpose of the connection.
     pub(crate) purpose: Purpose,
-    /// The address it listens at, for nodes that do not have it in their roster. May be empty.
+    /// The address it listens at, for nodes that do not have it in their peer list. May be empty.
     pub(crate) address: String,
     /// The version of its application; 0 if it announces none.
     pub(crate) application_version: u32,
@@ -234,7 +232,7 @@ pub enum RefusalCode {
     /// The membership has recorded another incarnation of the node: its data directory was
     /// replaced.
     Incarnation,
-    /// The node is not in the roster, and unknown nodes are refused.
+    /// The node is not in the peer list, and unknown nodes are refused.
     UnknownNode,
     /// A reason of a later version of the protocol.
     Other(u8),
@@ -266,10 +264,10 @@ impl RefusalCode {
     }
 }
 
-/// The policy for connections from nodes that are not in the roster.
+/// The policy for connections from nodes that are not in the peer list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnknownPeerPolicy {
-    /// Accept them, as §6 requires: the roster may be older than the current leader.
+    /// Accept them, as §6 requires: the peer list may be older than the current leader.
     #[default]
     Welcome,
     /// Refuse them. Only for clusters whose membership never changes: otherwise a node that missed

@@ -4,8 +4,6 @@
 //! * A message holds an [`InboxPermit`] until the host has processed it. A transport reads from a
 //!   socket only while its class is below the limit, so a slow host slows the senders.
 //! * All messages of one read are delivered together, with one wake-up.
-//!
-//! Read next: `hello.rs`, the handshake.
 
 use std::fmt;
 use std::sync::Arc;
@@ -271,8 +269,8 @@ mod tests {
         envelope(Body::Propose(Propose { boot: 1, serial: 1, payloads }))
     }
 
-    /// A reader of bulk waits while the bulk pool is full and is woken by the drop that makes room;
-    /// control has room all the while.
+    /// A reader of bulk messages waits while their pool is full, and wakes when a permit is
+    /// dropped. Control messages are not delayed.
     #[tokio::test]
     async fn bulk_waits_for_the_host_and_control_does_not() {
         let limits = InboxLimits { bulk_bytes_max: 100, control_bytes_max: 100 };

@@ -19,9 +19,6 @@
 //!
 //! [`RpcTransport`] does the same over HTTP, gRPC or any other channel that the application has.
 //! Test other implementations of [`Transport`] with `contract::check` (feature `contract`).
-//!
-//! Read next: `transport.rs`, the trait; then `inbox.rs`, `hello.rs`, `loopback.rs`, and
-//! `frame.rs` with `tcp.rs` for production.
 
 mod chunk;
 #[cfg(any(test, feature = "contract"))]

@@ -5,8 +5,6 @@
 //!   the inbox is full, it returns [`SendError::Full`], where TCP would delay the sender.
 //! * [`Loopback::cut`] separates two nodes. Both get the events of a lost connection, and fetches
 //!   between them are interrupted.
-//!
-//! Read next: `loopback/fetch.rs`, `loopback/threads.rs`.
 
 mod fetch;
 mod threads;
@@ -158,7 +156,7 @@ impl Hub {
         events
     }
 
-    /// Whether `me` knows this node from the network, its roster or an earlier connection.
+    /// Whether `me` knows this node from the network, its peer list or an earlier connection.
     fn knows(&self, me: NodeId, node: NodeId) -> bool {
         let is_remembered = self
             .nodes
@@ -239,7 +237,7 @@ pub struct LoopbackTransport {
 #[derive(Debug, Default)]
 struct TransportState {
     stage: Stage,
-    /// Set before the start.
+    /// The peer list that was set before the start.
     peer_list: PeerList,
     store: StoreSlot,
     application_version: u32,
@@ -413,7 +411,7 @@ impl Transport for LoopbackTransport {
     fn handle_requests(&self, handler: RequestHandler) {
         let Some(me) = self.running() else { return };
         if let Some(node) = locked(&self.network.hub).nodes.get(&me) {
-            // Set once: see the trait.
+            // The trait allows one call only, so a later handler is dropped.
             drop(node.request_handler.0.set(handler));
         }
     }

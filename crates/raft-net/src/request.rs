@@ -1,8 +1,6 @@
 //! Requests of one host to another, such as a membership change that only the leader accepts.
 //!
 //! The protocol between nodes does not depend on them. They may be slow, and have no order.
-//!
-//! Read next: `tcp/request.rs`.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,6 +1,4 @@
 //! Statistics of a transport.
-//!
-//! Read next: `tcp.rs`, which updates them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +10,7 @@ use crate::hello::Refusal;
 /// The statistics of a transport since its creation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetStats {
-    /// Statistics by node, for nodes in the roster and nodes that connected.
+    /// Statistics by node, for nodes in the peer list and nodes that connected.
     pub peers: BTreeMap<NodeId, PeerStats>,
     /// Accepted connections, before the handshake.
     pub accepted: u64,

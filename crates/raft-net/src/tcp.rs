@@ -7,14 +7,12 @@
 //!
 //! ```text
 //! send ─► queue control ─► writer ══ control ══► reader ─► inbox
-//!      └► queue bulk ────► writer ═══ bulk ════► reader ─► inbox, while it has room
+//!      └► queue bulk ────► writer ═══ bulk ════► reader ─► inbox, while below its limit
 //! ```
 //!
 //! Snapshots are fetched on separate connections, so they do not delay messages.
 //!
-//! The format is described in `docs/internals/WIRE_FORMAT.md`. Read next: `tcp/dial.rs`, then
-//! `tcp/acceptor.rs`; `tcp/fetch_client.rs` and `tcp/snapshot_server.rs` for snapshots;
-//! `tcp/rpc.rs` for the same over requests of the application instead of sockets.
+//! The format is described in `docs/internals/WIRE_FORMAT.md`.
 
 mod acceptor;
 mod addresses;
@@ -85,8 +83,8 @@ pub struct TcpConfig {
     /// chosen by the system.
     pub listen: String,
     /// The address at which other nodes can reach this node, sent to nodes that do not have it in
-    /// their roster. Default: the listen address; if that is unspecified (`0.0.0.0`), the address
-    /// of this node in the roster.
+    /// their peer list. Default: the listen address; if that is unspecified (`0.0.0.0`), the
+    /// address of this node in the peer list.
     pub advertise: Option<String>,
     /// Limit of the queue of votes, heartbeats and responses for one node, in bytes. Default 4 MiB.
     pub control_queue_bytes_max: u64,
@@ -116,7 +114,7 @@ pub struct TcpConfig {
     /// Maximum number of snapshot transfers served at a time; further requests are refused as busy.
     /// Each transfer holds one chunk in memory. Default 4.
     pub serves_max: usize,
-    /// The policy for connections from nodes that are not in the roster. Default: accept (§6).
+    /// The policy for connections from nodes that are not in the peer list. Default: accept (§6).
     pub strangers: UnknownPeerPolicy,
     /// The protection of connections. Default: loopback only, without TLS. Any other address
     /// requires TLS or, explicitly, plaintext.
@@ -221,7 +219,7 @@ impl TcpTransport {
     }
 
     /// Gives nodes several addresses. While a node is unreachable, the transport dials in turn its
-    /// address in the roster and those that the function returns for it. The function must not
+    /// address in the peer list and those that the function returns for it. The function must not
     /// block.
     #[must_use]
     pub fn with_node_addresses(
@@ -232,8 +230,8 @@ impl TcpTransport {
         self
     }
 
-    /// Adds addresses to try for nodes that are unreachable at their address in the roster: for a
-    /// group in which all machines moved at once, so that no leader can update the addresses. The
+    /// Adds addresses to try for nodes that are unreachable at their address in the peer list: for
+    /// a group in which all machines moved at once, so that no leader can update the addresses. The
     /// handshake verifies which node is at an address, so all nodes can use the same list.
     #[must_use]
     pub fn with_fallback_addresses(mut self, addresses: Vec<String>) -> Self {
@@ -280,7 +278,8 @@ impl Transport for TcpTransport {
         let address = listeners.addresses().next().expect("a port is open");
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
         let local = Arc::new(LocalNode { security, others: self.others.clone(), ..local });
-        // Before it accepts connections: the roster decides which incarnations are let in.
+        // The peer list is set before the first connection is accepted, because it decides which
+        // incarnations are admitted.
         self.run(early.take(), Arc::clone(&local));
         local.spawn(acceptor::accept(Arc::clone(&local), listeners));
         Ok(())
@@ -339,7 +338,7 @@ impl Transport for TcpTransport {
 
     fn handle_requests(&self, handler: RequestHandler) {
         if let Some(local) = self.running() {
-            // Set once: see the trait.
+            // The trait allows one call only, so a later handler is dropped.
             drop(local.request_handler.0.set(handler));
         }
     }
@@ -446,7 +445,7 @@ struct AcceptorStats {
     refused: BTreeMap<NodeId, RefusalCount>,
 }
 
-/// Maximum number of accepted nodes that are not in the roster.
+/// Maximum number of accepted nodes that are not in the peer list.
 const UNKNOWN_PEERS_MAX: usize = 64;
 
 impl LocalNode {

@@ -8,8 +8,6 @@
 //!
 //! The transport uses it between nodes ([`Protection::Tls`](crate::Protection::Tls)); applications
 //! can use a [`Keyring`] for their own connections.
-//!
-//! Read next: `tls/keyring.rs`, then `tls/verify.rs`.
 
 mod authorities;
 mod certificate;
@@ -120,7 +118,7 @@ impl Trust {
     }
 }
 
-/// Debian, Fedora, SUSE, Alpine and macOS.
+/// The files of CA certificates on Debian, Fedora, SUSE, Alpine and macOS.
 const SYSTEM_AUTHORITIES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

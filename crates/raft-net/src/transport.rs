@@ -1,6 +1,4 @@
-//! `trait Transport`, its roster and its errors.
-//!
-//! Read next: `inbox.rs`, which receives the messages.
+//! `trait Transport`, its peer list and its errors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,8 +36,8 @@ pub trait Transport: Send + Sync + 'static {
     /// [`NetError`]; nothing is started then.
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError>;
 
-    /// Replaces the list of nodes and their addresses. Allowed before and after
-    /// [`start`](Self::start). A node whose address changed is dialled again; connections to
+    /// Replaces the peer list (the *roster*): the nodes and their addresses. Allowed before and
+    /// after [`start`](Self::start). A node whose address changed is dialled again; connections to
     /// removed nodes are closed. An entry for this node itself is ignored.
     fn set_roster(&self, peer_list: PeerList);
 
@@ -84,7 +82,7 @@ pub trait Transport: Send + Sync + 'static {
     /// After a panic the sink is not called again.
     fn fetch(&self, from: NodeId, group: GroupId, id: SnapshotId, into: Box<dyn ChunkSink>);
 
-    /// Sets what handles the requests of other hosts. Called once, after [`start`](Self::start).
+    /// Sets the handler for the requests of other hosts. Called once, after [`start`](Self::start).
     /// The default handles none.
     fn handle_requests(&self, handler: RequestHandler) {
         drop(handler);
@@ -161,7 +159,7 @@ pub enum SendError {
         /// The maximum size of a frame in bytes.
         bytes_max: u64,
     },
-    /// The node is neither in the roster nor known from a handshake.
+    /// The node is neither in the peer list nor known from a handshake.
     Unknown {
         /// The addressee.
         to: NodeId,

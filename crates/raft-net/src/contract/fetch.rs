@@ -1,6 +1,5 @@
-//! Snapshots: each chunk as it is stored, only those that are wanted, and an end that is told once.
-//!
-//! Read next: `tests.rs`, both transports of this crate under these laws.
+//! Properties of fetching snapshots: only the wanted chunks arrive, unchanged, and the sink is
+//! closed once.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use super::snapshots::{
 use super::{CheckResult, ensure};
 use crate::{Chunks, Class, InboxLimits};
 
-/// Chunks of every size, from the node that was named, each once; and all of it is counted.
+/// Chunks of every size arrive once each, from the requested node, and both ends count them.
 pub(super) async fn every_chunk_arrives_as_it_is_stored(harness: &mut Harness) -> CheckResult {
     let [one, two, three] = harness.hosts().await?;
     let hosts = [&one, &two, &three];
@@ -38,8 +37,8 @@ pub(super) async fn every_chunk_arrives_as_it_is_stored(harness: &mut Harness) -
     finish([one, two, three]).await
 }
 
-/// Of a snapshot of which some is there already, the rest is asked for and nothing else; and the
-/// store may be handed in before the start.
+/// A fetch of a partly stored snapshot requests only the missing chunks. The store may be set
+/// before the start.
 pub(super) async fn a_fetch_goes_on_where_it_stopped(harness: &mut Harness) -> CheckResult {
     let (two, inbox) = harness.idle(identity(2), InboxLimits::default());
     let stored = chunks(0);
@@ -66,7 +65,7 @@ pub(super) async fn a_fetch_goes_on_where_it_stopped(harness: &mut Harness) -> C
     finish([one, two]).await
 }
 
-/// A node without a store, without this snapshot, or that lets go of it half-way, says so.
+/// A fetch ends with `Gone` if the node has no store, lacks the snapshot, or drops it half-way.
 pub(super) async fn what_is_gone_is_said_to_be(harness: &mut Harness) -> CheckResult {
     let [one, two] = harness.hosts().await?;
     let from = two.node();
@@ -85,8 +84,8 @@ pub(super) async fn what_is_gone_is_said_to_be(harness: &mut Harness) -> CheckRe
     finish([one, two]).await
 }
 
-/// A connection breaks while a chunk is on its way: the fetch ends, keeps what it has, and another
-/// one brings the rest. From nobody, and from a node that cannot read, nothing comes.
+/// A fetch whose connection breaks keeps its chunks, and a second fetch brings the rest. A fetch
+/// from an unreachable node, or from one that cannot read a chunk, ends with `Broken`.
 pub(super) async fn a_lost_node_breaks_a_fetch(harness: &mut Harness) -> CheckResult {
     let [one, mut two] = harness.hosts().await?;
     let (from, gate, stored) = (two.node(), Gate::shut(), chunks(0));
@@ -117,7 +116,7 @@ pub(super) async fn a_lost_node_breaks_a_fetch(harness: &mut Harness) -> CheckRe
     finish([one]).await
 }
 
-/// A damaged chunk is asked for again and never shown to the sink; damage that stays ends it all.
+/// A damaged chunk is requested again and never passed to the sink. Lasting damage ends the fetch.
 pub(super) async fn a_damaged_chunk_is_asked_for_again(harness: &mut Harness) -> CheckResult {
     const OFTEN: usize = 100;
     let [one, two] = harness.hosts().await?;
@@ -143,7 +142,7 @@ pub(super) async fn a_damaged_chunk_is_asked_for_again(harness: &mut Harness) ->
     finish([one, two]).await
 }
 
-/// What the sink does not accept ends the fetch with the sink's own words, and nothing more comes.
+/// A chunk that the sink rejects ends the fetch with the error of the sink.
 pub(super) async fn what_the_sink_refuses_ends_a_fetch(harness: &mut Harness) -> CheckResult {
     let [one, two] = harness.hosts().await?;
     let stored = chunks(0);
@@ -160,8 +159,8 @@ pub(super) async fn what_the_sink_refuses_ends_a_fetch(harness: &mut Harness) ->
     finish([one, two]).await
 }
 
-/// While a large snapshot is under way in both directions, and while its sink or its store stands
-/// still, messages of all classes come through.
+/// Messages of both classes arrive while large snapshots are fetched in both directions, also while
+/// a sink or a store blocks.
 pub(super) async fn messages_pass_a_fetch(harness: &mut Harness) -> CheckResult {
     const COUNT: u32 = 16;
     let [mut one, mut two] = harness.hosts().await?;
@@ -186,7 +185,7 @@ pub(super) async fn messages_pass_a_fetch(harness: &mut Harness) -> CheckResult 
     finish([one, two]).await
 }
 
-/// Messages of all classes, there and back.
+/// Sends messages of both classes in both directions.
 async fn exchange(one: &mut Host, two: &mut Host, first: u64) -> CheckResult {
     for number in first..first + 20 {
         for class in Class::ALL {
@@ -199,7 +198,7 @@ async fn exchange(one: &mut Host, two: &mut Host, first: u64) -> CheckResult {
     Ok(())
 }
 
-/// Whatever stands still, the caller of `fetch` goes on.
+/// `fetch` returns although the store or the sink blocks.
 pub(super) async fn fetching_never_blocks(harness: &mut Harness) -> CheckResult {
     let [one, two] = harness.hosts().await?;
     let (store, sink, stored) = (Gate::shut(), Gate::shut(), chunks(0));
@@ -217,8 +216,8 @@ pub(super) async fn fetching_never_blocks(harness: &mut Harness) -> CheckResult 
     finish([one, two]).await
 }
 
-/// A transport that is stopped, at either end, closes what it fetches; and so does one that was
-/// never started.
+/// Stopping the transport at either end closes the sink of each fetch. A transport that was never
+/// started closes it, too.
 pub(super) async fn stop_closes_every_fetch(harness: &mut Harness) -> CheckResult {
     let (idle, inbox) = harness.idle(identity(9), InboxLimits::default());
     let early = Fetch::begin(&idle, node(1), 0..6, SinkFault::None).await?;

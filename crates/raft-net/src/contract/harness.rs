@@ -1,6 +1,4 @@
-//! Hosts to examine transports with: each has one, an inbox, and a deadline for what it waits for.
-//!
-//! Read next: `messages.rs`.
+//! The hosts of a test: each has a transport, an inbox, and a time limit for its waits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +19,7 @@ use crate::{
     SendError, Transport, TransportEvent,
 };
 
-/// A network with its hosts, for one law.
+/// The network of one property test, on which it starts hosts.
 pub(super) struct Harness {
     network: Box<dyn Network>,
     pub(super) capabilities: Capabilities,
@@ -34,20 +32,20 @@ pub(super) struct Host {
     /// `None` once it was dropped.
     transport: Option<Arc<dyn Transport>>,
     arrivals: mpsc::UnboundedReceiver<Vec<TransportEvent>>,
-    /// What arrived and was not asked for yet, by class; it keeps its room.
+    /// Received messages that the test has not taken yet, by class. They keep their permits.
     messages: BTreeMap<Class, VecDeque<Arrived>>,
     peer_events: VecDeque<PeerEvent>,
     losses: BTreeMap<NodeId, u64>,
     time_limit: Duration,
 }
 
-/// A message, and the room it takes until this is dropped.
+/// A received message with its inbox permit.
 pub(super) struct Arrived {
     pub(super) envelope: Envelope,
     pub(super) permit: InboxPermit,
 }
 
-/// What a host was told besides messages.
+/// A transport event that is not a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PeerEvent {
     Up(Peer),
@@ -59,12 +57,12 @@ struct Sink(mpsc::UnboundedSender<Vec<TransportEvent>>);
 
 impl InboundHandler for Sink {
     fn deliver(&self, arrivals: Vec<TransportEvent>) {
-        // A host whose law has ended needs nothing more.
+        // The receiver is gone once the test has ended.
         drop(self.0.send(arrivals));
     }
 }
 
-/// A node of the cluster all are of; its incarnation is its id.
+/// The identity of a node in the test cluster; its incarnation equals its id.
 pub(super) fn identity(id: u64) -> Identity {
     let peer = Peer { node: node(id), incarnation: Incarnation::new(id.into()) };
     Identity { cluster: ClusterId::new(0xc1), peer }
@@ -79,7 +77,7 @@ impl Harness {
         Self { network, capabilities, time_limit }
     }
 
-    /// A host whose transport was not started; gives the inbox to start it with.
+    /// Creates a host whose transport is not started, and the inbox to start it with.
     pub(super) fn idle(&mut self, identity: Identity, limits: InboxLimits) -> (Host, Inbox) {
         let (sender, arrivals) = mpsc::unbounded_channel();
         let host = Host {
@@ -94,7 +92,7 @@ impl Harness {
         (host, Inbox::new(limits, Arc::new(Sink(sender))))
     }
 
-    /// A host with a started transport and an empty roster.
+    /// A host with a started transport and an empty peer list.
     pub(super) fn start(
         &mut self,
         identity: Identity,
@@ -106,7 +104,7 @@ impl Harness {
         Ok(host)
     }
 
-    /// Gives each of these hosts a roster with the others, without recorded incarnations.
+    /// Gives each of these hosts a peer list with the others, without recorded incarnations.
     pub(super) fn introduce(&mut self, hosts: &[&Host]) {
         for host in hosts {
             let peer_list = self.peer_list(host, hosts);
@@ -114,7 +112,7 @@ impl Harness {
         }
     }
 
-    /// The roster of one host with the others among these.
+    /// The peer list of one host with the others among these.
     pub(super) fn peer_list(&mut self, host: &Host, hosts: &[&Host]) -> PeerList {
         let from = host.node();
         let others = hosts.iter().filter(|other| other.node() != from);
@@ -126,12 +124,12 @@ impl Harness {
         listed.collect()
     }
 
-    /// Hosts one, two and so on that reach each other.
+    /// Starts hosts with the ids 1 to `N`, and waits until they are connected to each other.
     pub(super) async fn hosts<const N: usize>(&mut self) -> Result<[Host; N], Finding> {
         self.hosts_with([InboxLimits::default(); N]).await
     }
 
-    /// The same, each with its own limits.
+    /// Works like `hosts`, with separate inbox limits for each host.
     pub(super) async fn hosts_with<const N: usize>(
         &mut self,
         limits: [InboxLimits; N],
@@ -168,7 +166,8 @@ impl Host {
         Finding::Broken(format!("{} {how}", self.node()))
     }
 
-    /// Sends as a thread that must not be blocked; the outer error is a panic.
+    /// Calls `send` on a blocking thread, within the time limit. A panic is returned as a
+    /// `JoinError`.
     pub(super) async fn try_send(
         &self,
         envelope: Envelope,
@@ -179,7 +178,7 @@ impl Host {
         sent.map_err(|_| self.broken(format_args!("sends and `send` does not return")))
     }
 
-    /// Sends, and gives what the transport says to it.
+    /// Sends a message and returns the result of `send`.
     pub(super) async fn send(
         &self,
         to: NodeId,
@@ -189,7 +188,7 @@ impl Host {
         sent.map_err(|error| self.broken(format_args!("sends and `send` panics: {error}")))
     }
 
-    /// Begins a fetch as a thread that must not be blocked.
+    /// Calls `fetch` on a blocking thread, within the time limit.
     pub(super) async fn fetch(
         &self,
         from: NodeId,
@@ -203,7 +202,7 @@ impl Host {
         begun.map_err(|error| self.broken(format_args!("fetches and `fetch` panics: {error}")))
     }
 
-    /// Waits for this, but not for ever.
+    /// Awaits a future within the time limit. `what` describes it in the finding.
     pub(super) async fn within<T>(
         &self,
         what: impl std::fmt::Display,
@@ -214,14 +213,14 @@ impl Host {
         waited.map_err(|_| self.broken(format_args!("waited {time_limit:?} for {what}, in vain")))
     }
 
-    /// Sends what must be taken.
+    /// Sends a message that the transport must accept.
     pub(super) async fn must_send(&self, to: NodeId, body: Body) -> CheckResult {
         let name = body.name();
         let sent = self.send(to, body).await?;
         sent.map_err(|error| self.broken(format_args!("cannot send {name}: {error}")))
     }
 
-    /// Sends what must be taken as soon as what is queued already is written.
+    /// Sends a message, and retries while the queue is full.
     pub(super) async fn send_when_room(&self, to: NodeId, body: Body) -> CheckResult {
         let sending = async {
             loop {
@@ -238,7 +237,7 @@ impl Host {
         sent.unwrap_or_else(|_| Err(self.broken("finds the queue full for ever")))
     }
 
-    /// Sends what must be refused, in these words.
+    /// Sends a message that the transport must reject with this error.
     pub(super) async fn must_refuse(
         &self,
         to: NodeId,
@@ -288,7 +287,7 @@ impl Host {
         Ok(())
     }
 
-    /// Skips news until this node is reached.
+    /// Skips events until this node is reported up.
     pub(super) async fn up(&mut self, node: NodeId) -> Result<Peer, Finding> {
         loop {
             match self.next_peer_event(format_args!("PeerUp of {node}")).await? {
@@ -298,7 +297,7 @@ impl Host {
         }
     }
 
-    /// Skips news until all of these nodes are reached.
+    /// Skips events until all of these nodes are reported up.
     async fn all_up(&mut self, mut nodes: BTreeSet<NodeId>) -> CheckResult {
         while !nodes.is_empty() {
             match self.next_peer_event(format_args!("PeerUp of {nodes:?}")).await? {
@@ -310,7 +309,7 @@ impl Host {
         Ok(())
     }
 
-    /// Skips news until this node is lost.
+    /// Skips events until this node is reported down.
     pub(super) async fn down(&mut self, node: NodeId) -> CheckResult {
         while self.next_peer_event(format_args!("PeerDown of {node}")).await?
             != PeerEvent::Down(node)
@@ -318,7 +317,7 @@ impl Host {
         Ok(())
     }
 
-    /// Skips news until this node refuses; that it lets us in is not to happen.
+    /// Skips events until this node refuses the handshake. An accepted handshake is a violation.
     pub(super) async fn refused(&mut self, by: NodeId) -> Result<Refusal, Finding> {
         loop {
             match self.next_peer_event(format_args!("a refusal of {by}")).await? {
@@ -343,13 +342,13 @@ impl Host {
         }
     }
 
-    /// How often this node was reported lost, of what was heard so far.
+    /// Returns how often this node was reported down so far.
     pub(super) fn losses(&mut self, node: NodeId) -> u64 {
         self.drain_delivered();
         self.losses.get(&node).copied().unwrap_or(0)
     }
 
-    /// What arrived in a class and was not taken yet, of what was heard so far.
+    /// Returns the messages of a class that were delivered and not taken yet.
     pub(super) fn waiting(&mut self, class: Class) -> &VecDeque<Arrived> {
         self.drain_delivered();
         &self.messages[&class]
@@ -366,7 +365,7 @@ impl Host {
         Ok(())
     }
 
-    /// Takes what was delivered already.
+    /// Records the events that were delivered already, without waiting.
     fn drain_delivered(&mut self) {
         while let Ok(arrivals) = self.arrivals.try_recv() {
             self.record(arrivals);
@@ -393,8 +392,8 @@ impl Host {
         }
     }
 
-    /// Sends bulk messages of this size until the transport takes no more, to a node that takes
-    /// none in; gives the numbers of those it took, and its words.
+    /// Sends bulk messages of this size to a node that processes none, until the transport rejects
+    /// one. Returns the numbers of the accepted messages, and the error.
     pub(super) async fn fill(
         &self,
         to: NodeId,
@@ -411,7 +410,7 @@ impl Host {
         Err(self.broken(how))
     }
 
-    /// Returns once this is so.
+    /// Polls the condition until it holds, within the time limit.
     pub(super) async fn eventually(
         &self,
         what: &str,
@@ -426,8 +425,8 @@ impl Host {
         waited.map_err(|_| self.broken(format_args!("waited in vain until {what}")))
     }
 
-    /// Stops and drops the transport, and waits until it has let go of its inbox: nothing can
-    /// arrive any more. Gives the messages that did and were not taken.
+    /// Stops and drops the transport, and waits until it has dropped its inbox, after which no
+    /// event can arrive. Returns the messages that the test has not taken.
     pub(super) async fn end(&mut self) -> Result<Vec<Arrived>, Finding> {
         if let Some(transport) = self.transport.take() {
             transport.stop();
@@ -448,13 +447,13 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         if let Some(transport) = self.transport.take() {
-            // A law that ends early has its finding already; a second panic would hide it.
+            // A test that ends early has its finding already; a second panic would hide it.
             drop(catch_unwind(AssertUnwindSafe(|| transport.stop())));
         }
     }
 }
 
-/// Ends these hosts, where every message was taken already: what still arrives is one too many.
+/// Stops these hosts. The test has taken all expected messages, so any further one is a violation.
 pub(super) async fn finish(hosts: impl IntoIterator<Item = Host>) -> CheckResult {
     for mut host in hosts {
         let left = host.end().await?;
@@ -467,5 +466,5 @@ pub(super) async fn finish(hosts: impl IntoIterator<Item = Host>) -> CheckResult
     Ok(())
 }
 
-/// A queue that took so much has no bound: more than kernels hold on the way.
+/// A queue that accepts this many bytes counts as unlimited: socket buffers hold less.
 const FILL_BYTES_MAX: u64 = 128 << 20;

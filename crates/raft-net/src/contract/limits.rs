@@ -1,13 +1,11 @@
-//! Bounds: what is refused for its size or for want of room, and what is not held up by that.
-//!
-//! Read next: `membership.rs`.
+//! Properties of limits: oversized messages and full queues are errors that delay no other message.
 
 use super::harness::{Harness, finish};
 use super::sample::{content_bytes, heartbeat, node, number, numbered, vote};
 use super::{CheckResult, Queueing, ensure};
 use crate::{Class, InboxLimits, SendError};
 
-/// A message that no frame holds.
+/// A message larger than a frame is rejected, and the connection stays open.
 pub(super) async fn too_large_messages_are_refused_with_their_size(
     harness: &mut Harness,
 ) -> CheckResult {
@@ -29,7 +27,7 @@ pub(super) async fn too_large_messages_are_refused_with_their_size(
     finish([one, two]).await
 }
 
-/// Whatever the reason why a message cannot go, the caller hears it at once.
+/// `send` returns at once, whether the node is slow, down or unknown.
 pub(super) async fn sending_never_blocks(harness: &mut Harness) -> CheckResult {
     let [mut one, mut two, mut three] = harness.hosts_with([LARGE, SMALL, LARGE]).await?;
     let (slow, gone) = (two.node(), three.node());
@@ -38,7 +36,7 @@ pub(super) async fn sending_never_blocks(harness: &mut Harness) -> CheckResult {
     one.fill(slow, MESSAGE_BYTES).await?;
     for to in [slow, gone, node(99)] {
         for class in Class::ALL {
-            // Taken or not, it returns.
+            // Only the return matters here, not the result.
             let _: Result<(), SendError> = one.send(to, numbered(class, 0, MESSAGE_BYTES)).await?;
         }
     }
@@ -49,7 +47,7 @@ pub(super) async fn sending_never_blocks(harness: &mut Harness) -> CheckResult {
     Ok(())
 }
 
-/// A node takes no entries in; votes and heartbeats reach it all the same.
+/// Votes and heartbeats reach a node that processes no entries.
 pub(super) async fn control_overtakes_bulk_that_waits(harness: &mut Harness) -> CheckResult {
     let [one, mut two] = harness.hosts_with([LARGE, SMALL]).await?;
     let (taken, _) = one.fill(two.node(), MESSAGE_BYTES).await?;
@@ -62,8 +60,8 @@ pub(super) async fn control_overtakes_bulk_that_waits(harness: &mut Harness) -> 
     finish([one, two]).await
 }
 
-/// A queue that is full says so in bytes, keeps what it took, slows no other node, and takes more
-/// as soon as there is room.
+/// A full queue reports its level in bytes, keeps the accepted messages, delays no other node, and
+/// accepts more once it drains.
 pub(super) async fn a_full_queue_says_so_and_forgets_nothing(harness: &mut Harness) -> CheckResult {
     let queueing = harness.capabilities.queueing;
     let [one, mut two, mut three] = harness.hosts_with([LARGE, SMALL, LARGE]).await?;
@@ -104,12 +102,12 @@ pub(super) async fn a_full_queue_says_so_and_forgets_nothing(harness: &mut Harne
     finish([one, two, three]).await
 }
 
-/// A node that takes nothing in gets no more than its inbox has room for and one read beyond, and
-/// every message takes as much room as it has bytes.
+/// A node that processes nothing receives at most its inbox limit plus one read, and the permit of
+/// each message covers its bytes.
 pub(super) async fn a_slow_host_is_not_flooded(harness: &mut Harness) -> CheckResult {
     let [one, mut two] = harness.hosts_with([LARGE, SMALL]).await?;
     let (taken, _) = one.fill(two.node(), MESSAGE_BYTES).await?;
-    // A message that overtakes the others shows that what could arrive has begun to.
+    // The vote is sent last, so the bulk messages have had time to arrive when it does.
     one.must_send(two.node(), vote()).await?;
     drop(two.next_of_class(Class::Control).await?);
     let waiting = two.waiting(Class::Bulk);
@@ -131,10 +129,11 @@ pub(super) async fn a_slow_host_is_not_flooded(harness: &mut Harness) -> CheckRe
     finish([one, two]).await
 }
 
-/// What queues are filled with: large enough to fill them soon, small beside their bounds.
+/// The size of the messages that fill queues: large enough to fill them soon, and small compared
+/// with their limits.
 const MESSAGE_BYTES: usize = 64 << 10;
 
-/// One message and one read buffer, generously.
+/// The bytes by which a limit may be exceeded: one message and one read buffer, rounded up.
 const OVERSHOOT_BYTES: u64 = 1 << 20;
 
 /// An inbox that is never full here.

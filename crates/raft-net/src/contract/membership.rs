@@ -1,6 +1,4 @@
 //! Properties of connecting: accepted and refused nodes, and the loss of a node.
-//!
-//! Read next: `fetch.rs`.
 
 use raft_core::{ClusterId, Incarnation};
 
@@ -44,8 +42,8 @@ pub(super) async fn a_lost_node_is_reported_and_refused(harness: &mut Harness) -
     finish([one, three]).await
 }
 
-/// A node comes back as another incarnation: it is reached again, under its new name, in both
-/// directions.
+/// A node that restarts with another incarnation is reached again in both directions, and its
+/// messages carry the new incarnation.
 pub(super) async fn a_restarted_node_is_reached_again(harness: &mut Harness) -> CheckResult {
     let [mut one, mut two] = harness.hosts().await?;
     for life in 0..3 {
@@ -72,8 +70,8 @@ pub(super) async fn a_restarted_node_is_reached_again(harness: &mut Harness) -> 
     finish([one, two]).await
 }
 
-/// Connections break while both classes are busy, again and again: every gap was announced, the
-/// order holds, there are no duplicates, and the connection is restored automatically.
+/// Connections break repeatedly while both classes are busy. Every gap is reported, messages keep
+/// their order without duplicates, and the transport reconnects by itself.
 pub(super) async fn a_broken_connection_is_told_and_mended(harness: &mut Harness) -> CheckResult {
     const ROUNDS: u64 = 8;
     const PER_ROUND: u64 = 40;
@@ -129,8 +127,7 @@ async fn gaps_until(host: &mut Host, class: Class, sent: &[u64]) -> Result<u64, 
     Ok(gaps)
 }
 
-/// A node of another cluster knows where to find this one: it is told that it does not belong, and
-/// nothing it says is heard.
+/// A node of another cluster is refused, and none of its messages is delivered.
 pub(super) async fn another_cluster_is_not_heard(harness: &mut Harness) -> CheckResult {
     let [mut one, two] = harness.hosts().await?;
     let mut outsider = identity(3);
@@ -159,8 +156,8 @@ pub(super) async fn another_cluster_is_not_heard(harness: &mut Harness) -> Check
     finish([one, two, foreign]).await
 }
 
-/// The membership has recorded an incarnation and a node shows another: it is told, and not heard
-/// until it is readmitted.
+/// A node with another incarnation than the recorded one is refused, and its messages are not
+/// delivered until it is readmitted.
 pub(super) async fn another_incarnation_than_recorded_is_refused(
     harness: &mut Harness,
 ) -> CheckResult {
@@ -196,8 +193,8 @@ pub(super) async fn another_incarnation_than_recorded_is_refused(
     finish([one, two, wiped]).await
 }
 
-/// A node is taken out of the roster, and comes back into it: it is lost first and met afterwards,
-/// however fast it comes back.
+/// A node that is removed from the peer list and added again is reported down and then up, however
+/// short the time between the two changes.
 pub(super) async fn who_leaves_the_roster_is_hung_up_on(harness: &mut Harness) -> CheckResult {
     harness.capabilities.hangs_up.needed()?;
     let [mut one, mut two] = harness.hosts().await?;
@@ -219,9 +216,9 @@ pub(super) async fn who_leaves_the_roster_is_hung_up_on(harness: &mut Harness) -
     finish([one, two]).await
 }
 
-/// Sends a message until it arrives, each time with a new number: where two nodes dial each other
-/// at once, a connection may be lost once more. Whatever is lost with it is told. Gives a number
-/// that is not used yet.
+/// Sends a message until it arrives, each time with a new number: a connection may be lost once
+/// more when two nodes dial each other at once, and the transport reports that loss. Returns the
+/// next unused number.
 async fn send_until_got(
     from: &mut Host,
     to: &mut Host,
@@ -244,7 +241,7 @@ async fn send_until_got(
     unreachable!("numbers do not run out")
 }
 
-/// A transport sends nothing before its start, and has one start only.
+/// A transport rejects messages before its start, and can be started only once.
 pub(super) async fn a_transport_is_started_once(harness: &mut Harness) -> CheckResult {
     let (mut host, inbox) = harness.idle(identity(1), InboxLimits::default());
     host.must_refuse(node(2), numbered(Class::Control, 1, 0), SendError::Stopped).await?;
@@ -268,8 +265,7 @@ pub(super) async fn a_transport_is_started_once(harness: &mut Harness) -> CheckR
     })
 }
 
-/// A node stops in the middle of traffic: it sends no more, the others are told, and nothing that
-/// is sent to it afterwards arrives.
+/// A node that stops under load sends no more, is reported down, and receives no later message.
 pub(super) async fn stop_ends_everything(harness: &mut Harness) -> CheckResult {
     const LATE: u64 = 1_000;
     let [mut one, mut two, mut three] = harness.hosts().await?;
@@ -288,7 +284,7 @@ pub(super) async fn stop_ends_everything(harness: &mut Harness) -> CheckResult {
     one.down(stopped).await?;
     three.down(stopped).await?;
     for class in Class::ALL {
-        // Refused or lost.
+        // The message is either rejected or lost.
         let _: Result<(), SendError> = one.send(stopped, numbered(class, LATE, 10)).await?;
         one.must_send(three.node(), numbered(class, LATE, 10)).await?;
         three.must_get(class, LATE).await?;

@@ -1,6 +1,5 @@
-//! What is carried: unchanged, once, in order, to the right node, in the right name.
-//!
-//! Read next: `limits.rs`.
+//! Properties of messages: they arrive unchanged, once, in order, at the right node and with the
+//! right sender.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use super::sample::{CLAIMED, content_bytes, envelope, number, numbered, of_every
 use super::{CheckResult, Finding, Property, ensure};
 use crate::{Class, InboxLimits, Transport};
 
-/// Every kind of message, with contents of many sizes, in both directions.
+/// Messages of every kind and of many sizes arrive unchanged, in both directions.
 pub(super) async fn what_is_sent_arrives_unchanged_and_once(harness: &mut Harness) -> CheckResult {
     let [mut one, mut two] = harness.hosts().await?;
     compare_all(&one, &mut two).await?;
@@ -30,7 +29,7 @@ async fn compare_all(from: &Host, to: &mut Host) -> CheckResult {
         let mut found = to.message().await?.envelope;
         let body = &found.message.body;
         let (name, bytes) = (body.name(), content_bytes(body));
-        // Whose it is, another law asks.
+        // Another property tests the incarnation of the sender.
         found.message.from.incarnation = CLAIMED;
         let Some(place) = expected.iter().position(|sent| *sent == found) else {
             let how = format!("a {name} of {bytes} bytes arrives that was not sent, or again");
@@ -41,7 +40,8 @@ async fn compare_all(from: &Host, to: &mut Host) -> CheckResult {
     Ok(())
 }
 
-/// Two nodes send to a third, both classes mixed and in many sizes.
+/// The messages of each class keep their order when two nodes send mixed classes and sizes to a
+/// third.
 pub(super) async fn messages_of_a_class_arrive_in_order_without_a_gap(
     harness: &mut Harness,
 ) -> CheckResult {
@@ -76,7 +76,7 @@ pub(super) async fn messages_of_a_class_arrive_in_order_without_a_gap(
     finish(senders.into_values().chain([three])).await
 }
 
-/// One node sends to two others in turn.
+/// Each of two receivers gets only the messages that are addressed to it.
 pub(super) async fn a_message_reaches_its_addressee_alone(harness: &mut Harness) -> CheckResult {
     let [one, two, three] = harness.hosts().await?;
     let mut receivers = [two, three];
@@ -116,8 +116,8 @@ pub(super) async fn messages_wait_while_a_node_is_first_dialled(
     finish([one, two]).await
 }
 
-/// Whatever incarnation a message claims to be sent by, it arrives with the one its sender showed
-/// when the two met.
+/// A message arrives with the incarnation from the handshake, whatever incarnation the sender put
+/// into it.
 pub(super) async fn arrivals_carry_the_incarnation_of_the_handshake(
     harness: &mut Harness,
 ) -> CheckResult {
@@ -142,7 +142,8 @@ pub(super) async fn arrivals_carry_the_incarnation_of_the_handshake(
     finish([one, two]).await
 }
 
-/// A message in another node's name is a mistake of the host: a panic, after which all goes on.
+/// Sending in the name of another node is a bug of the host: `send` panics, and the transport keeps
+/// working.
 pub(super) async fn nobody_speaks_for_another(harness: &mut Harness) -> CheckResult {
     let [one, mut two, three] = harness.hosts().await?;
     for class in Class::ALL {
@@ -198,7 +199,7 @@ pub(super) async fn what_is_carried_is_counted(harness: &mut Harness) -> CheckRe
     finish([one, two]).await
 }
 
-/// The largest messages there are, each followed by small ones.
+/// Messages of the maximum size arrive unchanged, and so do the small ones after them.
 pub(super) async fn large_messages_pass_unchanged(harness: &mut Harness) -> CheckResult {
     let [one, mut two] = harness.hosts().await?;
     let bytes_max = match harness.capabilities.message_bytes_max {
@@ -219,8 +220,8 @@ pub(super) async fn large_messages_pass_unchanged(harness: &mut Harness) -> Chec
     finish([one, two]).await
 }
 
-/// A message of so many bytes less than a frame has fits into it.
+/// An upper bound for the bytes of a frame besides the content of its message.
 const FRAMING_BYTES: u64 = 1 << 10;
 
-/// What a transport without a limit is asked to carry.
+/// The size of large messages for a transport without a limit.
 const UNBOUNDED_BYTES: u64 = 8 << 20;

@@ -13,7 +13,7 @@ use raft_core::{
 
 use crate::Class;
 
-/// What messages claim to be sent by; no host shows it in a handshake.
+/// The incarnation that test messages claim; no host has it in a handshake.
 pub(super) const CLAIMED: Incarnation = Incarnation::new(0xbad);
 
 pub(super) fn node(id: u64) -> NodeId {
@@ -26,7 +26,7 @@ pub(super) fn envelope(from: NodeId, to: NodeId, body: Body) -> Envelope {
     Envelope { group: GroupId::new(5), message: Message { from, to, term, epoch, body } }
 }
 
-/// A message of this class with a number to know it by; bulk brings this many bytes.
+/// A message of this class that carries a number. A bulk message has `bytes` bytes of content.
 pub(super) fn numbered(class: Class, number: u64, bytes: usize) -> Body {
     match class {
         Class::Control => Body::ReadIndex(ReadIndex { batch: number }),
@@ -43,7 +43,7 @@ pub(super) fn number(message: &Message) -> Option<u64> {
     Some(request.slice.prev().index.get())
 }
 
-/// Bytes of entries and commands in a message: what it takes at the very least.
+/// The bytes of entries and commands in a message, a lower bound of its size.
 pub(super) fn content_bytes(body: &Body) -> u64 {
     let bytes = |payload: &Payload| payload.bytes().len() as u64;
     match body.content() {
@@ -53,12 +53,12 @@ pub(super) fn content_bytes(body: &Body) -> u64 {
     }
 }
 
-/// What a leader says when it has nothing to say.
+/// An AppendEntries request without entries.
 pub(super) fn heartbeat(number: u64) -> Body {
     entries(number, [])
 }
 
-/// A vote that is asked for.
+/// A RequestVote request.
 pub(super) fn vote() -> Body {
     Body::RequestVote(RequestVote { last: id(7, 41), transfer: true })
 }
@@ -109,7 +109,7 @@ pub(super) fn of_every_kind() -> Vec<Body> {
     bodies
 }
 
-/// So many bytes, of which each neighbourhood differs and which no two numbers share.
+/// Returns `bytes` bytes of a repeating pattern that contains `number`.
 pub(super) fn content(number: u64, bytes: usize) -> Bytes {
     let period: Vec<_> = number.to_le_bytes().into_iter().chain(0..=250).collect();
     let mut content = period.repeat(bytes / period.len() + 1);

@@ -1,7 +1,5 @@
-//! Snapshots to fetch: a store that remembers what it was asked for, a sink that tells what becomes
-//! of it, and a gate at which either can be made to wait.
-//!
-//! Read next: `fetch.rs`.
+//! Test doubles for fetches: a store that records requests, a sink that reports its calls, and a
+//! gate that blocks either.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -41,7 +39,7 @@ fn sealed(seed: u64, sizes: &[usize]) -> Vec<Chunk> {
     (0..).zip(sizes.iter().copied()).map(seal).collect()
 }
 
-/// Where calls wait until they are let through.
+/// Blocks calls until the test opens it.
 #[derive(Default)]
 pub(super) struct Gate {
     is_open: Mutex<bool>,
@@ -60,7 +58,7 @@ impl Gate {
         drop(self.opened.wait_while(is_open, |is_open| !*is_open));
     }
 
-    /// Lets all through that wait, and all that come.
+    /// Releases the blocked calls, and lets later ones pass.
     pub(super) fn open(&self) {
         *locked(&self.is_open) = true;
         self.opened.notify_all();
@@ -72,7 +70,7 @@ impl Gate {
     }
 }
 
-/// Opens a gate at the end of a law, however it ends: no thread waits for ever.
+/// Opens a gate when the test ends, also early, so that no thread stays blocked.
 pub(super) struct OpenOnDrop(pub(super) Arc<Gate>);
 
 impl Drop for OpenOnDrop {
@@ -81,14 +79,14 @@ impl Drop for OpenOnDrop {
     }
 }
 
-/// What a store does besides giving chunks.
+/// A delay or an error that a test injects into a store.
 pub(super) enum StoreFault {
     None,
-    /// Waits before it gives this chunk.
+    /// Blocks before it returns this chunk.
     Holds(u32, Arc<Gate>),
-    /// Holds the snapshot no more when it is asked for this chunk.
+    /// Reports the snapshot as gone when this chunk is requested.
     GoneAt(u32),
-    /// Gives this chunk damaged, so many times.
+    /// Returns this chunk (the first number) damaged, as often as the second number says.
     Damages(u32, u32),
     /// Cannot read this chunk.
     Fails(u32),
@@ -106,7 +104,7 @@ impl Store {
         Arc::new(Self { chunks, fault, requested: Mutex::default() })
     }
 
-    /// The chunks it was asked for, in order.
+    /// The numbers of the requested chunks, in order.
     pub(super) fn requested(&self) -> Vec<u32> {
         locked(&self.requested).clone()
     }
@@ -147,14 +145,14 @@ impl ChunkStore for Store {
     }
 }
 
-/// What a sink does besides taking chunks.
+/// A delay or an error that a test injects into a sink.
 pub(super) enum SinkFault {
     None,
-    /// Waits before it takes this chunk.
+    /// Blocks before it accepts this chunk.
     Holds(u32, Arc<Gate>),
-    /// Waits before it says what it wants.
+    /// Blocks in `wanted`.
     HoldsBack(Arc<Gate>),
-    /// Does not take this chunk, for this reason.
+    /// Rejects this chunk with this error.
     Refuses(u32, SnapshotError),
 }
 
@@ -190,7 +188,7 @@ impl ChunkSink for Sink {
             | SinkFault::Refuses(..) => {}
         }
         self.wanted.remove(&chunk.number);
-        // A law that has ended needs nothing more.
+        // The receiver is gone once the test has ended.
         drop(self.events.send(Event::Took(chunk)));
         Ok(())
     }
@@ -209,7 +207,7 @@ impl Drop for Sink {
     }
 }
 
-/// A fetch under way, as its sink tells of it.
+/// A fetch in progress, observed through its sink.
 pub(super) struct Fetch {
     events: mpsc::UnboundedReceiver<Event>,
     took: Vec<Chunk>,
@@ -226,7 +224,7 @@ impl Fetch {
         Self::begin_snapshot(host, from, GROUP, SNAPSHOT, wanted, fault).await
     }
 
-    /// The same, of any snapshot.
+    /// Works like `begin`, for any snapshot.
     pub(super) async fn begin_snapshot(
         host: &Host,
         from: NodeId,
@@ -242,7 +240,7 @@ impl Fetch {
         Ok(Self { events: receiver, took: Vec::new() })
     }
 
-    /// Waits until the sink is closed and gone; gives what it took.
+    /// Waits until the sink is closed and dropped; returns the chunks that it accepted.
     pub(super) async fn end(
         mut self,
         host: &Host,
@@ -267,7 +265,7 @@ impl Fetch {
         Ok(self.took)
     }
 
-    /// Waits for the end, which must come with these chunks taken, each once and in this order.
+    /// Waits for the end, and checks that the sink accepted exactly these chunks, in this order.
     pub(super) async fn end_with(
         self,
         host: &Host,

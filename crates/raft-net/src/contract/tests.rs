@@ -1,4 +1,4 @@
-//! All transports of this crate keep every law. Read next: `tests/broken.rs`, some that do not.
+//! Runs the suite on all transports of this crate.
 
 mod broken;
 mod calls;
@@ -42,7 +42,7 @@ impl Network for Loopback {
     }
 }
 
-/// The loopback keeps every law, but for the two that ask for what it lacks by nature.
+/// The loopback has every property but the two that it declares as lacking.
 #[test]
 fn the_loopback_keeps_the_contract() {
     let report = check(&mut InMemory);
@@ -54,7 +54,7 @@ fn the_loopback_keeps_the_contract() {
     assert_eq!(report.kept.len(), 29, "{report}");
 }
 
-/// TCP keeps every law, on connections that break at any byte.
+/// TCP has every property, also on connections that break at any byte.
 #[test]
 fn tcp_keeps_the_contract() {
     let report = check(&mut wire::OverTcp(Protection::ThisMachine));
@@ -62,7 +62,7 @@ fn tcp_keeps_the_contract() {
     assert_eq!(report.kept.len(), 31, "{report}");
 }
 
-/// So do requests, which the application carries.
+/// The RPC transport has every property.
 #[test]
 fn requests_keep_the_contract() {
     let report = check(&mut calls::OverCalls);
@@ -70,7 +70,7 @@ fn requests_keep_the_contract() {
     assert_eq!(report.kept.len(), 31, "{report}");
 }
 
-/// So does TCP with TLS.
+/// TCP with TLS has every property.
 #[cfg(feature = "tls")]
 #[test]
 fn tcp_with_tls_keeps_the_contract() {

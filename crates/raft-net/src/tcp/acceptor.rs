@@ -5,8 +5,6 @@
 //!   half-open.
 //! * Invalid data closes the connection and is counted. Messages that were received before it are
 //!   delivered.
-//!
-//! Read next: `handshake.rs`.
 
 use std::fmt;
 use std::io;
@@ -138,7 +136,7 @@ pub(super) async fn accept_hello(
     Some((hello, version, peer))
 }
 
-/// Notes what a node that has connected says of itself, and dials it without further delay.
+/// Records the hello of a node that has connected, and dials that node without further delay.
 pub(super) fn connected(local: &LocalNode, hello: &Hello, peer: &Peer) {
     debug!("{}: inbound connection from {}", local.me.peer.node, hello.identity.peer);
     peer.note_hello(hello);

@@ -1,6 +1,4 @@
-//! The addresses at which a node is dialled when it is unreachable at that of the roster.
-//!
-//! Read next: `backoff.rs`, which gives each its turn.
+//! The addresses at which a node is dialled when it is unreachable at the address in the peer list.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError};
@@ -9,7 +7,7 @@ use raft_core::NodeId;
 
 use super::LocalNode;
 
-/// What the application knows about addresses beyond the roster.
+/// The addresses that the application provides besides those in the peer list.
 #[derive(Clone, Default)]
 pub(super) struct OtherAddresses {
     /// Addresses at which any node may be.

@@ -17,7 +17,7 @@ pub(super) struct Backoff {
     pub(super) attempt: u32,
     redial_min: Duration,
     redial_max: Duration,
-    /// Different for each pair of nodes.
+    /// The seed of the jitter, different for each pair of nodes.
     salt: Checksum,
 }
 

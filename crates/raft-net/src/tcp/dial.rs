@@ -1,8 +1,6 @@
 //! Outbound connections: dial a node, do the handshake, send messages, and reconnect.
 //!
 //! One task per node maintains a *pair* of connections, one per class.
-//!
-//! Read next: `writer.rs`, which sends on the pair; `acceptor.rs`, the other end.
 
 use std::fmt;
 use std::io;
@@ -30,7 +28,7 @@ use crate::hello::{Hello, Purpose, Refusal, VersionRange, Welcome};
 use crate::stats::{Fault, RefusalCount};
 use crate::{Class, TransportEvent};
 
-/// Keeps a node connected until it is removed from the roster.
+/// Keeps a node connected until it is removed from the peer list.
 pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
     let mut dial_address = peer.dial_address.subscribe();
     let mut backoff = Backoff::new(&local, peer.node);
@@ -228,7 +226,8 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 /// The head start of an address over the next one of the same name (RFC 8305 §5).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-/// The attempts overlap, so that an address that drops packets does not use up the time limit.
+/// Connects to the first address that accepts. The attempts overlap, so that an address that drops
+/// packets does not use up the time limit.
 async fn connect_any(addresses: Vec<SocketAddr>, packets: PacketSize) -> io::Result<TcpStream> {
     let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
     loop {

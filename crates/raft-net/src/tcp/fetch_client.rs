@@ -2,8 +2,6 @@
 //!
 //! Each fetch has one connection, opened with the first request. There is no limit on its duration,
 //! only on the time without progress.
-//!
-//! Read next: `snapshot_server.rs`, the other end.
 
 use std::sync::Arc;
 use std::time::Duration;

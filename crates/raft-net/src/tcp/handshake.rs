@@ -1,6 +1,6 @@
 //! The handshake on a byte stream, with a time limit.
 //!
-//! It never reads beyond its last byte. Read next: `dial.rs` and `acceptor.rs`, the two ends.
+//! It never reads beyond its last byte.
 
 use std::fmt;
 use std::io;

@@ -30,7 +30,7 @@ pub async fn wanted_node(
     wanted_node_at_any(&[address.to_owned()], protection, cluster).await
 }
 
-/// The same as [`wanted_node`] for a node that listens at several addresses.
+/// Works like [`wanted_node`], for a node that listens at several addresses.
 ///
 /// # Errors
 ///
@@ -67,7 +67,8 @@ async fn wanted_at(
     }
 }
 
-/// The node that this connection is for; `None` if it is of another cluster, or of none.
+/// Returns the node that this connection is for; `None` if the handshake fails, is a probe, or
+/// comes from another cluster.
 async fn wanted_by(
     stream: TcpStream,
     security: TransportSecurity,
@@ -103,7 +104,7 @@ mod tests {
         fn deliver(&self, _: Vec<TransportEvent>) {}
     }
 
-    /// Members of another cluster are ignored; one of the right cluster tells the id.
+    /// Members of another cluster are ignored; the id comes from a member of the right cluster.
     #[tokio::test]
     async fn a_node_learns_its_id_from_the_members_that_dial_it() {
         let listeners = Listeners::bind(&["127.0.0.1:0"; 2].map(str::to_owned)).unwrap();

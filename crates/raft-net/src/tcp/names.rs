@@ -2,8 +2,8 @@
 //!
 //! * A lookup has a thread of its own and goes on when its caller stops waiting. A later caller
 //!   gets the answer, so a slow name server delays the first connection and prevents none.
-//! * The process keeps the last addresses of each name. They count while the name server is slow or
-//!   fails, so that its outage does not become one of the cluster.
+//! * The process keeps the last addresses of each name. They are used while the name server is slow
+//!   or fails, so that its outage does not become one of the cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,19 +61,20 @@ pub(super) const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
 /// address at once.
 const REFRESH_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// An answer counts for this time, so that connections that belong together share one lookup.
+/// An answer is reused for this time, so that connections that are opened together share one
+/// lookup.
 const FRESH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A lookup that takes longer is worth a warning: a silent name server costs seconds.
 const SLOW_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// Far more names than a cluster has. Beyond it, those that are not in use are forgotten.
+/// The limit of the cache, far more names than a cluster has. Beyond it, unused names are evicted.
 const NAMES_MAX: usize = 1024;
 
 /// The key has no port, so that the connections to all ports of a host share its addresses.
 static NAMES: Mutex<BTreeMap<String, Arc<Name>>> = Mutex::new(BTreeMap::new());
 
-/// A host name and what the name server said about it.
+/// A host name with the result of its last lookup.
 struct Name {
     host: String,
     state: watch::Sender<NameState>,
@@ -107,7 +108,8 @@ impl Name {
             !is_fresh && !std::mem::replace(&mut state.is_resolving, true)
         });
         if is_due {
-            // A runtime that shuts down would wait for a task of its blocking pool.
+            // The lookup gets its own thread, because a runtime that shuts down would wait for a
+            // task of its blocking pool.
             let (own, thread) = (Arc::clone(&name), thread::Builder::new().name("resolver".into()));
             let began = now();
             if let Err(error) = thread.spawn(move || own.record(began, look_up(&own.host))) {
@@ -195,7 +197,7 @@ mod tests {
         Some(answer.recv().unwrap_or_else(|_| Err(io::Error::other("server failure"))))
     }
 
-    /// The next question about this name, each time that it is called.
+    /// Returns a function that waits for the next lookup of this name.
     fn name_server(host: &'static str) -> impl AsyncFnMut() -> Question {
         let (server, mut questions) = unbounded_channel();
         SERVERS.lock().unwrap().insert(host, server);
@@ -206,7 +208,7 @@ mod tests {
         question.send(Ok(vec![address.parse().unwrap()])).unwrap();
     }
 
-    /// Lets the last answer about this name be old.
+    /// Marks the last answer for this name as stale.
     fn age(host: &str) {
         NAMES.lock().unwrap()[host].state.send_modify(|state| state.found_at = None);
     }

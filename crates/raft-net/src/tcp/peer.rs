@@ -1,6 +1,4 @@
 //! The state of a peer: its address, queues and counters.
-//!
-//! Read next: `dial.rs`, the task that connects to it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -53,20 +51,21 @@ pub(super) enum DialAddress {
     Unknown,
     /// The address.
     At(String),
-    /// The node was removed from the roster.
+    /// The node was removed from the peer list.
     Gone,
 }
 
-/// What is known about a node from the roster and from handshakes.
+/// What is known about a node from the peer list and from handshakes.
 #[derive(Debug, Default)]
 struct PeerState {
-    /// The entry in the roster; `None` for a node that is only known from a handshake.
+    /// The entry in the peer list; `None` for a node that is only known from a handshake.
     listed: Option<PeerAddress>,
     /// The address that the node advertised.
     shown: String,
     /// The version of its application, from its last handshake.
     application_version: Option<u32>,
-    /// The address in the roster, and the additional address at which the node was found instead.
+    /// The address in the peer list, and the additional address at which the node was found
+    /// instead.
     found: Option<(String, String)>,
     /// The tasks that receive from it, by class.
     readers: [Option<Reader>; 2],
@@ -116,8 +115,8 @@ impl Peer {
         }
     }
 
-    /// Updates the entry in the roster. Closes connections of another incarnation than the recorded
-    /// one.
+    /// Updates the entry in the peer list. Closes connections of another incarnation than the
+    /// recorded one.
     pub(super) fn set_listed_address(&self, listed: PeerAddress) {
         let mut state = self.state();
         for reader in &mut state.readers {
@@ -132,7 +131,8 @@ impl Peer {
         self.update_dial_address(&state);
     }
 
-    /// Records what the node says of itself. Its address in the roster takes precedence.
+    /// Records the address and the version from the hello of the node. Its address in the peer list
+    /// takes precedence.
     pub(super) fn note_hello(&self, hello: &Hello) {
         let mut state = self.state();
         hello.address.clone_into(&mut state.shown);
@@ -145,7 +145,7 @@ impl Peer {
         self.state().application_version
     }
 
-    /// Uses an additional address at which the node was reached, until its address in the roster
+    /// Uses an additional address at which the node was reached, until its address in the peer list
     /// changes.
     pub(super) fn use_found_address(&self, address: &str) {
         let mut state = self.state();
@@ -196,7 +196,7 @@ impl Peer {
         recorded.is_none_or(|recorded| recorded == incarnation)
     }
 
-    /// Whether the node is in the roster.
+    /// Whether the node is in the peer list.
     pub(super) fn is_listed(&self) -> bool {
         self.state().listed.is_some()
     }
@@ -243,8 +243,8 @@ impl Peer {
         is_last
     }
 
-    /// Whether a request with this number continues its connection or begins a new one. Then its
-    /// messages can be delivered, and those of earlier requests no more.
+    /// Whether a request with this number continues its connection or begins a new one. If so, its
+    /// messages can be delivered, and those of earlier requests are rejected from now on.
     pub(super) fn begin_request(&self, class: Class, number: RequestNumber) -> bool {
         let mut last = self.generation(class);
         let is_next = number.is_first() || number == RequestNumber(*last).next();
@@ -361,7 +361,7 @@ mod tests {
         });
     }
 
-    /// The address in the roster takes precedence over the advertised one, unless it is empty.
+    /// The address in the peer list takes precedence over the advertised one, unless it is empty.
     #[test]
     fn the_listed_address_overrides_the_advertised_one() {
         let peer = Peer::new(NodeId::new(1).unwrap(), &TcpConfig::default());

@@ -114,7 +114,7 @@ impl From<DialError> for ProbeError {
 /// ```no_run
 /// # use std::time::Duration;
 /// # use raft_net::{ProbeError, Protection, probe};
-/// # async fn story() -> Result<(), ProbeError> {
+/// # async fn example() -> Result<(), ProbeError> {
 /// let node = probe("10.0.0.1:2380", &Protection::Plaintext, Duration::from_secs(2)).await?;
 /// println!("cluster {}", node.cluster);
 /// # Ok(())

@@ -1,6 +1,4 @@
 //! Requests between hosts, each on a connection of its own.
-//!
-//! Read next: `request.rs` of this crate.
 
 use std::io;
 use std::sync::Arc;

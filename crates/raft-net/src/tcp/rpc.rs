@@ -13,7 +13,7 @@
 //! * Each class has at most one request on its way, so messages keep their order.
 //! * Numbers are consecutive. A request that comes late or twice is ignored, and one after a gap is
 //!   not confirmed; then its sender reports the loss and connects again.
-//! * While a host takes in no entries, their request waits for its answer.
+//! * While the inbox of a host is full, the answer to a request with entries is delayed.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::RandomState;
@@ -56,13 +56,13 @@ pub type RpcError = Box<dyn Error + Send + Sync>;
 
 /// Sends requests to other nodes, for an [`RpcTransport`].
 pub trait RpcClient: Send + Sync + 'static {
-    /// Sends `request` to the [`RpcServer`] of the node `to`, which the roster lists at `address`,
+    /// Sends `request` to the [`RpcServer`] of the node `to`, whose `address` is in the peer list,
     /// and returns its answer.
     ///
     /// A request that failed must not be repeated here: the transport connects again. It limits the
     /// time, and drops the future when the time is over. Requests with entries may take a minute,
-    /// because they wait while the other node has no room. Called concurrently: a heartbeat must
-    /// not wait for them.
+    /// because they wait while the inbox of the other node is full. Called concurrently: a
+    /// heartbeat must not wait for them.
     ///
     /// # Errors
     ///
@@ -104,7 +104,7 @@ pub trait RpcClient: Send + Sync + 'static {
 /// ```
 #[derive(Debug)]
 pub struct RpcTransport {
-    /// Everything but the sockets.
+    /// A TCP transport that provides everything but the sockets.
     node: Arc<TcpTransport>,
     client: Client,
 }
@@ -235,18 +235,19 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
     if number.is_first() {
         local.acceptor_stats().accepted += 1;
         connected(&local, &hello, &peer);
-        // It brings no messages, so it does not wait for room.
+        // The first request has no messages, so it does not wait for free space in the inbox.
         return;
     }
     let mut frames = FrameReader::new(rest, version, local.config.frame_bytes_max);
     let mut dial_address = peer.dial_address.subscribe();
     let connection = InboundConnection { local, peer, class, sender, generation: number.0 };
     let reason = tokio::select! {
-        // A removed node is not heard any more, even if its request waited for room.
+        // The messages of a removed node are dropped, also if its request was waiting for the
+        // inbox.
         _ = dial_address.wait_for(is_gone) => return,
         reason = connection.read(&mut frames, answer, version) => reason,
     };
-    // Every request has an end.
+    // The end of the request appears as an I/O error, which is no fault.
     if !matches!(reason, InboundClosed::Io(_)) {
         connection.closed(&reason);
     }
@@ -273,7 +274,7 @@ impl RequestNumber {
     }
 }
 
-/// What carries frames to a node.
+/// A connection to a node: a socket, or a series of requests.
 pub(super) enum Connection {
     Socket(Socket),
     Calls(Calls),
@@ -292,12 +293,12 @@ pub(super) struct Calls {
 /// larger than with TCP.
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// Time limit for requests with entries, which wait for room in the inbox of the other node. Long
+/// Time limit for requests with entries, which wait while the inbox of the other node is full. Long
 /// enough for the largest message on a slow path; but a request whose connection was lost unnoticed
 /// must end.
 const BULK_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// What a request has besides messages, rounded up.
+/// The bytes of a request besides its messages, rounded up.
 const HELLO_BYTES_MAX: u64 = 2 << 10;
 
 impl Calls {

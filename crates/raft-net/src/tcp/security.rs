@@ -1,6 +1,4 @@
 //! The protection of connections, with or without TLS.
-//!
-//! Read next: `tls.rs`, if it is compiled in.
 
 use std::net::SocketAddr;
 #[cfg(feature = "tls")]

@@ -76,7 +76,7 @@ pub(super) enum TransferClosed {
     Frame(FrameError),
     /// The maximum number of transfers is reached.
     Busy,
-    /// The node was removed from the roster, or has another incarnation now.
+    /// The node was removed from the peer list, or has another incarnation now.
     Unwelcome,
 }
 

@@ -27,8 +27,8 @@ use crate::{Class, TransportEvent};
 /// call, small enough to limit memory.
 const WRITE_BYTES: u64 = 256 << 10;
 
-/// More than an Ethernet packet can hold, including jumbo frames. Some pings have this size, to
-/// detect paths that drop large packets: there a leader could send heartbeats but no entries.
+/// The size of large pings: more than an Ethernet packet can hold, including jumbo frames. They
+/// detect paths that drop large packets, on which a leader could send heartbeats but no entries.
 /// Without a response, the next connection uses a smaller segment size.
 const PACKET_BYTES: u64 = 9 << 10;
 

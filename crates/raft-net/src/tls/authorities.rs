@@ -32,13 +32,13 @@ use super::certificate::{as_end_entity, may_sign, signed_part};
 #[derive(Debug)]
 pub(super) struct Authorities {
     certificates: Vec<CertificateDer<'static>>,
-    /// The same, as `webpki` reads them.
+    /// The certificates in the form that `webpki` reads, in the same order.
     anchors: RootCertStore,
     pub(super) subjects: Vec<DistinguishedName>,
     revocations: Vec<CertRevocationList<'static>>,
 }
 
-/// What a certificate is shown for, and when.
+/// The time and the purpose for which a certificate is verified.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VerifyContext {
     pub(super) now: UnixTime,
@@ -53,8 +53,8 @@ pub(super) enum Purpose {
 }
 
 impl Authorities {
-    /// The certificates of this file. One that cannot be read is left out, with a warning: files of
-    /// operating systems have such ones.
+    /// Loads the certificates of this file. An unreadable one is skipped with a warning, because
+    /// the files of operating systems contain some.
     pub(super) fn new(
         file: &Path,
         mut certificates: Vec<CertificateDer<'static>>,
@@ -130,7 +130,8 @@ impl Authorities {
         verified.map(drop).map_err(|error| fault.take().map_or_else(|| refusal(error), other))
     }
 
-    /// Checks what `webpki` does not: who may sign, and all of the CA in the file.
+    /// Checks what `webpki` does not: that each issuer may sign, and the dates and purposes of the
+    /// CA in the file.
     fn check_issuers(
         &self,
         path: &VerifiedPath<'_>,
@@ -177,9 +178,10 @@ fn check_authority(
     })
 }
 
-/// The time at which a certificate ends.
+/// Returns the time at which a certificate expires.
 pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Option<Duration> {
-    // `webpki` reads the dates, and tells them only when it is too late.
+    // `webpki` returns the date only in the error for an expired certificate, so the check uses the
+    // latest possible time.
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     let late = check_alone(certificate, VerifyContext { now, purpose: Purpose::Server });
     let Err(webpki::Error::CertExpired { not_after, .. }) = late else { return None };
@@ -193,7 +195,7 @@ fn check_alone(
 ) -> Result<(), webpki::Error> {
     let read = Read::from(certificate);
     let end = EndEntityCert::try_from(read.certificate())?;
-    // The issuer is searched for last, and there is none.
+    // `webpki` looks for the issuer last, so `UnknownIssuer` means that all other checks passed.
     match end.verify_for_usage(&[], &[], &[], context.now, context.purpose, None, None) {
         Ok(_) | Err(webpki::Error::UnknownIssuer) => Ok(()),
         Err(error) => Err(error),
@@ -305,7 +307,7 @@ impl fmt::Display for IssuerFault {
 
 impl std::error::Error for IssuerFault {}
 
-/// An error in the words of `webpki`, if `rustls` has none for it.
+/// An error of `webpki` for which `rustls` has no variant.
 #[derive(Debug)]
 struct Unusable(webpki::Error);
 
@@ -393,7 +395,7 @@ mod tests {
         params.signed_by(&KeyPair::generate().unwrap(), issuer).unwrap().der().clone()
     }
 
-    /// The error for a client or server with this certificate, where the others are trusted.
+    /// Verifies `shown` for a client or server against the `trusted` certificates.
     fn check(
         trusted: &[&CertificateDer<'static>],
         shown: &CertificateDer<'_>,
@@ -436,7 +438,7 @@ mod tests {
         assert!(error.contains("expired"), "{error}");
     }
 
-    /// In the file of the CAs, a certificate needs no CA. Dates and purposes count.
+    /// A certificate in the CA file needs no issuer, but its dates and purposes are checked.
     #[test]
     fn a_certificate_in_the_file_is_trusted() {
         let (_, issuer) = authority("absent", |_| ());
@@ -455,7 +457,8 @@ mod tests {
         assert!(error.contains("for another use"), "{error}");
     }
 
-    /// A CA vouches within its dates, constraints and purposes; a renewed one beside it helps.
+    /// A CA is trusted only within its dates, constraints and purposes. A renewed CA in the same
+    /// file is used instead.
     #[test]
     fn a_ca_is_checked_too() {
         let cases: [(Change, &str); 5] = [
@@ -491,7 +494,7 @@ mod tests {
         }
     }
 
-    /// The end of a certificate is known, whatever kind it is.
+    /// The expiry is found for CAs and for other certificates.
     #[test]
     fn the_end_of_a_certificate_is_known() {
         let (ca, issuer) = authority("ca", |it| it.not_after = date_time_ymd(2030, 1, 1));

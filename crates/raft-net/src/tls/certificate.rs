@@ -19,7 +19,7 @@ pub(super) fn fields(certificate: &[u8]) -> Option<impl Iterator<Item = Element<
 pub(super) fn extension<'a>(certificate: &'a [u8], id: &[u8]) -> Option<&'a [u8]> {
     let extension =
         extensions(certificate).find(|extension| extension_id(extension) == Some(id))?;
-    // A boolean may stand between the two.
+    // The flag `critical` may stand between the id and the value.
     Some(Elements(extension.content).last()?.content)
 }
 
@@ -57,7 +57,8 @@ pub(super) fn as_end_entity(certificate: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Whether a CA may sign certificates with `intermediates` other CAs between it and the end of the
-/// path (RFC 5280, 4.2.1.3 and 4.2.1.9). One of version 1 cannot tell, and may.
+/// path (RFC 5280, 4.2.1.3 and 4.2.1.9). A certificate of version 1 has no constraints, and may
+/// sign.
 pub(super) fn may_sign(certificate: &[u8], intermediates: usize) -> bool {
     let is_issuer = match basic_constraints(certificate) {
         None => !is_version_3(certificate),

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 use super::der::{Element, Elements, INTEGER, OBJECT_ID, OCTET_STRING, SEQUENCE};
 
-/// What verifies signatures, each with the scheme that has its hash.
+/// The verification algorithms, each with the scheme that has its hash.
 pub(super) static ALGORITHMS: [(SignatureScheme, &dyn SignatureVerificationAlgorithm); 5] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, &P521_SHA256),
     (SignatureScheme::ECDSA_NISTP384_SHA384, &P521_SHA384),

@@ -101,7 +101,7 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// The error of a connection with its TLS errors in the words of this type.
+    /// Replaces a `rustls` error inside an I/O error by a `TlsError`, which has a clearer message.
     pub(super) fn explained(error: io::Error) -> io::Error {
         let kind = error.kind();
         Self::from_io(error).map_or_else(|error| error, |own| io::Error::new(kind, own))

@@ -369,8 +369,9 @@ fn revocations(tls: &Tls, files: &Files) -> Result<Vec<CertRevocationList<'stati
 }
 
 impl Tls {
-    /// When the certificates in the files end: of this end, with its intermediate certificates,
-    /// and of the CAs. Each with its file, its common name, and the time since 1970.
+    /// Returns when the certificates in the files expire: that of this end, its intermediate
+    /// certificates, and the CAs. Each entry has the file, the common name, and the time since
+    /// 1970.
     ///
     /// # Errors
     ///

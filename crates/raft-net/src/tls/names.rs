@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(texts(&whole).collect::<Vec<_>>(), expected);
     }
 
-    /// Whatever is cut off or turned over: there is an answer, and no panic.
+    /// Truncated certificates and flipped bits cause no panic.
     #[test]
     fn nonsense_has_no_names() {
         let whole = certificate(&["n1"], &["spiffe://a/n1"]);

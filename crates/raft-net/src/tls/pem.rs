@@ -1,4 +1,4 @@
-//! Reads PEM files as people save them, and says what is wrong with the others.
+//! Reads PEM files leniently, and explains how to convert files in other formats.
 
 use std::path::Path;
 
@@ -37,8 +37,8 @@ fn aligned(bytes: &[u8]) -> Vec<u8> {
     text
 }
 
-/// What is wrong with a file that has other content, or content that would be skipped, and how it
-/// becomes right.
+/// Returns the problem and its remedy, if the file has another format or content that would be
+/// skipped.
 fn remedy(path: &Path, bytes: &[u8], expected: &str) -> Option<String> {
     let has = |words: &str| bytes.windows(words.len()).any(|it| it == words.as_bytes());
     let is_key = expected == KEY;
@@ -86,7 +86,7 @@ mod tests {
     const ONE: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----";
     const TWO: &str = "-----BEGIN CERTIFICATE-----\nBAUG\n-----END CERTIFICATE-----";
 
-    /// Files as editors, `cat` and templates leave them.
+    /// All certificates are found in files as editors, `cat` and templates leave them.
     #[test]
     fn no_certificate_is_skipped() {
         let indented = format!("{ONE}\n{TWO}").replace('\n', "\n    ");

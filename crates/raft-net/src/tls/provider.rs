@@ -65,7 +65,8 @@ impl KeyProvider for Keys {
     }
 }
 
-/// What signs certificates and handshakes. Made once, as `rustls` wants it to live forever.
+/// The algorithms that verify certificates and handshakes. They are built once, because `rustls`
+/// needs `'static` references.
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let known = ring().signature_verification_algorithms;
     // With TLS 1.2 a scheme names the hash only, and each stands for keys of all curves.

@@ -79,7 +79,7 @@ impl Socket {
 }
 
 impl From<TcpStream> for Socket {
-    /// In plaintext.
+    /// Wraps a connection without TLS.
     fn from(stream: TcpStream) -> Self {
         Self(MaybeTls::Plain(stream))
     }

@@ -21,7 +21,7 @@ use crate::{
     TcpTransport, Transport as _, TransportEvent, probe,
 };
 
-/// Nothing takes this long.
+/// The time limit of all waits; only a failing test reaches it.
 const LIMIT: Duration = Duration::from_secs(20);
 
 struct IgnoreEvents;
@@ -42,7 +42,7 @@ async fn probe_node(node: &TcpTransport, protection: &Protection) -> Result<Iden
     probe(&node.local_addr().unwrap().to_string(), protection, LIMIT).await
 }
 
-/// Waits until a node has counted so many faults of this kind.
+/// Waits until a node has counted this number of faults of this kind.
 async fn counted(node: &TcpTransport, fault: Fault, times: u64) {
     let counted = async {
         while node.stats().strangers.count(fault) != times {
@@ -53,9 +53,9 @@ async fn counted(node: &TcpTransport, fault: Fault, times: u64) {
     waited.unwrap_or_else(|_| panic!("{fault:?}, {times} times: {:?}", node.stats().strangers));
 }
 
-/// Nodes with certificates of one authority believe each other. One whose certificate is expired,
-/// not valid yet, for another host, not on the allow-list or of another authority is believed at
-/// neither end, and it is said why.
+/// Nodes with certificates of one CA trust each other. A certificate that is expired, not valid
+/// yet, not on the allow-list or of another CA is rejected at both ends, with the reason. One for
+/// another host is rejected for a server only.
 #[tokio::test]
 async fn only_valid_certificates_are_trusted() {
     let dir = tempfile::tempdir().unwrap();
@@ -110,8 +110,8 @@ async fn a_client_without_a_certificate_is_refused() {
     }
 }
 
-/// Who is on a revocation list is believed at neither end, from the moment that the list is there;
-/// a list of another authority says nothing about it, and one that is over still counts.
+/// A revoked certificate is rejected at both ends. The list of another CA has no effect on it, and
+/// an expired list still applies.
 #[tokio::test]
 async fn a_certificate_that_was_taken_back_opens_no_door() {
     let dir = tempfile::tempdir().unwrap();
@@ -154,8 +154,8 @@ async fn a_certificate_that_was_taken_back_opens_no_door() {
     );
 }
 
-/// A node that changes from plaintext to TLS is reached by who speaks either, and reaches both;
-/// to one that speaks TLS as well it does not speak plaintext.
+/// A node in transition from plaintext to TLS accepts and reaches both kinds of nodes, and uses TLS
+/// with a node that supports it.
 #[tokio::test]
 async fn a_node_that_changes_speaks_to_both_sides() {
     let dir = tempfile::tempdir().unwrap();
@@ -175,7 +175,8 @@ async fn a_node_that_changes_speaks_to_both_sides() {
     }
 }
 
-/// Plaintext where TLS is spoken, and TLS where plaintext is: both ends say so, and count it.
+/// When one end uses TLS and the other plaintext, the client gets an error and the server counts a
+/// fault.
 #[tokio::test]
 async fn plaintext_and_tls_do_not_mix() {
     let dir = tempfile::tempdir().unwrap();
@@ -218,7 +219,7 @@ async fn no_protection_ends_at_the_machine() {
     start(Protection::Plaintext).unwrap();
 }
 
-/// Two ends of a new connection.
+/// Opens a TLS connection and returns both ends.
 async fn connect(dials: &Arc<Keyring>, accepts: &Arc<Keyring>) -> Result<[Socket; 2], TlsError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -234,7 +235,7 @@ async fn connect(dials: &Arc<Keyring>, accepts: &Arc<Keyring>) -> Result<[Socket
     Ok([dialled?, accepted?])
 }
 
-/// Both directions carry.
+/// Checks that data passes in both directions.
 async fn exchange([one, other]: &mut [Socket; 2]) {
     send_hello(one, other).await;
     send_hello(other, one).await;
@@ -248,8 +249,8 @@ async fn send_hello(from: &mut Socket, to: &mut Socket) {
     assert_eq!(&received, b"hello");
 }
 
-/// Certificate and authority are replaced while connections are in use: new connections use the new
-/// ones, the others go on. A file that is no good changes nothing.
+/// When the certificate and the CA are replaced, new connections use the new ones and existing
+/// connections stay open. An invalid file changes nothing.
 #[tokio::test]
 async fn files_are_followed() {
     let dir = tempfile::tempdir().unwrap();
@@ -270,7 +271,7 @@ async fn files_are_followed() {
     node.reload();
     connect(&of_old, &node).await.unwrap();
 
-    // One of the two files is there before the other.
+    // The certificate is replaced before its key.
     let newer = new.sign("newer", |_| ());
     fs::copy(&newer.certificate, &certificate).unwrap();
     node.reload();
@@ -297,7 +298,7 @@ async fn files_are_followed() {
     exchange(&mut first).await;
 }
 
-/// What is in the files is looked at when they are opened, and named.
+/// The files are checked when they are opened, and the error names the invalid one.
 #[test]
 fn files_that_do_not_fit_are_named() {
     let dir = tempfile::tempdir().unwrap();
@@ -373,8 +374,8 @@ async fn versions_have_a_range() {
     at(TlsVersion::V1_3, TlsVersion::V1_2).unwrap_err();
 }
 
-/// One certificate that signed itself, with the key format of Go and that of OpenSSL, for both ends
-/// and as the only trusted one; with P-521, as etcd makes it for `--auto-tls`.
+/// One self-signed certificate serves both ends and is the only trusted one, with the key formats
+/// of Go and of OpenSSL. It uses P-521, as etcd does for `--auto-tls`.
 #[tokio::test]
 async fn a_certificate_that_signed_itself_serves_both_ends() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,4 @@
 //! Verifies the other end of a connection: its certificate, its host name, and its signature.
-//!
-//! Read next: `authorities.rs`, which decides about certificates.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the stories share: an inbox a test can read, identities, and messages to send.
+//! Shared helpers: an inbox that a test can read, identities, and messages to send.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use raft_core::{
 use raft_net::{InboundHandler, Inbox, InboxLimits, PeerAddress, PeerList, TransportEvent};
 use tokio::sync::mpsc;
 
-/// Nothing takes this long; a story that waits longer has failed.
+/// The time limit of all waits; only a failing test reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The receiving end of an inbox.
@@ -20,7 +20,7 @@ struct Sink(mpsc::UnboundedSender<Vec<TransportEvent>>);
 
 impl InboundHandler for Sink {
     fn deliver(&self, arrivals: Vec<TransportEvent>) {
-        // The reader of a story that ended needs nothing more.
+        // The receiver is gone once the test has ended.
         drop(self.0.send(arrivals));
     }
 }
@@ -44,7 +44,7 @@ impl Arrivals {
         }
     }
 
-    /// Skips what else there is until a message arrives.
+    /// Skips other events until a message arrives.
     pub(crate) async fn message(&mut self) -> Message {
         loop {
             if let TransportEvent::Message { envelope, .. } = self.next().await {
@@ -53,7 +53,7 @@ impl Arrivals {
         }
     }
 
-    /// Skips until this node is reached.
+    /// Skips events until this node is reached.
     pub(crate) async fn up(&mut self, node: NodeId) -> Peer {
         loop {
             if let TransportEvent::PeerUp(peer) = self.next().await
@@ -64,7 +64,7 @@ impl Arrivals {
         }
     }
 
-    /// Skips until this node is lost.
+    /// Skips events until this node is lost.
     pub(crate) async fn down(&mut self, node: NodeId) {
         loop {
             if let TransportEvent::PeerDown(lost) = self.next().await
@@ -75,7 +75,7 @@ impl Arrivals {
         }
     }
 
-    /// Skips until a refusal.
+    /// Skips events until a refusal.
     pub(crate) async fn refusal(&mut self) -> (NodeId, raft_net::Refusal) {
         loop {
             if let TransportEvent::Refused { node, refusal } = self.next().await {
@@ -85,7 +85,7 @@ impl Arrivals {
     }
 }
 
-/// Returns once this is so.
+/// Polls the condition until it holds.
 pub(crate) async fn eventually(mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
@@ -109,9 +109,9 @@ pub(crate) fn peer_list(peers: &[(u64, &str)]) -> PeerList {
     peers.iter().map(|(id, address)| (node(*id), PeerAddress::new(*address))).collect()
 }
 
-/// A small message with a number to know it by.
+/// A control message that carries a number.
 pub(crate) fn control(from: u64, to: u64, number: u64) -> Envelope {
-    // The incarnation is a lie: the receiver must stamp it from the handshake.
+    // The incarnation is wrong on purpose: the receiver must take it from the handshake.
     let from = Peer { node: node(from), incarnation: Incarnation::new(0xbad) };
     let (term, epoch, batch) = (Term::new(7), Epoch::new(3), number);
     let body = Body::ReadIndex(ReadIndex { batch });
@@ -126,7 +126,7 @@ pub(crate) fn number(message: &Message) -> u64 {
     ask.batch
 }
 
-/// Numbers from a seed: a failure can be repeated.
+/// A seeded generator, so that a failure can be repeated.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {

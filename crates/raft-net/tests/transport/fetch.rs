@@ -1,5 +1,5 @@
-//! Snapshots over real sockets: the bytes that are spoken, the bounds, and what nonsense does.
-//! That all transports bring them is in `raft_net::contract`.
+//! Snapshots over real sockets: the wire format, the limits, and invalid data. The properties of
+//! all transports are in `raft_net::contract`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -22,7 +22,7 @@ use crate::tcp::{address, pair, start};
 const GROUP: GroupId = GroupId::new(300);
 const SNAPSHOT: SnapshotId = SnapshotId::new(0xabcd);
 
-/// Gives chunks, once its gate is open.
+/// A store that blocks while its gate is closed.
 pub(crate) struct Store {
     chunks: Vec<Chunk>,
     is_open: Mutex<bool>,
@@ -76,7 +76,7 @@ impl ChunkSink for Sink {
     }
 }
 
-/// Begins to fetch so many chunks from this node.
+/// Starts to fetch the first `chunks` chunks from this node.
 pub(crate) fn fetch(by: &dyn Transport, from: u64, chunks: u32) -> oneshot::Receiver<FetchOutcome> {
     let (closed, outcome) = oneshot::channel();
     by.fetch(node(from), GROUP, SNAPSHOT, Box::new(Sink((0..chunks).collect(), Some(closed))));
@@ -100,8 +100,7 @@ fn request(number: u8) -> Vec<u8> {
     [&[0xac, 0x02, 0xcd, 0xab][..], &[0; 14], &[number]].concat()
 }
 
-/// The bytes of the document, written by hand, are understood, and answered with those of the
-/// document.
+/// Requests and responses have the bytes that `docs/internals/WIRE_FORMAT.md` describes.
 #[tokio::test]
 async fn the_written_format_of_chunks_is_the_spoken_one() {
     let (one, _at_one) = start(1, TcpConfig::default());
@@ -125,7 +124,7 @@ async fn the_written_format_of_chunks_is_the_spoken_one() {
     assert_eq!((counted.served.chunks, counted.served.bytes, counted.missed), (2, 9, 2));
 }
 
-/// Each kind of nonsense from a node that fetches closes its connection and is counted.
+/// Each kind of invalid data from a node that fetches closes its connection and is counted.
 #[tokio::test]
 async fn invalid_chunk_requests_are_counted() {
     let (one, _at_one) = start(1, TcpConfig::default());
@@ -200,8 +199,8 @@ async fn invalid_chunk_responses_are_counted() {
     assert_eq!(end(outcome).await, FetchOutcome::Broken, "another node answered");
 }
 
-/// Who fetches and asks for nothing is hung up on; who serves and stops in the middle of an answer
-/// breaks the fetch. Both are counted.
+/// The server closes a connection without requests, and the client aborts a fetch whose response
+/// stalls. Both count a fault.
 #[tokio::test]
 async fn silence_ends_a_fetch_at_either_end() {
     let config = TcpConfig { fetch_idle_max: Duration::from_millis(200), ..TcpConfig::default() };
@@ -220,8 +219,8 @@ async fn silence_ends_a_fetch_at_either_end() {
     assert!(silent(2) >= 1, "unanswered dials for messages may add to it");
 }
 
-/// Plays the node that is dialled: lets the next one in that fetches, as node `id`, hears its
-/// request and answers it. Connections for messages are hung up on.
+/// Plays the serving node `id`: accepts the next connection for chunks, reads its request and sends
+/// `answer`. Connections for messages are closed.
 async fn serve_raw(listener: &tokio::net::TcpListener, id: u8, answer: &[u8]) -> Raw {
     loop {
         let accepted = tokio::time::timeout(TIMEOUT, listener.accept()).await;
@@ -229,7 +228,7 @@ async fn serve_raw(listener: &tokio::net::TcpListener, id: u8, answer: &[u8]) ->
         let mut raw = Raw(stream);
         raw.preface().await;
         let (_, hello) = raw.frame().await;
-        // Versions, cluster, node, incarnation, wanted node; then what the connection is for.
+        // The purpose follows the versions, cluster, node, incarnation and wanted node.
         if hello[36] != 2 {
             continue;
         }
@@ -245,7 +244,7 @@ async fn serve_raw(listener: &tokio::net::TcpListener, id: u8, answer: &[u8]) ->
     }
 }
 
-/// A fetch that takes longer than the limit of silence goes on, as long as something comes.
+/// A fetch may take longer than the idle limit while data keeps arriving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_fetch_is_not_a_silent_one() {
     let idle_max = Duration::from_millis(1_500);
@@ -260,8 +259,8 @@ async fn a_slow_fetch_is_not_a_silent_one() {
     assert_eq!(one.stats().snapshots.fetched.bytes, 200_000);
 }
 
-/// Of two that fetch from a node with one place, one is told that it is busy; the place is free
-/// again once the first has what it wanted.
+/// With a limit of one transfer, a second fetch is refused as busy. It succeeds once the first has
+/// ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_transfers_are_limited() {
     let config = TcpConfig { serves_max: 1, ..TcpConfig::default() };
@@ -280,7 +279,7 @@ async fn concurrent_transfers_are_limited() {
     assert_eq!(two.stats().peers[&node(1)].faults.total(), 0, "a busy node counts no fault");
 }
 
-/// A chunk that no frame holds is not sent, and the fetch is told.
+/// A chunk above the size limit is not sent, and the fetch ends with `Broken`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chunk_beyond_the_limit_is_not_sent() {
     let [(one, _at_one), (two, _at_two)] = pair(TcpConfig::default(), TcpConfig::default()).await;
@@ -292,8 +291,8 @@ async fn a_chunk_beyond_the_limit_is_not_sent() {
     assert_eq!(two.stats().snapshots.unreadable, 1);
 }
 
-/// A node that leaves the roster is hung up on at either end of a fetch; and one whose recorded
-/// incarnation is another is neither served nor fetched from.
+/// Removing a node from the peer list ends a fetch, at either end. A node with another incarnation
+/// than the recorded one can neither fetch nor serve.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_the_peer_list_ends_fetches() {
     let [(one, _at_one), (two, mut at_two)] =

@@ -9,7 +9,8 @@ use crate::common::{Random, control, identity, inbox, node, number, peer_list};
 use crate::raw::{ENVELOPE, HELLO, Hello, PING, PREFACE, REFUSAL, Raw, WELCOME, frame, read_index};
 use crate::tcp::{address, start};
 
-/// Lets `dialer` dial node 1, set up as told; gives the refusal as each side knows it.
+/// Lets `dialer` dial node 1, which has this configuration and peer list. Checks that both sides
+/// record the same refusal, and returns it.
 async fn refusal_of(
     dialer: raft_core::Identity,
     dials: u64,
@@ -31,8 +32,7 @@ async fn refusal_of(
     (refusal.code, refusal.sentence)
 }
 
-/// Each refusal reaches the node that dials with its code and its message, is counted on both
-/// sides and lets no message through.
+/// Each refusal reaches the dialling node with its code and message, and both sides record it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_refusal_is_told_to_both_sides() {
     let open = TcpConfig::default;
@@ -63,7 +63,7 @@ async fn each_refusal_is_told_to_both_sides() {
     assert_eq!(message, "n1 does not know n2: add n2 to the membership");
 }
 
-/// A node of a later version hears which versions there are.
+/// The refusal of a later protocol version names the supported versions.
 #[tokio::test]
 async fn another_version_is_refused_in_words() {
     let (one, _at_one) = start(1, TcpConfig::default());
@@ -85,7 +85,7 @@ async fn another_version_is_refused_in_words() {
     raw.closed().await;
 }
 
-/// The bytes of the document, written by hand, are understood: hello, message, ping and pong.
+/// Hello, message, ping and pong have the bytes that `docs/internals/WIRE_FORMAT.md` describes.
 #[tokio::test]
 async fn the_written_format_is_the_spoken_one() {
     let (one, mut at_one) = start(1, TcpConfig::default());
@@ -105,8 +105,8 @@ async fn the_written_format_is_the_spoken_one() {
     assert_eq!(raw.frame().await, (6, b"12345678".to_vec()));
 }
 
-/// After a good handshake each kind of nonsense closes the connection and is counted as what it is;
-/// the message before it still arrives.
+/// After a valid handshake, each kind of invalid data closes the connection and is counted by kind.
+/// The message before it still arrives.
 #[tokio::test]
 async fn nonsense_closes_the_connection_and_is_counted() {
     let config = TcpConfig { frame_bytes_max: 1000, ..TcpConfig::default() };
@@ -120,7 +120,7 @@ async fn nonsense_closes_the_connection_and_is_counted() {
         (frame(ENVELOPE, 7, &read_index(9, 1, 1)), Fault::Version),
         (frame(ENVELOPE, 1, &[0; 1001]), Fault::Oversize),
         (frame(ENVELOPE, 1, b"\0nonsense"), Fault::Malformed),
-        // In another's name; for another; a bulk message (Propose) on a control connection.
+        // These have the wrong sender, the wrong receiver, and the wrong class (a bulk `Propose`).
         (frame(ENVELOPE, 1, &read_index(8, 1, 1)), Fault::Misplaced),
         (frame(ENVELOPE, 1, &read_index(9, 2, 1)), Fault::Misplaced),
         (
@@ -141,8 +141,8 @@ async fn nonsense_closes_the_connection_and_is_counted() {
     assert_eq!(one.stats().peers[&node(9)].faults.total(), 9);
 }
 
-/// Random bytes, bare, behind the preface or behind a handshake, are survived and counted one by
-/// one; afterwards a good node is let in.
+/// Random bytes are counted as faults, whether they come first, after the preface or after a
+/// handshake. The node still accepts a valid peer afterwards.
 #[tokio::test]
 async fn random_bytes_are_survived_and_counted() {
     let (one, mut at_one) = start(1, TcpConfig::default());
@@ -169,7 +169,8 @@ async fn random_bytes_are_survived_and_counted() {
     let stats = one.stats();
     assert_eq!((stats.accepted, stats.strangers.total()), (300, unknown));
     let faults = stats.peers[&node(9)].faults;
-    // Noise shorter than a header, or that looks like a frame's begin, just ends.
+    // Noise that is shorter than a header, or that looks like the start of a frame, counts no
+    // fault.
     assert!(faults.total() > known * 3 / 4 && faults.total() <= known, "{faults:?}");
 
     let (two, _at_two) = start(2, TcpConfig::default());
@@ -217,7 +218,7 @@ async fn a_newer_connection_replaces_the_older() {
     assert_eq!(one.stats().peers[&node(9)].faults.total(), 0);
 }
 
-/// Once the membership records another incarnation, a node that was let in before is hung up on.
+/// Once the membership records another incarnation, the open connections of the node are closed.
 #[tokio::test]
 async fn a_recorded_incarnation_ends_older_connections() {
     let (one, _at_one) = start(1, TcpConfig::default());
@@ -235,7 +236,7 @@ async fn a_recorded_incarnation_ends_older_connections() {
     assert_eq!(again.frame().await.0, REFUSAL);
 }
 
-/// A crowd of strangers finds an end, with a sentence that names the remedy.
+/// The number of unknown peers is limited, and the refusal names the limit.
 #[tokio::test]
 async fn only_so_many_strangers_come_in() {
     let (one, _at_one) = start(1, TcpConfig::default());

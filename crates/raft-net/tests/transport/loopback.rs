@@ -1,5 +1,5 @@
-//! What a loopback network has besides the laws of every transport, which are in
-//! `raft_net::contract`: cuts that last, and one seat for each node.
+//! Behaviour that only a loopback network has: lasting cuts and unique node ids. The properties of
+//! all transports are in `raft_net::contract`.
 
 use raft_core::FetchOutcome;
 use raft_net::{Loopback, NetError, SendError, Transport};
@@ -7,7 +7,8 @@ use raft_net::{Loopback, NetError, SendError, Transport};
 use crate::common::{control, identity, inbox, node, number, peer_list};
 use crate::fetch::{Store, end, fetch};
 
-/// A cut is told to both, stops messages in both directions and fetches, and ends with `heal`.
+/// A cut is reported to both nodes, stops messages and fetches in both directions, and ends with
+/// `heal`.
 #[tokio::test]
 async fn a_cut_is_noticed_and_heals() {
     let network = Loopback::network();
@@ -37,8 +38,8 @@ async fn a_cut_is_noticed_and_heals() {
     assert_eq!(one.stats().peers[&node(2)].breaks, 2);
 }
 
-/// One id is there once, until it leaves. Whom only the roster names is away, and a node is unknown
-/// to itself.
+/// An id can join again only after it has left. A node that is only in the peer list is down, and a
+/// node is unknown to itself.
 #[tokio::test]
 async fn a_node_id_joins_a_network_once() {
     let network = Loopback::network();

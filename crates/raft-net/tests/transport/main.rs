@@ -1,6 +1,4 @@
-//! Tests of the transports. Read next: `loopback.rs`, `tcp.rs`, `handshake.rs`,
-//! `fetch.rs`,
-//! `requests.rs`.
+//! Tests of the transports.
 
 mod common;
 mod fetch;

@@ -1,4 +1,4 @@
-//! The wire format written down a second time, by hand: what a stranger would send.
+//! A second, independent encoding of the wire format, with which tests play the other end.
 
 use raft_core::Checksum;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,7 +28,7 @@ pub(crate) fn frame(kind: u8, version: u8, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What a node that dials says, field by field. Node ids below 128 are one byte.
+/// The hello of a dialling node, field by field. Node ids below 128 are one byte.
 #[derive(Clone, Copy)]
 pub(crate) struct Hello {
     pub(crate) versions: [u8; 2],
@@ -59,7 +59,7 @@ pub(crate) fn read_index(from: u8, to: u8, batch: u8) -> Vec<u8> {
     vec![0, 1, 9, from, to, 7, 3, batch]
 }
 
-/// A connection without manners.
+/// A TCP connection on which a test writes and reads raw bytes.
 pub(crate) struct Raw(pub(crate) TcpStream);
 
 impl Raw {
@@ -72,12 +72,12 @@ impl Raw {
         drop(self.0.write_all(bytes).await);
     }
 
-    /// Nothing more will come from here.
+    /// Closes the sending direction.
     pub(crate) async fn finish(&mut self) {
         drop(self.0.shutdown().await);
     }
 
-    /// Takes the first bytes of a node that dials.
+    /// Reads and checks the preface of a dialling node.
     pub(crate) async fn preface(&mut self) {
         let mut preface = [0; 8];
         let read = tokio::time::timeout(TIMEOUT, self.0.read_exact(&mut preface)).await;

@@ -1,4 +1,5 @@
-//! Requests that the application carries. What any transport does is in `raft_net::contract`.
+//! Requests that the application carries. The properties of all transports are in
+//! `raft_net::contract`.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use raft_net::{RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, Transpor
 use crate::common::{control, eventually, identity, inbox, node, number, peer_list};
 use crate::fetch::{Store, end, fetch};
 
-/// Reaches one server, with every request twice, as clients do that try again by themselves.
+/// Sends every request to one server twice, like a client that retries by itself.
 struct Twice(RpcServer);
 
 impl RpcClient for Twice {
@@ -45,7 +46,7 @@ async fn a_repeated_request_is_delivered_once() {
     assert_eq!(one.stats().peers[&node(2)].breaks, 0);
 }
 
-/// More nodes fetch a snapshot than are served at a time: their requests take turns, and none ends.
+/// When more nodes fetch than are served at a time, their requests wait, and no fetch fails.
 #[tokio::test]
 async fn requests_for_chunks_take_turns() {
     let two = RpcTransport::with_config(Nowhere, TcpConfig { serves_max: 1, ..Default::default() });

@@ -1,4 +1,4 @@
-//! Two nodes over real sockets: addresses, ports and pings. What any transport does is in
+//! Two nodes over real sockets: addresses, ports and pings. The properties of all transports are in
 //! `raft_net::contract`.
 
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::common::{
 };
 use crate::raw::{PING, PONG, Raw, WELCOME, frame};
 
-/// A started node with an empty roster.
+/// A started node with an empty peer list.
 pub(crate) fn start(id: u64, config: TcpConfig) -> (TcpTransport, Arrivals) {
     let transport = TcpTransport::new(config);
     let (inbox, arrivals) = inbox();
@@ -48,7 +48,7 @@ async fn a_node_that_was_only_dialled_can_answer() {
     eventually(|| one.stats().peers[&node(2)].round_trips.count() > 0).await;
 }
 
-/// A node that never answered takes messages until the first attempt to reach it has failed.
+/// Messages to a new node are queued until the first attempt to reach it has failed.
 #[tokio::test]
 async fn a_node_that_never_answered_is_given_up() {
     let (one, mut at_one) = start(1, TcpConfig::default());
@@ -62,7 +62,7 @@ async fn a_node_that_never_answered_is_given_up() {
     assert_eq!(one.send(control(1, 2, 1)), Err(SendError::Down { to: node(2) }));
 }
 
-/// A new address in the roster is dialled at once.
+/// A new address in the peer list is dialled at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_address_is_dialled() {
     let [(one, mut at_one), (_two, _at_two)] =
@@ -80,7 +80,7 @@ async fn a_new_address_is_dialled() {
     assert_eq!(number(&at_elsewhere.message().await), 8);
 }
 
-/// Once `stopped` returns, every task has ended, and the port is free for the node's next life.
+/// Once `stopped` returns, every task has ended, and the port is free for a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_node_leaves_its_port() {
     let [(one, mut at_one), (two, _at_two)] =
@@ -97,7 +97,7 @@ async fn a_stopped_node_leaves_its_port() {
     assert_eq!((stats.connects, stats.breaks), (2, 1));
 }
 
-/// An address that is taken, and a place without a runtime, are errors that say so.
+/// A start at an address in use, or outside a runtime, fails with the reason.
 #[test]
 fn a_start_that_fails_says_why() {
     let (inbox_one, _at_one) = inbox();
@@ -112,7 +112,7 @@ fn a_start_that_fails_says_why() {
     assert!(std::error::Error::source(&error).is_some());
 }
 
-/// Lets the two connections of a node in, by hand, as node 2.
+/// Accepts the two connections of a node and answers their handshakes as node 2.
 async fn welcomed(listener: &tokio::net::TcpListener) -> [Raw; 2] {
     let mut streams = Vec::new();
     for _ in Class::ALL {
@@ -128,8 +128,9 @@ async fn welcomed(listener: &tokio::net::TcpListener) -> [Raw; 2] {
     streams.try_into().ok().expect("there are two classes")
 }
 
-/// Pings of the control connection fill a packet, the first and then one in a while: where large
-/// packets are lost, heartbeats are not to pass either, or a leader stays who replicates nothing.
+/// The first ping of the control connection is larger than a packet, and so are some later ones. On
+/// a path that drops large packets heartbeats must not pass either, or a leader that cannot
+/// replicate would stay in office.
 #[tokio::test]
 async fn heartbeats_come_after_a_packet_as_large_as_any() {
     let config = TcpConfig {
@@ -153,10 +154,10 @@ async fn heartbeats_come_after_a_packet_as_large_as_any() {
     assert!(bulk.iter().all(|size| *size == 8), "{bulk:?}");
 }
 
-/// Answers the pings of a connection for a while; gives its class, and how long they were.
+/// Answers the pings of a connection for a while; returns its class and their sizes.
 async fn pings(stream: &mut Raw) -> (u8, Vec<usize>) {
     stream.preface().await;
-    // After two versions, cluster, node, incarnation and node.
+    // The class follows two versions, cluster, node, incarnation and wanted node.
     let class = stream.frame().await.1[36];
     let mut sizes = Vec::new();
     for _ in 0..25 {
@@ -168,7 +169,7 @@ async fn pings(stream: &mut Raw) -> (u8, Vec<usize>) {
     (class, sizes)
 }
 
-/// A network that swallows everything is noticed by its silence, on the side that sends.
+/// The sending side detects a network that drops everything by the missing pongs.
 #[tokio::test]
 async fn a_peer_that_answers_no_ping_is_given_up() {
     let config = TcpConfig {

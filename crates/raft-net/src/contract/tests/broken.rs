@@ -1,5 +1,5 @@
-//! Transports that break a law each, so that the suite is known to find what it is there for: a
-//! loss, a wait without end, and damage.
+//! Transports with one flaw each, which show that the suite finds lost messages, blocking calls and
+//! damaged chunks.
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,13 +21,13 @@ use crate::{
 enum Flaw {
     /// Loses some messages without reporting it.
     LosesSome,
-    /// Waits for room.
+    /// Blocks when the queue is full.
     Blocks,
-    /// Shows damaged chunks to the sink.
+    /// Passes damaged chunks to the sink.
     ShowsDamage,
 }
 
-/// Each flaw is found, and the law it breaks is named.
+/// The suite finds each flaw and names the violated property.
 #[test]
 fn a_broken_transport_is_rejected_by_the_name_of_its_law() {
     for (flaw, property) in [
@@ -56,7 +56,7 @@ impl Subject for Broken {
         Box::new(FlawedNetwork(Loopback::network(), self.0))
     }
 
-    /// What a broken transport does not do, it will not do later either.
+    /// The limit is short, because a flawed transport never delivers the missing event.
     fn patience(&self) -> Duration {
         Duration::from_millis(500)
     }
@@ -126,7 +126,7 @@ impl Transport for Flawed {
     }
 }
 
-/// Believes any bytes.
+/// Recomputes the checksum of each chunk, which hides damage from the transport.
 struct Resealed(Arc<dyn ChunkStore>);
 
 impl ChunkStore for Resealed {

@@ -1,4 +1,5 @@
-//! Requests as a subject: they are passed from node to node in memory, and can be lost.
+//! The RPC transport as a subject of the suite. Requests pass between nodes in memory, and can be
+//! lost.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

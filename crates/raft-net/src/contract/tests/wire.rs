@@ -1,4 +1,5 @@
-//! TCP as a subject: a node is reached through a wire that can be cut, and that outlives it.
+//! TCP as a subject of the suite. Each node is reached through a proxy that can break connections
+//! and that outlives restarts of the node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 use super::super::{Capabilities, Network, Property, Queueing, Subject};
 use crate::{Protection, TcpConfig, TcpTransport, Transport};
 
-/// With this protection.
+/// The TCP transport with this protection.
 pub(super) struct OverTcp(pub(super) Protection);
 
 const MESSAGE_BYTES_MAX: u64 = 4 << 20;
@@ -37,10 +38,10 @@ struct Proxies {
     protection: Protection,
 }
 
-/// Where others dial a node, for all its lives.
+/// The proxy at which other nodes dial a node, across its restarts.
 struct Proxy {
     place: SocketAddr,
-    /// Where it listens in this life.
+    /// The address at which the node listens since its last start.
     target: watch::Sender<Option<SocketAddr>>,
     /// Tells the forwarding tasks to close their connections.
     cut: watch::Sender<()>,
@@ -99,7 +100,7 @@ async fn carry(
     let target = *is_at.borrow();
     let Some(target) = target else { return };
     let Ok(mut far) = TcpStream::connect(target).await else { return };
-    // How it ends, the two ends notice.
+    // Errors are ignored: both ends notice the closed connection.
     tokio::select! {
         _ = is_cut.changed() => {}
         _ = copy_bidirectional(&mut near, &mut far) => {}

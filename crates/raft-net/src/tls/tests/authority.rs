@@ -18,7 +18,7 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// Its certificate, and those it signs, lie in `dir`.
+    /// Creates a CA. Its certificate and those that it signs are written to `dir`.
     pub(crate) fn new(dir: &Path, name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -47,7 +47,7 @@ impl Authority {
         identity
     }
 
-    /// A list of the certificates that the authority took back, by their serial numbers.
+    /// A list of the certificates that the authority revoked, by their serial numbers.
     pub(crate) fn revoke(&self, serials: &[u64]) -> CertificateRevocationList {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
@@ -66,7 +66,7 @@ impl Authority {
         params.signed_by(&self.issuer).unwrap()
     }
 
-    /// What a node of this machine needs, with a certificate in files of this name.
+    /// Returns the TLS configuration of a local node, with a new certificate in files of this name.
     pub(crate) fn tls(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Tls {
         let TlsIdentity { certificate, key } = self.sign(name, change);
         Tls::mutual(certificate, key, &self.file)
