@@ -4,9 +4,6 @@
 //!   revision*, which is independent of the revision of the keys.
 //! * The store only keeps hashes of passwords; the server computes and compares them.
 //! * While authentication is disabled, every client has full access without a user name.
-//!
-//! Read next: `auth/check.rs` for what a request needs, `auth/cover.rs` for ranges,
-//! `auth/bytes.rs` for the formats.
 
 mod bytes;
 mod check;
@@ -113,7 +110,7 @@ pub enum Access {
     Read,
     /// Write them.
     Write,
-    /// Both.
+    /// Read and write them.
     ReadWrite,
 }
 

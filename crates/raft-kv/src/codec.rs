@@ -1,13 +1,11 @@
-//! The alphabet of all formats of this crate: bytes, variable-length integers, length-prefixed
+//! The primitives of all formats of this crate: bytes, variable-length integers, length-prefixed
 //! slices.
 //!
-//! * One form per value: a decoder accepts exactly what an encoder writes, so equal means equal
-//!   bytes.
+//! * Each value has one encoding: a decoder accepts exactly what an encoder writes, so equal values
+//!   have equal bytes.
 //! * A reader checks a length against the remaining bytes before memory is allocated.
 //! * A format is written down once and run twice: with [`Length`] to count, with a buffer to write.
 //!   That is how an encoder reserves exactly once without a second, hand-kept sum.
-//!
-//! Read next: `command/bytes.rs`, the first format made of it.
 
 use bytes::{BufMut, BytesMut};
 
@@ -15,15 +13,15 @@ use crate::DecodeError;
 
 /// The output of an encoder.
 pub(crate) trait Sink {
-    /// Takes the next bytes.
+    /// Writes the next bytes.
     fn write(&mut self, bytes: &[u8]);
 
-    /// Takes one byte.
+    /// Writes one byte.
     fn byte(&mut self, byte: u8) {
         self.write(&[byte]);
     }
 
-    /// Takes an integer: seven bits per byte, lowest first.
+    /// Writes an integer: seven bits per byte, lowest first.
     fn unsigned(&mut self, mut value: u64) {
         while value >= u64::from(CONTINUES) {
             self.byte(value.to_le_bytes()[0] | CONTINUES);
@@ -32,17 +30,17 @@ pub(crate) trait Sink {
         self.byte(value.to_le_bytes()[0]);
     }
 
-    /// Takes a signed integer, folded so that small negative numbers stay short.
+    /// Writes a signed integer in zigzag encoding, so that small negative numbers stay short.
     fn signed(&mut self, value: i64) {
         self.unsigned(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
 
-    /// Takes the length of a list or slice.
+    /// Writes the length of a list or slice.
     fn length(&mut self, length: usize) {
         self.unsigned(u64::try_from(length).expect("a length fits in 64 bits"));
     }
 
-    /// Takes a slice behind its length.
+    /// Writes the length of a slice, then its bytes.
     fn slice(&mut self, bytes: &[u8]) {
         self.length(bytes.len());
         self.write(bytes);
@@ -75,7 +73,7 @@ impl Sink for Length {
     }
 }
 
-/// Reads what a [`Sink`] took, from a slice.
+/// Decodes from a slice what an encoder wrote to a [`Sink`].
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     len: usize,
@@ -86,12 +84,12 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, len: bytes.len() }
     }
 
-    /// Where the next byte is, from the start.
+    /// The offset of the next byte.
     pub(crate) fn at(&self) -> usize {
         self.len - self.rest.len()
     }
 
-    /// Refuses the bytes just read.
+    /// Returns the error for invalid bytes before the current offset.
     pub(crate) fn malformed(&self, what: &'static str) -> DecodeError {
         DecodeError::Malformed { at: self.at(), what }
     }
@@ -153,7 +151,7 @@ impl<'a> Reader<'a> {
         core::str::from_utf8(slice).map_err(|_| self.malformed("text is not valid UTF-8"))
     }
 
-    /// What was not read yet.
+    /// Returns the remaining bytes.
     pub(crate) fn rest(self) -> &'a [u8] {
         self.rest
     }
@@ -169,7 +167,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Ends the reading: nothing may be left.
+    /// Checks that no bytes are left.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.malformed("bytes after the end")) }
     }
@@ -205,17 +203,17 @@ impl Varint {
     }
 }
 
-/// The inverse of the folding in [`Sink::signed`].
+/// The inverse of the zigzag encoding of [`Sink::signed`].
 pub(crate) fn unfold(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -((value & 1).cast_signed())
 }
 
-/// What has a form in bytes.
+/// A value that can be encoded.
 pub(crate) trait Encode {
-    /// Writes the form into `sink`.
+    /// Encodes the value into `sink`.
     fn encode_to(&self, sink: &mut impl Sink);
 
-    /// Writes the form into a buffer of exactly its size.
+    /// Encodes the value into a buffer of exactly its size.
     fn encode_exactly(&self) -> Vec<u8> {
         let mut length = Length::default();
         self.encode_to(&mut length);

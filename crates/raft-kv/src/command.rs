@@ -4,9 +4,6 @@
 //! which only concerns the server. They *borrow* keys and values: a server encodes straight from
 //! the message it received, the store decodes in place, and the only copy of a value is the one the
 //! store keeps.
-//!
-//! Read next: `command/bytes.rs`, how they are written; `validate.rs`, what is refused before the
-//! log, `response.rs` for the answers.
 
 pub(crate) mod bytes;
 

@@ -5,8 +5,6 @@
 //! * Each step is a bijection of the state for a given word: a difference confined to one word of
 //!   eight bytes is always noticed, any other with a chance of 2^-64 to be missed.
 //! * It guards against faults, not against an adversary.
-//!
-//! Read next: `snapshot.rs`, which feeds it.
 
 /// A running hash.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +22,7 @@ impl Digest {
     }
 
     pub(crate) fn slice(&mut self, bytes: &[u8]) {
-        // The length first, so that no two lists of slices feed the same words.
+        // The length comes first, so that no two lists of slices feed the same words.
         self.word(u64::try_from(bytes.len()).expect("a length fits in 64 bits"));
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
@@ -37,7 +35,7 @@ impl Digest {
         }
     }
 
-    /// The hash; the last words fed spread over all bits.
+    /// Returns the hash, after a final mix that spreads the last words over all bits.
     pub(crate) fn finish(self) -> u64 {
         let mut hash = self.0;
         for multiplier in [0xff51_afd7_ed55_8ccd, 0xc4ce_b9fe_1a85_ec53] {
@@ -53,7 +51,7 @@ impl Digest {
 
 /// Any odd number with well-mixed bits does; this is 2^64 divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Not zero, so that leading zeroes count.
+/// The seed is not zero, so that leading zeroes change the hash.
 const SEED: u64 = 0x243f_6a88_85a3_08d3;
 
 #[cfg(test)]

@@ -3,9 +3,6 @@
 //! * A refused request changes neither keys nor the revision.
 //! * The variants of `RequestError` have etcd's names. The server maps them to codes and texts of
 //!   gRPC.
-//!
-//! Read next: `validate.rs`, the checks before a proposal; `mvcc/txn.rs`, the checks when a command
-//! is applied.
 
 use core::error::Error;
 use core::fmt;

@@ -3,8 +3,6 @@
 //! A snapshot (`snapshot.rs`) begins with the keys that did not change since the compacted
 //! revision, in the order of their names. Here they are sorted by their last change, a part at a
 //! time, so that memory does not grow with the store.
-//!
-//! Read next: `import.rs`, the way back.
 
 use core::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -44,8 +42,8 @@ impl Export {
         &self.leases
     }
 
-    /// Shows each change in order, with its number within its revision. Of the keys that did not
-    /// change since the compacted revision, it shows the last put.
+    /// Calls `visit` for each change in order, with its number within its revision. For a key that
+    /// did not change since the compacted revision, that is its last put.
     ///
     /// # Errors
     ///
@@ -80,7 +78,7 @@ impl Export {
     /// The next keys that did not change since the compacted revision, in the order of their last
     /// change.
     fn base_after(&self, after: Option<BaseKey<'_>>) -> Vec<BaseKey<'_>> {
-        // The greatest one is at the top and gives way to a smaller one.
+        // The heap keeps the smallest keys: its greatest one is replaced by a smaller one.
         let mut first = BinaryHeap::new();
         for version in self.mvcc.base_versions(None) {
             let next = BaseKey { modified: version.modified(), version };
@@ -98,7 +96,7 @@ impl Export {
     }
 }
 
-/// At most so many keys are sorted at once, which takes 16 MiB.
+/// The maximum number of keys that are sorted at once, which takes 16 MiB.
 const SORTED_MAX: usize = 1 << 20;
 
 /// A key that did not change since the compacted revision; ordered by its last change.

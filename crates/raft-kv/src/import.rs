@@ -3,8 +3,6 @@
 //! It accepts what etcd's files can hold: history that was compacted in part, and changes that do
 //! not continue the one before. Such a revision counts as compacted, so that no read of the history
 //! depends on what is missing. Whether the present keys are complete is for the caller to check.
-//!
-//! Read next: `export.rs`, the way back.
 
 use crate::auth::AuthStore;
 use crate::lease::Leases;
@@ -65,13 +63,14 @@ impl Default for Import {
 impl Import {
     /// Begins with an empty store.
     pub fn new() -> Self {
-        // Changes may come at any revision, until the last one is known.
+        // The last revision is not known yet, so the map accepts changes at any revision.
         let latest = Revision::new(Revision::NEWEST.get() - 1);
         let mvcc = Mvcc::new(latest, Revision::NEVER);
         Self { mvcc, leases: Leases::default(), last: Revision::new(0), torn: Revision::NEVER }
     }
 
-    /// Adds a lease with its time to live and what is left of it, both in seconds; 0 is all of it.
+    /// Adds a lease with its time to live and what is left of it, both in seconds; a `left` of 0
+    /// means the whole time.
     ///
     /// # Errors
     ///
@@ -143,7 +142,7 @@ impl Import {
         let revision = Revision::new(revision).max(last).max(reported).max(Revision::FRESH);
         let mut compacted = reported.max(torn);
         if revision > last.max(Revision::FRESH) {
-            // Revisions without changes are compacted before they can be asked.
+            // Revisions without changes are compacted so that no client can read them.
             compacted = revision;
         }
         mvcc.end_import(revision, compacted);

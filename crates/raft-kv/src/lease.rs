@@ -10,8 +10,6 @@
 //!   later one is ignored, because it would count time twice.
 //! * The attached keys are not stored with the lease. They are derived from the current versions of
 //!   the keys ([`Leases::follow`]).
-//!
-//! Read next: `store.rs`, which deletes the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -28,7 +26,8 @@ pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 /// Maximum number of leases that expire with one tick, which limits the duration of the command.
 pub(crate) const EXPIRED_MAX: usize = 1000;
 
-/// Milliseconds that usually pass between two ticks at most, and are not counted in between.
+/// The usual maximum time between two ticks, in milliseconds. No tick has counted it yet, so it is
+/// subtracted from the remaining time of a lease.
 const UNCOUNTED_MS_MAX: u64 = 750;
 
 /// A change of leases, as it is stored in the log.
@@ -77,35 +76,37 @@ pub struct LeaseStatus {
 /// All leases.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
-    /// Time of all ticks, in milliseconds. It is known only inside: what counts is the distance.
+    /// The sum of all ticks, in milliseconds. It may differ between members: only differences
+    /// matter.
     now: u64,
     /// The mark of the last tick: its leader's term and its number.
     last_tick: (u64, u64),
     all: BTreeMap<i64, Lease>,
-    /// When leases end.
+    /// The leases whose time is running, ordered by their end.
     ends: BTreeSet<(u64, i64)>,
     /// Leases granted or renewed since the last tick.
     renewed: BTreeSet<i64>,
-    /// Those that the last tick found there. Their time begins with one that follows it.
+    /// Leases that were in `renewed` at a tick. Their time starts with the next tick that counts
+    /// time.
     waiting: BTreeSet<i64>,
 }
 
 #[derive(Debug)]
 struct Lease {
-    /// In seconds.
+    /// The time to live in seconds.
     ttl: i64,
     age: Age,
     keys: BTreeSet<SharedBytes>,
 }
 
-/// How far the time of a lease is.
+/// Whether the time of a lease is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Age {
     /// Renewed since the last tick.
     Renewed,
     /// Renewed before the last tick.
     Waiting,
-    /// Its time counts, until this one.
+    /// Its time is running, and ends when `Leases::now` reaches this value.
     Ends(u64),
 }
 
@@ -116,7 +117,7 @@ impl Lease {
 }
 
 impl Leases {
-    /// Whether there was never any.
+    /// Whether there is no lease and no tick was applied.
     pub(crate) fn is_untouched(&self) -> bool {
         self.all.is_empty() && self.last_tick == (0, 0)
     }
@@ -134,7 +135,7 @@ impl Leases {
         self.all.get(&lease).into_iter().flat_map(|lease| &lease.keys)
     }
 
-    /// The keys behind this one.
+    /// The keys of a lease that sort after `after`.
     pub(crate) fn keys_after(
         &self,
         lease: i64,
@@ -162,8 +163,8 @@ impl Leases {
         Some((lease.ttl, i64::try_from(left).unwrap_or(lease.ttl)))
     }
 
-    /// So many milliseconds after the last tick another one changes something; `None` if there is
-    /// no lease.
+    /// Returns the milliseconds from the last tick until another tick has an effect; `None` if
+    /// there is no lease.
     pub(crate) fn next_change(&self) -> Option<u64> {
         if !self.renewed.is_empty() || !self.waiting.is_empty() {
             return Some(0);
@@ -171,7 +172,7 @@ impl Leases {
         self.ends.first().map(|(end, _)| end.saturating_sub(self.now))
     }
 
-    /// Makes a lease; gives its time to live.
+    /// Creates a lease and returns its time to live.
     pub(crate) fn grant(&mut self, lease: i64, ttl: i64) -> Result<i64, RequestError> {
         if lease == 0 {
             return Err(RequestError::LeaseNotFound { lease });
@@ -187,8 +188,7 @@ impl Leases {
         Ok(ttl)
     }
 
-    /// Gives a lease its whole time again; gives its time to live. `None` if it does not exist or
-    /// its time is over.
+    /// Renews a lease and returns its time to live; `None` if it does not exist or has expired.
     pub(crate) fn renew(&mut self, id: i64) -> Option<i64> {
         let now = self.now;
         let lease = self.all.get(&id).filter(|lease| match lease.age {
@@ -205,7 +205,7 @@ impl Leases {
         if mark > self.last_tick {
             self.last_tick = mark;
             self.now = self.now.saturating_add(passed);
-            // Otherwise it says nothing about how old the one before is.
+            // A tick without passed time says nothing about the age of the previous tick.
             if passed > 0 {
                 for id in core::mem::take(&mut self.waiting) {
                     let ttl = self.all.get(&id).map_or(0, Lease::ttl_ms);
@@ -220,14 +220,14 @@ impl Leases {
         over.map(|(_, lease)| *lease).take(EXPIRED_MAX).collect()
     }
 
-    /// Gives all leases their whole time again, which others will measure: the leaders of a cluster
-    /// that was made from a backup of this one count their terms from the start.
+    /// Renews all leases and forgets the last tick, because the leaders of a cluster that was
+    /// restored from a backup count their terms from the start.
     pub(crate) fn restart(&mut self) {
         self.last_tick = (0, 0);
         self.renew_all();
     }
 
-    /// Gives all leases their whole time again.
+    /// Renews all leases.
     pub(crate) fn renew_all(&mut self) {
         let ids: Vec<i64> = self.all.keys().copied().collect();
         for id in ids {
@@ -275,7 +275,7 @@ impl Leases {
         };
     }
 
-    /// Forgets a lease; gives the keys that were attached to it, in order.
+    /// Removes a lease and returns its keys, in order.
     pub(crate) fn remove(&mut self, id: i64) -> Option<BTreeSet<SharedBytes>> {
         let lease = self.all.remove(&id)?;
         self.unlist(id, lease.age);
@@ -338,7 +338,7 @@ impl Leases {
     }
 }
 
-/// The leases that puts of these operations name, also in transactions inside.
+/// Collects the leases that the puts of these operations name, also in nested transactions.
 fn collect_leases<'a>(ops: impl Iterator<Item = &'a RequestOp<'a>>, leases: &mut Vec<i64>) {
     for op in ops {
         match op {
@@ -350,7 +350,7 @@ fn collect_leases<'a>(ops: impl Iterator<Item = &'a RequestOp<'a>>, leases: &mut
 }
 
 impl Command<'_> {
-    /// The leases that its puts name, in either branch; 0 among them is none.
+    /// The leases that its puts name, in either branch; 0 stands for a put without a lease.
     pub(crate) fn leases(&self) -> Vec<i64> {
         let mut leases = Vec::new();
         match self {
@@ -436,7 +436,7 @@ impl Encode for LeaseChange {
     }
 }
 
-/// Beside the kinds of commands, and of changes of users.
+/// This kind shares a byte with the kinds of commands and of changes of users.
 pub(crate) const KIND_LEASE: u8 = 0x22;
 
 const GRANT: u8 = 1;
@@ -448,8 +448,9 @@ const RENEWED: u8 = 0;
 const WAITING: u8 = 1;
 const ENDS: u8 = 2;
 
-/// What a restored store says that the time is. Only distances count, and some leases may be over.
+/// The time of a restored store. Only differences matter, and the value is large because expired
+/// leases end before it.
 const RESTORED_AT: u64 = 1 << 62;
 
-/// No lease is shorter: two numbers and flags.
+/// The minimum size of a lease: two numbers and flags.
 const LEASE_BYTES_MIN: usize = 3;

@@ -54,8 +54,8 @@
 //! | `store.rs`, `shared.rs` | [`KvStore`], the state machine; [`SharedStore`], read by a server |
 //! | `store/copy.rs` | revisions and leases of another store, taken as they are |
 //! | `mvcc.rs`, `mvcc/*` | the multi-version map: index, history, reads, writes, compaction |
-//! | `auth.rs`, `auth/*` | users, roles, and who may do what |
-//! | `lease.rs` | keys that vanish when nobody wants them any more |
+//! | `auth.rs`, `auth/*` | users, roles and permissions |
+//! | `lease.rs` | keys that are deleted unless a client renews their lease |
 //! | `snapshot.rs`, `digest.rs` | the state as a stream and as a number |
 //! | `import.rs`, `export.rs` | the state in the order of revisions, for files of other systems |
 //!

@@ -1,19 +1,16 @@
-//! `Mvcc`: the multi-version map. What every key is, and what it was at each revision since the
-//! last compaction.
+//! `Mvcc`: the multi-version map, with the version of every key at each revision since the last
+//! compaction.
 //!
 //! ```text
 //!   index    key → newest version        a tree of shared nodes
 //!   history  change, change, change, …   in order, each with the version it replaced
 //! ```
 //!
-//! * One mutator: [`Mvcc::record`]. Puts and deletions, also restored ones, are all made of it.
+//! * [`Mvcc::record`] makes every change: puts and deletions, also restored ones.
 //! * The newest revision is read from the index alone; only a read at an older one enters the
 //!   history, and only for keys that changed since.
 //! * A clone freezes: it shares everything and costs about one counter per hundred changes.
-//! * Nothing outside of this type can be seen that depends on how far reclaiming has come.
-//!
-//! Read next: `mvcc/version.rs`, `mvcc/index.rs`, `mvcc/history.rs`, then `mvcc/range.rs` for
-//! reads, `mvcc/txn.rs` for writes, `mvcc/compact.rs` for what is forgotten.
+//! * No read depends on the progress of reclaiming.
 
 mod compact;
 mod history;
@@ -90,7 +87,7 @@ impl Mvcc {
         self.bytes
     }
 
-    /// What a key is now.
+    /// The current version of a key; `None` if the key does not exist.
     pub(crate) fn newest(&self, key: &[u8]) -> Option<&Version> {
         self.index.at(self.index.locate(key)).filter(|newest| !newest.is_tombstone())
     }
@@ -130,7 +127,7 @@ impl Mvcc {
         slots.map(|newest| (newest.key(), newest.written().lease)).filter(|(_, lease)| *lease != 0)
     }
 
-    /// What a change's key was before the change's revision, unless that is compacted.
+    /// The version of the changed key before the revision of the change, unless that is compacted.
     pub(crate) fn before(&self, change: &Change) -> Option<&Version> {
         if change.version.modified() <= self.compacted {
             return None;
@@ -141,8 +138,9 @@ impl Mvcc {
         (!version.is_tombstone()).then_some(version)
     }
 
-    /// What each key was at the compacted revision, if its last change was before: the ground on
-    /// which the changes that are not compacted stand.
+    /// The *base versions*, in key order from behind `after`: the version of each key at the
+    /// compacted revision, if it was written before that revision. The changes that are not
+    /// compacted build on them.
     pub(crate) fn base_versions<'a>(
         &'a self,
         after: Option<&'a [u8]>,
@@ -159,8 +157,8 @@ impl Mvcc {
         self.record(revision, self.index.locate(key), key, Written::TOMBSTONE);
     }
 
-    /// The one mutator: adds a change to the index and to the history. While a snapshot is
-    /// restored, the revision of the map is already the last one.
+    /// Adds a change to the index and to the history. While a snapshot is restored, the revision of
+    /// the map is already the last one.
     pub(crate) fn record(
         &mut self,
         revision: Revision,
@@ -181,7 +179,7 @@ impl Mvcc {
         self.history.push(version, replaced);
     }
 
-    /// Restores a key of the ground from a snapshot, before any change.
+    /// Restores a base version from a snapshot, before any change.
     pub(crate) fn restore_base(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
         let version = Version::new(key, modified, written, Links::FORGOTTEN);
         self.bytes += SLOT_BYTES + version_bytes(&version);
@@ -204,10 +202,10 @@ pub(crate) fn as_u64(len: usize) -> u64 {
     u64::try_from(len).expect("a length fits in 64 bits")
 }
 
-/// What a version takes beside key and value: its numbers, its counters, and the allocator's share.
-/// The same for all, so that members agree on it.
+/// The bytes of a version besides key and value: its numbers, its counters, and the overhead of the
+/// allocator. The value is fixed, so that members agree on it.
 const VERSION_BYTES: u64 = 56;
-/// What a key takes in the index: a slot in a leaf three quarters full.
+/// The bytes of a key in the index: a slot in a leaf that is three quarters full.
 const SLOT_BYTES: u64 = 24;
-/// What a change takes in the history.
+/// The bytes of a change in the history.
 const CHANGE_BYTES: u64 = 16;

@@ -16,8 +16,6 @@
 //! lease       revision  ttl  ended
 //! key_value   key  create_revision  mod_revision  version  lease  value
 //! ```
-//!
-//! Read next: `store.rs`, which gives the answers.
 
 use bytes::Bytes;
 
@@ -408,7 +406,7 @@ const KIND_LEASE: u8 = 0x21;
 /// The codes of errors about users and roles follow this one.
 const AUTH_ERRORS: u8 = 0x40;
 
-/// No answer in a transaction is shorter: a kind, flags, a revision.
+/// The minimum size of an answer in a transaction: a kind, flags and a revision.
 const RESPONSE_BYTES_MIN: usize = 3;
-/// No key with its value is shorter: two lengths and four numbers.
+/// The minimum size of a key with its value: two lengths and four numbers.
 const KEY_VALUE_BYTES_MIN: usize = 6;

@@ -8,8 +8,6 @@
 //!   microseconds with a million keys, and reads the frozen one: it never keeps a command waiting
 //!   for longer.
 //! * The lock is not fair in theory; the one of `std` lets a waiting writer go first.
-//!
-//! Read next: `mvcc/range.rs` for what is short.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -280,8 +278,9 @@ impl SharedStore {
         Ok(leases)
     }
 
-    /// So many milliseconds after the last tick ([`LeaseChange::Tick`](crate::LeaseChange::Tick))
-    /// another one changes something; `None` if there is no lease.
+    /// Returns the milliseconds from the last tick
+    /// ([`LeaseChange::Tick`](crate::LeaseChange::Tick)) until another tick has an effect; `None`
+    /// if there is no lease.
     pub fn next_lease_change(&self) -> Option<u64> {
         self.read().next_lease_change()
     }
@@ -413,7 +412,7 @@ impl SharedStore {
         self.read().export()
     }
 
-    /// Applies a command from the log, and shows what it was together with the answer, for
+    /// Applies a command from the log, and calls `see` with its action and its answer, for
     /// statistics.
     ///
     /// # Errors
@@ -523,7 +522,8 @@ fn is_of_few_keys(txn: &TxnRequest<'_>) -> bool {
         && txn.success.iter().chain(&txn.failure).all(is_of_one_key)
 }
 
-/// Compares and operations of a quick transaction. Each may copy a value of more than a megabyte.
+/// The maximum number of compares and operations in a quick transaction. Each may copy a value of
+/// more than a megabyte.
 const QUICK_KEYS_MAX: usize = 4;
 
 fn is_short(request: &TxnRequest<'_>, store: &KvStore) -> bool {
@@ -531,7 +531,7 @@ fn is_short(request: &TxnRequest<'_>, store: &KvStore) -> bool {
     let compares = request.compare.iter().map(|compare| range(compare.key, compare.range_end));
     let ops = request.success.iter().chain(&request.failure).filter_map(|op| match op {
         RequestOp::Range(request) => Some(*request),
-        // Refused before anything is read.
+        // The store rejects these operations before it reads anything.
         RequestOp::Put(_) | RequestOp::DeleteRange(_) | RequestOp::Txn(_) | RequestOp::Unset => {
             None
         }

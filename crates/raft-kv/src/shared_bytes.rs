@@ -5,8 +5,6 @@
 //! * A key and its value are parts of one allocation, which stays as long as one of them is held.
 //!   They are copied out of a command, so no buffer of the log or of the network stays in memory
 //!   because of a small key inside.
-//!
-//! Read next: `mvcc/version.rs`, where keys and values live.
 
 use core::cmp::Ordering;
 use core::fmt;

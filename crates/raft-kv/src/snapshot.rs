@@ -3,28 +3,26 @@
 //! ```text
 //! snapshot   "rkvs"  version  revision  compacted  [auth  [leases]]  record*  end
 //! version    1 without auth, 2 with it, 3 with auth and leases
-//! auth       users, roles and the switch behind their length (auth/bytes.rs); 0 if there are none
-//! leases     leases without their keys behind their length (lease.rs)
-//! ground     1  key  create_revision  mod_revision  version  lease  value
+//! auth       length, then users, roles and the enabled flag (auth/bytes.rs); 0 if there are none
+//! leases     length, then the leases without their keys (lease.rs)
+//! base       1  key  create_revision  mod_revision  version  lease  value
 //! put        2  key  create_revision  mod_revision  version  lease  value
 //! delete     3  key  mod_revision
 //! end        0  digest (8 bytes, lowest first)
 //! ```
 //!
-//! First the *ground*: each key as it was at the compacted revision, if its last change was before,
-//! in key order. Then every change since, in the order it happened. So the bytes are the same on
-//! each node, however far it has reclaimed and whatever it was itself restored from.
+//! The *base* records come first, in key order: each key as it was at the compacted revision, if
+//! its last change was before. Every later change follows in order. So the bytes are the same on
+//! each node, however far it has reclaimed and whatever it was restored from.
 //!
-//! * To freeze clones pointers: about one counter per ten thousand keys and per hundred changes.
+//! * Freezing clones pointers: about one counter per ten thousand keys and per hundred changes.
 //!   Keys and values are not copied; a write afterwards copies the nodes of the index it touches.
 //! * The snapshot is one byte stream, split into chunks of [`CHUNK_BYTES`]. Chunk boundaries have
 //!   no meaning.
 //! * The digest is that of the state, computed from what was read: it covers every field.
-//! * Which keys are attached to a lease is told by the keys.
+//! * The keys of a lease are not stored with it: each key names its lease.
 //! * A store that never had a lease or a user is written as version 2 or 1: older builds read it.
 //! * A rejected snapshot leaves the store unchanged.
-//!
-//! Read next: `store.rs`.
 
 use std::sync::Arc;
 
@@ -42,7 +40,8 @@ use crate::mvcc::{Change, ChangeNumber, Mvcc, Revision, Version, Written};
 /// few of them in memory do not matter.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Hashes the state: what can be read of it, nothing else. Takes time in proportion to its size.
+/// Hashes the readable state, without changes that wait to be reclaimed. Takes time in proportion
+/// to its size.
 ///
 /// `leases` are those of [`lease_bytes`].
 pub(crate) fn digest(mvcc: &Mvcc, auth: &AuthStore, leases: &[u8]) -> u64 {
@@ -132,7 +131,7 @@ pub(crate) struct FrozenStore {
 /// What comes next in the stream.
 enum Stage {
     Header,
-    /// The ground after this key.
+    /// The base versions after this key.
     Base(Option<SharedBytes>),
     /// The changes from this one on.
     Changes(ChangeNumber),
@@ -314,7 +313,7 @@ fn read_auth(stream: &mut Stream<'_>, may_be_none: bool) -> Result<AuthStore, Sn
     Ok(auth)
 }
 
-/// A map while it is read, and what its next record is checked against.
+/// A map that is being restored, with the values against which its next record is checked.
 struct Restored {
     mvcc: Mvcc,
     revision: Revision,
@@ -475,8 +474,8 @@ impl Stream<'_> {
         self.unsigned().map(unfold)
     }
 
-    /// A slice behind its length. Memory grows with the bytes that arrive, not with what they
-    /// announce.
+    /// Reads a length-prefixed slice. Memory grows with the bytes that arrive, not with the
+    /// announced length.
     fn slice(&mut self) -> Result<Bytes, SnapshotError> {
         let len = usize::try_from(self.unsigned()?)
             .map_err(|_| self.malformed("a length that exceeds the memory"))?;

@@ -1,7 +1,4 @@
 //! `KvStore`: the key-value store as a deterministic state machine.
-//!
-//! Read next: `shared.rs` for a store that a server reads while commands are applied, `mvcc.rs` for
-//! how it works.
 
 mod copy;
 
@@ -60,7 +57,7 @@ pub struct Event {
     pub prev_kv: Option<KeyValue>,
 }
 
-/// What a lease takes, with its places in the order in which leases end.
+/// The bytes of a lease, including its entries in the sets that order the leases.
 const LEASE_BYTES: u64 = 512;
 
 /// The kind of a change.
@@ -149,7 +146,7 @@ impl KvStore {
                     0
                 })
             }
-            // Proposed by members, not by clients.
+            // Members propose ticks, not clients, so a tick needs no permission.
             LeaseChange::Tick { term, number, passed } => {
                 for lease in self.leases.tick((term, number), passed) {
                     self.revoke(lease);
@@ -246,7 +243,7 @@ impl KvStore {
         self.leases.next_change()
     }
 
-    /// The keys of a lease behind this one, in order.
+    /// The keys of a lease that sort after `after`, in order.
     pub(crate) fn lease_keys_after(
         &self,
         lease: i64,
@@ -342,7 +339,7 @@ impl KvStore {
         self.leases.set_left(lease, left);
     }
 
-    /// A store that was imported.
+    /// Creates a store from imported parts.
     pub(crate) fn from_parts(mvcc: Mvcc, auth: AuthStore, leases: Leases) -> Self {
         Self { mvcc, auth: Arc::new(auth), leases }
     }

@@ -6,8 +6,6 @@
 //! * Both branches of a transaction are checked, because the executed one is not known yet.
 //! * The checks are repeated when a command is applied, because the log may contain invalid
 //!   commands. Only the limit is not: it is a setting of one node, and nodes would diverge.
-//!
-//! Read next: `mvcc/txn.rs` for what depends on the state.
 
 use core::mem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +32,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What apply uses: the limit was decided before the log.
+    /// No limit. Applying a command uses it, because the limit was checked before the proposal.
     pub(crate) const NONE: Self = Self { max_txn_ops: usize::MAX };
 }
 
@@ -150,7 +148,7 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// The writes of a branch, or the proof that it writes a key twice.
+    /// Collects the writes of a branch; an error if the branch may write a key twice.
     fn collect(branch: &'a [RequestOp<'a>]) -> Result<Self, RequestError> {
         let mut writes = Self::default();
         for op in branch {
@@ -189,8 +187,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Refuses two sets of writes of which both may be executed. The smaller side asks the larger
-    /// one, so that nesting does not multiply the work.
+    /// Rejects a key that both sets write, for sets that may both be executed. The keys of the
+    /// smaller set are looked up in the larger one, so that nesting does not multiply the work.
     fn refuse_overlap(&self, other: &Self) -> Result<(), RequestError> {
         let (small, large) =
             if self.puts.len() < other.puts.len() { (self, other) } else { (other, self) };
@@ -211,7 +209,7 @@ impl<'a> Writes<'a> {
                 .any(|(start, end)| puts.puts.range(*start..*end).next().is_some())
     }
 
-    /// Takes the writes of `other` in, the smaller set into the larger.
+    /// Merges the writes of `other`, by moving the smaller set into the larger.
     fn absorb(&mut self, mut other: Self) {
         if self.puts.len() < other.puts.len() {
             mem::swap(&mut self.puts, &mut other.puts);
@@ -235,7 +233,7 @@ impl<'a> Writes<'a> {
                 self.deletes.insert(key);
             }
             KeyRange::Between(start, end) if start < end => self.delete_between(start, end),
-            // Nothing lies between; and a range without end does not take part in this check.
+            // An empty range deletes nothing, and a range without an end is exempt from this check.
             KeyRange::Between(..) | KeyRange::From(_) => {}
         }
     }

@@ -70,7 +70,7 @@ impl Encode for AuthChange<'_> {
 }
 
 impl<'a> AuthChange<'a> {
-    /// Reads what stands behind the kind.
+    /// Decodes the bytes after the kind.
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let reader = &mut reader;
@@ -157,7 +157,8 @@ impl AuthStore {
             roles.insert(name, role);
         }
         let state = Self { is_enabled, revision, disabled_at, users, roles };
-        // One form per state: what is out of order, or there twice, would not come out again.
+        // Each state has one encoding. Items that are out of order or repeated would encode
+        // differently.
         if state.encode_exactly() != bytes {
             return Err(reader.malformed("users and roles in a non-canonical encoding"));
         }
@@ -213,5 +214,5 @@ const ROLE_DELETE: u8 = 9;
 const ROLE_GRANT: u8 = 10;
 const ROLE_REVOKE: u8 = 11;
 
-/// No user is shorter: two lengths, flags and a number.
+/// The minimum size of a user: two lengths, flags and a number.
 const ITEM_BYTES_MIN: usize = 4;

@@ -6,8 +6,6 @@
 //! * A write is checked when it is applied. If users or roles changed after the user was
 //!   authenticated, the write is refused and the client retries.
 //! * A read is checked against the state it reads.
-//!
-//! Read next: `cover.rs`.
 
 use super::cover::is_covered;
 use super::{Access, AuthStore, Caller, ROOT, User};

@@ -1,7 +1,5 @@
 //! Checks whether permissions cover a range. Adjacent permissions are combined; a gap denies
 //! access.
-//!
-//! Read next: `check.rs`, which uses this.
 
 use std::borrow::Cow;
 
@@ -57,7 +55,7 @@ struct Span<'a> {
 impl<'a> Span<'a> {
     fn from_range(range: KeyRange<'a>) -> Self {
         match range {
-            // The next key of all is the same with a zero byte behind it.
+            // The successor of a key is that key followed by a zero byte.
             KeyRange::One(key) => Self { start: key, end: Some(Cow::Owned([key, b"\0"].concat())) },
             KeyRange::Between(start, end) => Self { start, end: Some(Cow::Borrowed(end)) },
             KeyRange::From(start) => Self { start, end: None },

@@ -100,7 +100,7 @@ pub(crate) fn encode_for(caller: Option<Caller<'_>>, change: &impl Encode) -> Ve
     WithCaller(caller, change).encode_exactly()
 }
 
-/// A value that follows its caller.
+/// A change, encoded after its caller.
 struct WithCaller<'a, T>(Option<Caller<'a>>, &'a T);
 
 impl<T: Encode> Encode for WithCaller<'_, T> {
@@ -115,7 +115,7 @@ impl<T: Encode> Encode for WithCaller<'_, T> {
     }
 }
 
-/// Beside the kinds of commands, with room for more of those.
+/// These kinds share a byte with the kinds of commands, and leave a gap for more of those.
 pub(super) const KIND_AUTH: u8 = 0x20;
 const KIND_CALLER: u8 = 0x21;
 const KIND_FORGET: u8 = 0x23;

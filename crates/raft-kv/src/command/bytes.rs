@@ -14,10 +14,9 @@
 //! compact     revision  physical(0 or 1)
 //! ```
 //!
-//! Keys, values and ranges are slices behind their length; numbers are variable-length
-//! (`codec.rs`). Decoding never panics, accepts only what encoding writes, nests at most
-//! [`TXN_DEPTH_MAX`] deep, and needs at most [`DECODED_BYTES_PER_BYTE_MAX`] bytes of memory per
-//! byte of input.
+//! Keys, values and ranges are length-prefixed slices; numbers are variable-length (`codec.rs`).
+//! Decoding never panics, accepts only what encoding writes, nests at most [`TXN_DEPTH_MAX`] deep,
+//! and needs at most [`DECODED_BYTES_PER_BYTE_MAX`] bytes of memory per byte of input.
 
 use super::{
     Command, CompactionRequest, Compare, CompareResult, CompareTarget, DECODED_BYTES_PER_BYTE_MAX,
@@ -371,7 +370,7 @@ const KIND_PUT: u8 = 1;
 const KIND_DELETE_RANGE: u8 = 2;
 const KIND_TXN: u8 = 3;
 pub(crate) const KIND_COMPACT: u8 = 4;
-/// Of queries; shares its numbers with `KIND_TXN`, not with the other writes.
+/// The kind of a range query. It reuses the number of `KIND_PUT`, because a query cannot be a put.
 const KIND_RANGE: u8 = 1;
 
 const PUT_PREV_KV: u8 = 1;
@@ -388,7 +387,7 @@ const OP_PUT: u8 = 2;
 const OP_DELETE_RANGE: u8 = 3;
 const OP_TXN: u8 = 4;
 
-/// No operation and no compare is shorter: a kind, and at least three more bytes.
+/// The minimum size of an operation or a compare: a kind and three more bytes.
 const ITEM_BYTES_MIN: usize = 4;
 
 const _: () = assert!(

@@ -13,14 +13,12 @@
 //! * Nothing that can be read or digested depends on how far reclaiming has come, so nodes may
 //!   differ.
 //! * Each change is looked at once in its life, however often the store is compacted.
-//!
-//! Read next: `store.rs`.
 
 use super::{CHANGE_BYTES, Mvcc, Revision, SLOT_BYTES, version_bytes};
 use crate::{CompactionRequest, CompactionResponse, RequestError};
 
 impl Mvcc {
-    /// One command reclaims at most so many changes: far more than most add.
+    /// The maximum number of changes that one command reclaims: far more than most commands add.
     pub(crate) const RECLAIM_CHANGES_MAX: usize = 32;
 
     /// Makes a revision the oldest that can be read.
@@ -43,11 +41,11 @@ impl Mvcc {
         Ok(CompactionResponse { revision: current })
     }
 
-    /// Leaves out this many revisions: the newest is so much later, and no older one can be read.
-    /// `None`, and nothing is changed, if there are not as many.
+    /// Skips `by` revisions and compacts all older ones. Returns the new revision; `None`, without
+    /// a change, if it would overflow.
     pub(crate) fn bump(&mut self, by: u64) -> Option<Revision> {
         let bumped = Revision::new(self.revision.get().checked_add_unsigned(by)?);
-        // The revisions left out have no changes, so they are compacted before they can be asked.
+        // The skipped revisions have no changes, so they are compacted and no client can read them.
         let fits = bumped < Revision::NEWEST;
         fits.then(|| {
             (self.revision, self.compacted) = (bumped, bumped);
@@ -55,7 +53,8 @@ impl Mvcc {
         })
     }
 
-    /// Ends an import with what its changes do not tell, and reclaims what is compacted.
+    /// Ends an import: sets the two revisions, which its changes do not determine, and reclaims the
+    /// compacted changes.
     pub(crate) fn end_import(&mut self, revision: Revision, compacted: Revision) {
         (self.revision, self.compacted) = (revision, compacted);
         self.reclaim(usize::MAX);
@@ -83,7 +82,8 @@ impl Mvcc {
             if change.version.is_tombstone() {
                 let place = self.index.locate(change.version.key());
                 let newest = self.index.at(place).map(|newest| newest.links().change);
-                // Otherwise the key lives again, and the next change of it holds the tombstone.
+                // If the key was created again, its next change holds the tombstone and its slot
+                // stays.
                 if newest == Some(self.unreclaimed) {
                     self.bytes -= version_bytes(&change.version) + SLOT_BYTES;
                     self.index.remove(place);

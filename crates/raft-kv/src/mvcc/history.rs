@@ -13,8 +13,6 @@
 //!
 //! Invariant: the changes that [`get`](History::get) finds include all whose revision is at or
 //! above the compacted one.
-//!
-//! Read next: `compact.rs`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,14 +24,14 @@ use super::version::{Links, Version};
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub(crate) version: Version,
-    /// What the key was before, if it was known at all: may be a tombstone.
+    /// The previous version of the key, which may be a tombstone; `None` if the index had none.
     pub(crate) replaced: Option<Version>,
 }
 
 /// Every change since the compacted revision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// Full ones, [`SEGMENT_CHANGES`] each, oldest first.
+    /// The full segments, with [`SEGMENT_CHANGES`] changes each, oldest first.
     segments: VecDeque<Arc<[Change]>>,
     /// The changes after them.
     tail: Vec<Change>,
@@ -41,8 +39,8 @@ pub(crate) struct History {
     first: ChangeNumber,
 }
 
-/// So many changes share a pointer: what a freeze copies of the tail, and what is freed at once.
-/// With its counters a segment has 2 KiB, which allocators do not round up.
+/// The number of changes in a segment. It limits how much of the tail a freeze copies, and how much
+/// is freed at once. With its counters a segment has 2 KiB, which allocators do not round up.
 pub(crate) const SEGMENT_CHANGES: usize = 127;
 
 impl History {
@@ -61,7 +59,7 @@ impl History {
         }
     }
 
-    /// Takes the next change.
+    /// Appends the next change.
     pub(crate) fn push(&mut self, version: Version, replaced: Option<Version>) {
         assert_eq!(version.links().change, self.next(), "a version knows the change that wrote it");
         self.tail.push(Change { version, replaced });
@@ -120,7 +118,7 @@ impl History {
     /// The links of the next change, which replaces `one`.
     ///
     /// Two skips of equal length that follow each other are joined to one; otherwise a new one of
-    /// length one begins. What is forgotten cannot be skipped to, and need not.
+    /// length one begins. A skip never leads to a forgotten change, which no read needs.
     pub(super) fn next_links(&self, one: Option<&Version>) -> Links {
         let change = self.next();
         let is_known = |one: &Links| (self.first..change).contains(&one.change);

@@ -14,8 +14,6 @@
 //!
 //! Why not a `BTreeMap`: it cannot be frozen without a copy of every slot, it cannot count a range
 //! without walking it, and it looks at a key for each comparison.
-//!
-//! Read next: `history.rs`.
 
 use core::mem;
 use std::sync::Arc;
@@ -35,7 +33,7 @@ pub(crate) struct Index {
 type Leaf = Child<Version>;
 type Block = Child<Leaf>;
 
-/// Where a key is, or would be. Good until the next change of the index.
+/// Where a key is, or would be. It is valid until the next change of the index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     block: usize,
@@ -67,7 +65,7 @@ impl Index {
         self.live
     }
 
-    /// Finds the place of a key: one search for a look and a write together.
+    /// Finds the place of a key, so that one search serves a read and the following write.
     pub(crate) fn locate(&self, key: &[u8]) -> Place {
         let block = self.root.search_child(key);
         let Some(leaves) = self.root.items().get(block) else {
@@ -236,7 +234,7 @@ impl Index {
         })
     }
 
-    /// Writes the first key of all.
+    /// Inserts the first key into an empty index.
     fn insert_first(&mut self, newest: Version) {
         self.live = usize::from(!newest.is_tombstone());
         let mut slots = Node::default();

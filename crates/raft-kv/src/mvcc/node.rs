@@ -7,8 +7,6 @@
 //!
 //! Invariants: items are in strictly ascending order of their keys; `prefix` is not longer than
 //! what all keys share; `heads` has the head of each item.
-//!
-//! Read next: `index.rs`, whose three levels are made of it.
 
 use core::cmp::Ordering;
 use std::sync::Arc;
@@ -24,27 +22,27 @@ pub(super) struct Node<T> {
     items: Vec<T>,
 }
 
-/// What has a place in a [`Node`].
+/// An item of a [`Node`].
 pub(super) trait Item: Clone {
-    /// By which it is sorted.
+    /// The key by which the item is sorted.
     fn key(&self) -> &[u8];
 
-    /// How many keys that exist are in it.
+    /// The number of existing keys in the item.
     fn live(&self) -> usize;
 }
 
 /// A node inside a node.
 #[derive(Clone, Debug)]
 pub(super) struct Child<T> {
-    /// Not above the first key inside, and above all keys of the child before.
+    /// A lower bound of the keys inside, greater than all keys of the previous child.
     first: SharedBytes,
     /// How many keys that exist are inside.
     pub(super) live: usize,
     pub(super) node: Arc<Node<T>>,
 }
 
-/// At most so many items in a node: what a write after a freeze copies, on each level. Unit tests
-/// use a small one, so that a few keys make a tree with everything in it.
+/// The maximum number of items in a node, which a write after a freeze copies on each level. Unit
+/// tests use a small limit, so that a few keys fill all levels.
 ///
 /// A leaf reserves one more, so each of its vectors has 1 KiB, a size class of allocators.
 pub(super) const ITEMS_MAX: usize = if cfg!(test) { 8 } else { 127 };
@@ -95,7 +93,7 @@ impl<T: Item> Node<T> {
             None => key.len(),
         };
         if self.items.len() == self.items.capacity() {
-            // Not doubled: a node splits before it needs more.
+            // The capacity is not doubled, because a node splits before it needs more.
             let more = (ITEMS_MAX + 1).saturating_sub(self.items.len()).max(ITEMS_MAX / 4);
             self.items.reserve_exact(more);
             self.heads.reserve_exact(more);
@@ -134,7 +132,8 @@ impl<T: Item> Node<T> {
         self.items.iter().map(Item::live).sum()
     }
 
-    /// Keys that are sorted share what the first and the last of them share.
+    /// Recomputes the prefix. The keys are sorted, so all share the prefix of the first and the
+    /// last.
     fn find_prefix(&mut self) {
         let (Some(first), Some(last)) = (self.items.first(), self.items.last()) else { return };
         self.prefix = shared_len(first.key(), last.key());
@@ -182,7 +181,7 @@ impl<T: Item> Node<Child<T>> {
     }
 
     /// Drops a child that has become empty, or joins one that has become small with a neighbour, if
-    /// both fit in one with room to grow.
+    /// both fit in one with free space left.
     pub(super) fn shrink_child(&mut self, number: usize) {
         let len_of =
             |number: usize| self.items.get(number).map_or(0, |child| child.node.items.len());

@@ -2,9 +2,7 @@
 //!
 //! * The newest revision is read from the index alone, in O(log n + keys returned): a count adds up
 //!   leaves, and a limit stops the walk, from either end.
-//! * What is filtered or sorted is sorted as references; only the keys in the answer are cloned.
-//!
-//! Read next: `txn.rs`.
+//! * Filters and sorting work on references; only the keys in the answer are cloned.
 
 use core::cmp::Ordering;
 
@@ -192,10 +190,10 @@ fn is_by_key_descending(request: &RangeRequest<'_>) -> bool {
     (request.sort_order, request.sort_target) == (SortOrder::Descend, SortTarget::Key)
 }
 
-/// Sorts what is in key order; equal ones stay in key order.
+/// Sorts versions that are in key order; equal ones stay in key order.
 fn sort(request: &RangeRequest<'_>, found: &mut [&Version]) {
     let by: fn(&Version, &Version) -> Ordering = match request.sort_target {
-        // Fetched in this order.
+        // `fetch` returned the keys in this order already.
         SortTarget::Key | SortTarget::Unrecognized => return,
         SortTarget::Version => |one, two| one.written().puts.cmp(&two.written().puts),
         SortTarget::Create => |one, two| one.written().created.cmp(&two.written().created),
@@ -214,7 +212,7 @@ pub(super) fn as_count(len: usize) -> i64 {
     i64::try_from(len).expect("memory holds fewer than 2^63 keys")
 }
 
-/// A range over so few leaves is short: about two thousand keys.
+/// A range over at most this many leaves, about two thousand keys, is short.
 const SHORT_LEAVES: usize = 16;
-/// A range that returns so few keys is short.
+/// A range that returns at most this many keys is short.
 const SHORT_KEYS: usize = 1000;

@@ -64,7 +64,7 @@ struct FrozenKeys {
 }
 
 impl RangeReader {
-    /// Looks at each key that is left, without reading past it.
+    /// Calls `look` for each remaining key, without advancing the reader.
     pub fn for_each_left(&self, look: impl FnMut(&KeyValue)) {
         match &self.keys {
             Keys::Listed(kvs) => kvs.as_slice().iter().for_each(look),

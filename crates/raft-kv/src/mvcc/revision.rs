@@ -1,7 +1,5 @@
 //! `Revision`, the store's logical clock. Each command that changes something creates one
 //! revision; revisions have no gaps.
-//!
-//! Read next: `version.rs`.
 
 /// A point of the store's logical clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,7 +10,7 @@ impl Revision {
     pub(crate) const FRESH: Self = Self(1);
     /// The compacted revision of a store that was never compacted.
     pub(crate) const NEVER: Self = Self(-1);
-    /// Later than all.
+    /// A revision after all others, which selects the current state.
     pub(crate) const NEWEST: Self = Self(i64::MAX);
 
     pub(crate) fn new(revision: i64) -> Self {
@@ -31,5 +29,5 @@ impl Revision {
 /// The number of a [`Change`](super::history::Change), counted from the start of this store's
 /// memory.
 ///
-/// It is an address, known only inside: a store restored from a snapshot counts from zero again.
+/// It is local to one store: a store restored from a snapshot counts from zero again.
 pub(crate) type ChangeNumber = u64;

@@ -1,6 +1,6 @@
-//! What cannot be seen from outside: the invariants of the types, and the sums they keep.
+//! Tests of the internal invariants and running sums of the map.
 //!
-//! What can be seen is tested against a naive model in `tests/properties.rs`.
+//! `tests/kv/properties.rs` tests the visible behaviour against a naive model.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ fn delete(mvcc: &mut Mvcc, key: &[u8], range_end: &[u8]) {
     mvcc.apply(&Command::DeleteRange(delete), &Leases::default()).unwrap();
 }
 
-/// Compacts to so many revisions before the newest.
+/// Compacts at `behind` revisions before the newest.
 fn compact(mvcc: &mut Mvcc, behind: i64) {
     let revision = mvcc.revision.get() - behind;
     let compact = CompactionRequest { revision, physical: false };
@@ -95,7 +95,8 @@ fn the_index_keeps_its_invariants_while_it_splits_and_joins() {
 
 #[test]
 fn keys_are_found_whatever_they_share() {
-    // Prefixes of each other, zeroes as long as a head and longer, and what differs late.
+    // The keys are prefixes of each other, have runs of zeroes as long as a head and longer, and
+    // differ late.
     let mut keys: Vec<Vec<u8>> = vec![];
     for stem in [&b""[..], b"a", b"shared/prefix/", b"shared/prefix/and/a/longer/one"] {
         for len in 1..20 {
@@ -204,8 +205,8 @@ fn a_frozen_map_does_not_see_what_is_written_later() {
     check(&mvcc);
 }
 
-/// Keys that are read one by one are those that the range has at once, with any limit and with
-/// deleted keys between them, whatever is written meanwhile.
+/// A reader returns the same keys as `range`, with any limit, with deleted keys in between, and
+/// with concurrent writes.
 #[test]
 fn a_reader_gives_what_the_range_lists() {
     let mut random = Random(7);

@@ -8,8 +8,6 @@
 //! 2. *Check*: everything the state can refuse about the operations on the path. Any fault refuses
 //!    the whole transaction.
 //! 3. *Execute*: cannot fail. All writes share one revision.
-//!
-//! Read next: `compact.rs`.
 
 use super::range::as_count;
 use super::{KeyRange, Mvcc, Revision, Version, Written};
@@ -118,7 +116,8 @@ impl Mvcc {
             match op {
                 RequestOp::Range(range) => self.check_range(range)?,
                 RequestOp::Put(put) => {
-                    // The other way around than for a put of its own: etcd's order.
+                    // The two checks have the opposite order of a put outside a transaction, as in
+                    // etcd.
                     self.check_kept(put)?;
                     if keeps(put) && deleted_from.is_some_and(|start| start <= put.key) {
                         return Err(RequestError::KeyNotFound);
@@ -131,7 +130,7 @@ impl Mvcc {
                     }
                 }
                 RequestOp::Txn(inner) => self.check_ops(inner, leases, path, deleted_from)?,
-                // Refused by validation.
+                // Validation has rejected an empty operation already.
                 RequestOp::Unset => return Err(RequestError::KeyNotFound),
             }
         }

@@ -12,9 +12,7 @@
 //!
 //! * A version never changes once it is written: the index, the history, frozen snapshots and
 //!   answers share it.
-//! * No puts is a tombstone: from here on the key does not exist.
-//!
-//! Read next: `index.rs` for the newest versions, `history.rs` for the others.
+//! * A version with zero puts is a tombstone: the key does not exist from its revision on.
 
 use core::fmt;
 use core::ops::Range;
@@ -28,7 +26,7 @@ use crate::{KeyValue, SharedBytes};
 #[derive(Clone)]
 pub(crate) struct Version(Allocation);
 
-/// What a change makes of a key.
+/// The fields that a change writes for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Written<'a> {
     pub(crate) value: &'a [u8],
@@ -57,14 +55,14 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Of a version whose change was never in this memory: no change has this number.
+    /// The links of a version that was restored without its change. No change has this number.
     pub(crate) const FORGOTTEN: Self =
         Self { change: ChangeNumber::MAX, skip: ChangeNumber::MAX, depth: 0 };
 }
 
 const KEY_START_AT: usize = 8;
 const NUMBERS_AT: usize = 9;
-/// With seven numbers of ten bytes.
+/// The maximum size of the fields before the key: seven varints of ten bytes each.
 const HEAD_BYTES_MAX: usize = NUMBERS_AT + 7 * 10;
 
 impl Version {
@@ -75,7 +73,8 @@ impl Version {
         bytes.unsigned(written.puts.cast_unsigned());
         bytes.length(key.len());
         bytes.unsigned(written.lease.cast_unsigned());
-        // Differences are shorter, and so is one more than the greatest number.
+        // Differences make shorter varints. `change` is stored plus one, so that `FORGOTTEN`
+        // becomes 0.
         bytes.unsigned(modified.get().wrapping_sub(written.created.get()).cast_unsigned());
         bytes.unsigned(links.change.wrapping_add(1));
         bytes.unsigned(links.change - links.skip);

@@ -80,7 +80,7 @@ impl KvStore {
         }
     }
 
-    /// Gives all leases their whole time again.
+    /// Renews all leases.
     pub fn renew_leases(&mut self) {
         self.leases.renew_all();
     }

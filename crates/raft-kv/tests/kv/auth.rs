@@ -1,4 +1,4 @@
-//! Users, roles and permissions: one story per rule, by its id.
+//! Users, roles and permissions: one test for each rule, named by its id.
 
 use bytes::Bytes;
 use raft_core::{EntryId, SnapshotSource as _, StateMachine as _};
@@ -20,7 +20,7 @@ fn grant<'a>(role: &'a str, access: Access, key: &'a str, range_end: &'a str) ->
     AuthChange::RoleGrantPermission { role, access, key, range_end }
 }
 
-/// Root; `ann`, who reads `r/` and writes `w/`; `bob`, who may do nothing.
+/// The users `root`, `ann` (may read `r/` and write `w/`) and `bob` (no permissions).
 const SETTING: [AuthChange<'static>; 9] = [
     AuthChange::UserAdd { name: "root", password: Some(PasswordHash("hash")) },
     AuthChange::UserGrantRole { user: "root", role: "root" },
@@ -68,8 +68,8 @@ fn change(store: &mut KvStore, user: &str, change: AuthChange<'_>) -> Result<(),
 
 const DENIED: RequestError = RequestError::Auth(AuthError::PermissionDenied);
 
-/// The switch needs a user root with a role root, and says which of the two is missing; the role
-/// need not exist.
+/// Enabling authentication needs the user `root` with the role `root`, and the error names the
+/// missing one. The role need not exist.
 #[test]
 fn auth_1_only_a_root_can_lock_the_door() {
     let mut auth = AuthStore::default();
@@ -97,7 +97,7 @@ fn auth_1_only_a_root_can_lock_the_door() {
     auth.apply(&AuthChange::UserDelete { name: "root" }).unwrap();
 }
 
-/// Each mistake about users and roles has its error, and only what has an effect counts.
+/// Each invalid change has its own error, and only effective changes increment the auth revision.
 #[test]
 fn auth_10_to_13_users_and_roles_are_kept_in_order() {
     let mut auth = AuthStore::default();
@@ -143,7 +143,7 @@ fn auth_10_to_13_users_and_roles_are_kept_in_order() {
     assert!(!format!("{auth:?} {:?}", user("u")).contains("hash"), "no hash in a log");
 }
 
-/// A put needs the right to write, and to read if it asks what was there; so does a deletion.
+/// A put or a deletion needs write permission, and also read permission for `prev_kv`.
 #[test]
 fn auth_15_a_write_needs_what_it_touches_and_tells() {
     let mut store = guarded();
@@ -169,8 +169,8 @@ fn auth_15_a_write_needs_what_it_touches_and_tells() {
     apply_as(&mut store, "root", all).unwrap();
 }
 
-/// A transaction needs every right that any of its parts needs, however deep inside and whichever
-/// branch is executed; and it leaves no trace without them.
+/// A transaction needs the permissions of all its parts, at any depth and in both branches. Without
+/// them it changes nothing.
 #[test]
 fn auth_15_no_transaction_hides_what_it_touches() {
     let mut store = guarded();
@@ -230,8 +230,8 @@ fn auth_16_what_is_for_root_is_for_nobody_else() {
     store.apply_proposal(&free).unwrap();
 }
 
-/// A right that was taken while the write was on its way is not used any more; nor is one that was
-/// given: the client asks again.
+/// A write is refused if users or roles changed between its check and its application; the client
+/// retries.
 #[test]
 fn auth_17_a_change_between_check_and_apply_stops_the_write() {
     let mut store = guarded();
@@ -249,8 +249,8 @@ fn auth_17_a_change_between_check_and_apply_stops_the_write() {
     assert_eq!(store.digest(), before);
 }
 
-/// What shows who somebody is counts until the user gets another password or is deleted, or until
-/// the switch is turned off.
+/// A token is valid until its user gets another password or is deleted, or until authentication is
+/// disabled.
 #[test]
 fn auth_5_old_credentials_end_with_what_they_stood_for() {
     let mut store = guarded();
@@ -322,8 +322,7 @@ fn users_and_roles_survive_a_snapshot() {
     assert_ne!(plain.digest(), without);
 }
 
-/// The bytes of one of each change, so that the format cannot change unnoticed; and each is read as
-/// it was written.
+/// The encoding of each kind of change is pinned, and decodes to the same change.
 #[test]
 fn golden_bytes_of_changes() {
     let revoke = AuthChange::RoleRevokePermission { role: "r", key: b"a", range_end: b"b" };

@@ -1,4 +1,4 @@
-//! Formats: bytes that must not change, and bytes that are no format.
+//! The encodings: golden bytes, and the handling of invalid bytes.
 
 use std::mem::size_of;
 
@@ -12,7 +12,7 @@ use raft_kv::{
 use crate::fixture::{Fixture, compare, delete, put, range};
 use crate::random::Random;
 
-/// The bytes of one of each, so that a format cannot change unnoticed.
+/// The encodings of commands, queries and answers are pinned, so that they cannot change unnoticed.
 #[test]
 fn golden_bytes_of_version_1() {
     let put = PutRequest { lease: -1, prev_kv: true, ..put("k", "v") };
@@ -77,7 +77,8 @@ fn random_bytes_never_panic_and_never_take_more_memory_than_they_justify() {
     for _ in 0..200_000 {
         let mut bytes: Vec<u8> =
             (0..random.below(60)).map(|_| u8::try_from(random.below(256)).unwrap()).collect();
-        // Most would fail at the first byte, and prove little.
+        // The first bytes are made plausible, because most random inputs would fail at the first
+        // byte.
         for (byte, choices) in bytes.iter_mut().zip([1, 4, 3, 3]) {
             *byte = u8::try_from(random.below(choices) + 1).unwrap();
         }
@@ -148,7 +149,7 @@ fn errors_say_where_and_what() {
     assert_eq!(text(b"\x01\x04\0\0x"), "byte 4: bytes after the end");
 }
 
-/// Tries every decoder, and applies what comes out; returns whether anything did.
+/// Tries every decoder and applies the result; returns whether any decoder succeeded.
 fn try_all(bytes: &[u8]) -> bool {
     let mut any = false;
     if let Ok(command) = Command::decode(bytes) {

@@ -1,4 +1,4 @@
-//! Words for stories: short ways to say what is done to a store.
+//! Shorthands for tests: a store with one method for each request, and builders of requests.
 
 use raft_kv::{
     Answer, Command, CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
@@ -6,7 +6,7 @@ use raft_kv::{
     RequestOp, Response, TxnRequest, TxnResponse,
 };
 
-/// A store that one story is told about.
+/// The store of one test.
 #[derive(Default)]
 pub(crate) struct Fixture(pub(crate) KvStore);
 

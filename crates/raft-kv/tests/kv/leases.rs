@@ -11,7 +11,7 @@ use raft_kv::{
 
 use crate::fixture::{Fixture, always, delete, put};
 
-/// Changes a lease; gives its time to live.
+/// Changes a leaseand returns its time to live.
 fn change(store: &mut KvStore, change: LeaseChange) -> Result<i64, RequestError> {
     let Response::Lease(response) = apply(store, None, Action::Lease(change))? else {
         panic!("not the answer to a change of leases")
@@ -111,8 +111,7 @@ fn lse_9_a_lease_ends_when_all_its_time_passed_and_not_before() {
     let (mut fixture, mut clock) = (Fixture::default(), Clock(0));
     grant(&mut fixture.0, 5, 10).unwrap();
     fixture.try_put(leased("k", 5)).unwrap();
-    // The first tick may have been on its way for longer than the lease exists; the second one
-    // tells that the first was there before, and what both count may be older.
+    // The first two ticks count no time for the lease: both may cover time from before the grant.
     clock.pass(&mut fixture.0, 100);
     clock.pass(&mut fixture.0, 100);
     assert_eq!(fixture.0.lease(5).unwrap().left, 9, "some time passed since the last tick");
@@ -154,8 +153,9 @@ fn time_is_never_counted_twice() {
     assert_eq!(store.lease(5), None);
 }
 
-/// Ten thousand leases that are over at once end in some ticks, so that commands do not wait for
-/// long. Whoever asks for one of them meanwhile hears that it is over, and finds its key gone.
+/// Ten thousand leases that expire at once end over several ticks, so that commands do not wait
+/// long. A client that renews one of them meanwhile learns that it has expired, and its key is
+/// gone.
 #[test]
 fn many_leases_end_in_pieces() {
     let (mut fixture, mut clock) = (Fixture::default(), Clock(0));
@@ -177,7 +177,7 @@ fn many_leases_end_in_pieces() {
 }
 
 /// A cluster that is made from a backup of another one counts its terms from the start, and its
-/// leases live as long as they may.
+/// leases start with their whole time to live.
 #[test]
 fn leases_of_a_backup_begin_anew() {
     let mut fixture = Fixture::default();
@@ -235,8 +235,8 @@ fn auth_15_to_touch_a_lease_is_to_write_its_keys() {
     assert_eq!(anonymous, Err(RequestError::Auth(AuthError::UserEmpty)));
 }
 
-/// Thousands of random changes against a naive model that looks at every key for every lease. Now
-/// and then the store goes on as what a snapshot of it says, and nobody sees a difference.
+/// Runs thousands of random changes against a naive model that scans every key for every lease.
+/// Restoring the store from a snapshot in between makes no difference.
 #[test]
 fn leases_are_those_of_a_naive_model() {
     for seed in 0..30 {
@@ -287,7 +287,8 @@ fn leases_are_those_of_a_naive_model() {
     }
 }
 
-/// How long each lease may live, and how long it was not renewed: below 0 before that counts.
+/// For each lease its time to live and the time since its renewal, which is negative until it
+/// starts to run.
 type Model = BTreeMap<i64, (i64, i64)>;
 
 fn compare(fixture: &Fixture, model: &Model) {
@@ -314,7 +315,7 @@ impl Random {
     }
 }
 
-/// A store full of leases is full.
+/// Leases count towards the size of a store.
 #[test]
 fn leases_count_among_the_bytes_of_a_store() {
     let mut store = KvStore::new();

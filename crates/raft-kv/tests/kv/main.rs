@@ -1,13 +1,13 @@
 //! Tests of the behaviour of the store.
 //!
 //! * `auth.rs`: authentication and permissions.
-//! * `statements.rs`, `statements_txn.rs`: one story per statement about etcd's semantics, by its
-//!   id.
+//! * `statements.rs`, `statements_txn.rs`: one test for each statement about etcd's semantics, by
+//!   its id.
 //! * `properties.rs`: thousands of random command sequences against `model.rs`, a naive store.
-//! * `snapshots.rs`: round trips, damage, freezing. `bytes.rs`: formats, and bytes that are no
-//!   format.
-//! * `leases.rs`: keys that vanish, and time as part of the log.
-//! * `random.rs`: the seeded generator of commands and queries. `story.rs`: words for stories.
+//! * `snapshots.rs`: round trips, damage, freezing. `bytes.rs`: encodings and invalid bytes.
+//! * `leases.rs`: expiry of keys, and time as part of the log.
+//! * `random.rs`: the seeded generator of commands and queries. `fixture.rs`: shorthands for
+//!   requests.
 
 #![cfg(test)]
 

@@ -133,7 +133,8 @@ fn commands_queries_and_answers_survive_their_encoding() {
     }
 }
 
-/// How often what happened: a generator that never gets past a check proves nothing.
+/// Counts the kinds of outcomes, because a generator whose commands are all rejected would prove
+/// nothing.
 #[derive(Default)]
 struct Counts {
     applied: usize,
@@ -195,7 +196,7 @@ fn restored(store: &KvStore, random: &mut Random) -> KvStore {
     KvStore::from_snapshot(&mut cuts).unwrap()
 }
 
-/// A snapshot whose chunks are cut anywhere, also into nothing.
+/// A snapshot whose chunks are cut anywhere, also into empty ones.
 struct Cuts {
     bytes: Bytes,
     random: Random,

@@ -1,5 +1,5 @@
-//! Random commands and queries from a seed: few keys, so that they meet; every option; some
-//! nonsense.
+//! Seeded random commands and queries, with few keys so that they collide, with every option, and
+//! sometimes invalid.
 
 use raft_kv::{
     Command, CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
@@ -47,7 +47,7 @@ impl Random {
         if self.once_in(3) { b"" } else { self.pick(&ENDS) }
     }
 
-    /// A revision around what exists.
+    /// A revision that exists, or one just outside of the valid range.
     fn revision(&mut self, current: i64) -> i64 {
         match self.below(12) {
             0 => current + 1,

@@ -1,4 +1,5 @@
-//! Snapshots: what is frozen stays, what is damaged is refused, what is restored is the same.
+//! Snapshots: a frozen store does not change, damage is detected, and a restored store equals the
+//! original.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use raft_kv::{Command, KvStore, RangeRequest, RequestError, RequestOp, SharedSto
 use crate::fixture::{Fixture, always, put, range};
 use crate::random::Random;
 
-/// A store with a ground, a history, tombstones and something to reclaim.
+/// A store with base versions, a history, tombstones and something to reclaim.
 fn eventful() -> KvStore {
     let mut random = Random::new(11);
     let mut fixture = Fixture::default();
@@ -56,8 +57,8 @@ fn the_revision_of_a_store_without_changes_left_is_carried() {
     assert_eq!((fresh.revision(), fresh.compacted_revision()), (1, -1));
 }
 
-/// A bumped store has its keys under the revisions they had, no past, and goes on from the new
-/// revision; a snapshot carries all of it.
+/// After a bump the keys keep their revisions, the history is compacted, and writes continue from
+/// the new revision. A snapshot preserves all of that.
 #[test]
 fn a_bumped_revision_forgets_what_was_before() {
     let mut fixture = Fixture(eventful());
@@ -162,7 +163,8 @@ fn a_reader_of_a_large_range_sees_one_revision_while_commands_are_applied() {
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             let mut seen = BTreeSet::new();
-            // Until the writer was seen in between a few times, whatever the scheduler does.
+            // The reader runs until it has seen 20 revisions, so that it overlaps with the writer
+            // under any scheduler.
             while seen.len() < 20 {
                 let response = store.range(&range("\0", "\0")).unwrap();
                 let (first, last) = (&response.kvs[0], &response.kvs[response.kvs.len() - 1]);

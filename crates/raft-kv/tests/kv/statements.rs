@@ -1,7 +1,8 @@
-//! Revisions, ranges, puts, deletions, compactions: a story per statement about etcd's semantics.
+//! Revisions, ranges, puts, deletions, compactions: one test for each statement about etcd's
+//! semantics.
 //!
-//! The names begin with the statement's id. What concerns leases, watches, authentication or the
-//! server is not the store's and not here.
+//! The names begin with the statement's id. Leases and authentication have their own files; watches
+//! are tested with the server.
 
 use raft_core::StateMachine;
 use raft_kv::{

@@ -1,4 +1,4 @@
-//! Transactions: a story per statement about etcd's semantics.
+//! Transactions: one test for each statement about etcd's semantics.
 
 use raft_kv::{
     Command, Compare, CompareResult, CompareTarget, DecodeError, Limits, PutRequest, RangeRequest,
@@ -141,7 +141,7 @@ fn txn_4_the_longest_of_three_lists_counts_and_depth_costs() {
     };
     assert_eq!(nested(28), Ok(()));
     assert_eq!(nested(29), Err(RequestError::TooManyOps));
-    // Apply does not know the limit: it is a setting, and settings do not decide there.
+    // Applying ignores the limit: it is a setting of one node, and nodes would diverge.
     assert!(Fixture::default().txn(txn(0, 129, 0)).is_ok());
 }
 
@@ -299,7 +299,8 @@ fn txn_7_a_deletion_without_end_and_a_put_of_one_key_run_in_their_order() {
     assert_eq!(fixture.keys(&RangeRequest { revision: 5, ..range("\0", "\0") }), "a");
     assert_eq!(fixture.keys(&RangeRequest { revision: 4, ..range("\0", "\0") }), "a b c");
 
-    // What was deleted a moment ago has no value to keep: refused before the first write.
+    // A key that the transaction has deleted has no value to keep, so it is refused before the
+    // first write.
     let mut fixture = Fixture::abc();
     let keep = RequestOp::Put(PutRequest { ignore_value: true, ..put("a", "") });
     let txn = always(vec![everything(), keep]);
@@ -352,7 +353,7 @@ fn txn_9_a_fault_that_only_the_state_knows_refuses_the_whole_transaction() {
             assert_eq!(fixture.txn(always(ops)), Err(error), "{op:?}");
             assert_eq!((fixture.0.revision(), fixture.0.digest()), (4, digest), "{op:?}");
         }
-        // In the branch that is not executed nobody minds.
+        // The operation causes no error in the branch that is not executed.
         let other = TxnRequest { failure: vec![op], ..TxnRequest::default() };
         assert!(fixture.txn(other).is_ok());
     }
