@@ -1,7 +1,7 @@
 //! Compiles `proto/*.proto` into Rust and into a descriptor, without any tool outside of Cargo.
 //!
 //! protox parses, tonic-prost-build writes code. The descriptor keeps the names of the protocol;
-//! the code gets names that Rust readers expect (see [`RUST_NAMES`]). Read next: `src/lib.rs`.
+//! the code gets names that Rust readers expect (see [`RUST_NAMES`]).
 
 use std::env;
 use std::error::Error;
@@ -53,7 +53,7 @@ fn rename_fields(files: &mut FileDescriptorSet) {
 /// Fields whose names prost would spell `peer_ur_ls` and `client_ur_ls`.
 const RUST_NAMES: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
-/// Imports come along by themselves; these are the roots.
+/// The root files; protox finds their imports.
 const PROTOS: [&str; 11] = [
     "kv.proto",
     "watch.proto",

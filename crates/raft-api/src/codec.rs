@@ -8,15 +8,15 @@ use tonic_prost::ProstCodec;
 
 /// Encodes and decodes the messages of a call.
 ///
-/// Each call has two buffers. Most messages are short, and allocators have short pieces at hand;
-/// the 8 KiB that tonic takes by itself are looked for each time. Longer messages make them grow.
+/// Each call has two buffers. Most messages are short, and allocators serve small sizes from a
+/// cache, which they do not for tonic's default of 8 KiB. The buffers grow for longer messages.
 #[derive(Clone, Debug)]
 pub(crate) struct ShortCodec<T, U>(PhantomData<(T, U)>);
 
-/// What most allocators keep for the thread that freed it.
+/// The initial size of a buffer: small enough for the per-thread cache of most allocators.
 const BUFFER_BYTES: usize = 1000;
 
-/// So many bytes of a stream are gathered before they leave, as tonic has it.
+/// The bytes of a stream that are buffered before they are sent; tonic's default.
 const YIELD_THRESHOLD_BYTES: usize = 32 << 10;
 
 impl<T, U> Default for ShortCodec<T, U> {

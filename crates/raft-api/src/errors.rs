@@ -4,8 +4,6 @@
 //! the protocol:
 //! * every text begins with `etcdserver: ` and exists once;
 //! * `EtcdError → Status → EtcdError` is the identity.
-//!
-//! Read next: the list at the end of this file, then `tests/errors.txt`, which pins it.
 
 use core::fmt;
 
@@ -210,9 +208,9 @@ etcd_errors! {
     NotSupportedForLearner => FailedPrecondition, "rpc not supported for learner";
     /// Leadership cannot go to this member.
     BadLeaderTransferee => FailedPrecondition, "bad leader transferee";
-    /// The version to step back to cannot be parsed.
+    /// The target version of the downgrade cannot be parsed.
     WrongDowngradeVersionFormat => InvalidArgument, "wrong downgrade target version format";
-    /// The version to step back to is not the previous minor one.
+    /// The target version of the downgrade is not the previous minor one.
     InvalidDowngradeTargetVersion => InvalidArgument, "invalid downgrade target version";
     /// The version of the cluster is not yet known.
     ClusterVersionUnavailable => FailedPrecondition, "cluster version not found during downgrade";

@@ -1,5 +1,5 @@
 //! The compiled protocol against lists of what etcd's clients expect, and a few messages against
-//! bytes worked out by hand. Read next: `fields.txt`, `methods.txt`.
+//! bytes worked out by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -30,7 +30,7 @@ fn every_field_and_enum_value_has_the_expected_number_name_and_type() {
     for (name, fields) in &expected {
         assert_eq!(compiled.get(name), Some(fields), "{name}");
     }
-    // Both ways: nothing of our own may slip into a protocol that is not ours.
+    // The lists must be equal, so that no message of raftd gets into etcd's packages.
     assert_eq!(compiled.keys().collect::<Vec<_>>(), expected.keys().collect::<Vec<_>>());
     let is_message = |name: &&String| !name.starts_with("enum ") && !name.starts_with("grpc.");
     let fields = |name| expected.get(name).map_or(0, BTreeSet::len);
@@ -59,7 +59,7 @@ fn every_method_has_the_expected_path_and_streams() {
     assert_eq!(compiled.len(), 49 + 2, "the methods of etcd, and two of the health service");
 }
 
-/// What etcd does not have stands in a package of its own.
+/// Whether a name belongs to one of raftd's own packages.
 fn is_own(name: &str) -> bool {
     name.starts_with("raft.v1.") || name.starts_with("mirrorpb.")
 }

@@ -2,8 +2,6 @@
 //!
 //! * The number of remaining bytes is always known.
 //! * At most one chunk is in memory, whatever the size of the state.
-//!
-//! Read next: `read.rs`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::{Checksum, SnapshotError, SnapshotSource};
@@ -11,16 +9,16 @@ use sha2::{Digest, Sha256};
 
 use crate::header::{CHUNK_BYTES, Header};
 
-/// Pieces have at most this many bytes: small enough for the limits of any client, large enough
-/// that a message around each does not count.
+/// The maximum size of a piece: small enough for the limits of any client, and large enough that
+/// the overhead of its message is negligible.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
 /// Encodes a backup.
 pub struct Encoder {
     source: Box<dyn SnapshotSource>,
-    /// What the source gave beyond the present chunk.
+    /// Bytes from the source that belong to the next chunk.
     spare: Bytes,
-    /// Made and not handed out.
+    /// Encoded bytes that were not returned yet.
     ready: Bytes,
     state_left: u64,
     padding: u64,
@@ -71,7 +69,7 @@ impl Encoder {
         Ok(Some(piece))
     }
 
-    /// A chunk with its checksum, or what is behind the last one.
+    /// Returns the next chunk with its checksum, or the padding after the last one.
     fn next_part(&mut self) -> Result<Bytes, SnapshotError> {
         if self.state_left == 0 {
             if !self.spare.is_empty() || self.source.next_chunk()?.is_some() {

@@ -1,6 +1,4 @@
 //! The header of a backup, and the layout of the file.
-//!
-//! Read next: `encode.rs`, `read.rs`.
 
 use bytes::{BufMut, Bytes};
 use raft_core::codec::{CodecError, Reader, put_varint};
@@ -23,8 +21,8 @@ pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 /// A checksum behind the header, and behind each chunk.
 pub(crate) const CHECKSUM_BYTES: u64 = 4;
 
-/// Everything before the hash is filled up to a multiple of this: etcd's clients take a stream for
-/// whole if 32 bytes are left over.
+/// The data before the hash is padded to a multiple of this, because etcd's clients accept a stream
+/// as complete if 32 bytes are left over.
 const BLOCK_BYTES: u64 = 512;
 
 /// The largest header: a thousand members with long names.
@@ -149,7 +147,7 @@ impl Member {
     }
 }
 
-/// A member without a name and without URLs.
+/// The minimum size of a member: one without a name and without URLs.
 const MEMBER_BYTES_MIN: usize = 8 + 1 + 1 + 1 + 1;
 
 fn put_text(out: &mut Vec<u8>, text: &str) {

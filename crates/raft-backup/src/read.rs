@@ -4,8 +4,6 @@
 //! * Memory is limited: header and chunks have a maximum size.
 //! * An unsupported version is distinguished from damage, because all versions end with the same
 //!   hash.
-//!
-//! Read next: `fault.rs`.
 
 use std::io::{self, Read};
 
@@ -88,7 +86,8 @@ impl<R: Read> Backup<R> {
         let bytes = Bytes::from(bytes);
         let header = Header::decode(bytes.slice(PREAMBLE_BYTES..))
             .map_err(|error| Fault::damaged(PREAMBLE_BYTES as u64, format!("header: {error}")))?;
-        // One form per header: where the rest of the file lies is computed from what it says.
+        // Only the canonical encoding is accepted, because the layout of the file is computed from
+        // the header.
         if header.encode().strip_suffix(sum) != Some(&bytes[..]) {
             return Err(Fault::damaged(0, "header in a non-canonical encoding"));
         }
@@ -128,7 +127,7 @@ impl<R: Read> Backup<R> {
         Ok(Some(chunk))
     }
 
-    /// What follows the last chunk: zeros, the hash, nothing.
+    /// Verifies the padding, the hash and the end of the file after the last chunk.
     fn finish(&mut self) -> Result<Hash, Fault> {
         let at = self.input.at;
         let zeros = self.input.exactly(self.header.body_bytes() - at)?;
@@ -175,7 +174,7 @@ struct Input<R> {
 }
 
 impl<R: Read> Input<R> {
-    /// The next bytes: as many as asked for, or all there are.
+    /// Reads `len` bytes, or fewer at the end of the file.
     fn up_to(&mut self, len: usize) -> Result<Vec<u8>, Fault> {
         let mut bytes = vec![0; len];
         let mut filled = 0;

@@ -1,5 +1,4 @@
-//! The format of backups: what is written is read, version 1 stays what it is, and no damage goes
-//! unnoticed.
+//! The format of backups: round trips, the golden file of version 1, and the detection of damage.
 
 #![expect(clippy::unwrap_used, reason = "a test says what it needs by panicking without it")]
 
@@ -67,7 +66,7 @@ fn read(file: &[u8]) -> Result<(Header, Vec<u8>), Fault> {
 
 const GOLDEN_STATE: &[u8] = b"what the state machine wrote";
 
-/// What this code writes is what version 1 wrote, bit for bit, and that is read as it was meant.
+/// The encoder writes the golden file of version 1 bit for bit, and the reader decodes it.
 #[test]
 fn version_1_is_written_bit_for_bit() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/backup-v1");
@@ -82,8 +81,8 @@ fn version_1_is_written_bit_for_bit() {
     assert_eq!(state, GOLDEN_STATE);
 }
 
-/// States of no, some, one chunk's and more bytes come back, and a file is always as long as
-/// etcd's clients want it: a multiple of 512 bytes and the hash.
+/// States of any length round-trip, and each file has the length that etcd's clients expect: a
+/// multiple of 512 bytes plus the hash.
 #[test]
 fn states_of_any_length_come_back() {
     let chunk = 1_usize << 20;
@@ -97,8 +96,8 @@ fn states_of_any_length_come_back() {
     }
 }
 
-/// Whatever byte of a file is changed, in whatever way, the change is noticed; only in the first
-/// eight it may look like a file of somebody else.
+/// A change of any byte is detected. In the first eight bytes it makes the file look like another
+/// format.
 #[test]
 fn damage_of_any_byte_is_noticed() {
     let sound = write(GOLDEN_STATE);
@@ -129,7 +128,7 @@ fn a_file_that_is_cut_or_longer_is_noticed() {
     assert_eq!(fault.to_string(), "damaged at byte 544: unexpected data after the end");
 }
 
-/// Damage inside of a large state is told with the chunk it lies in.
+/// The error for damage in a large state names the chunk.
 #[test]
 fn damage_is_reported_with_its_chunk() {
     let mut file = write(&vec![b'x'; (2 << 20) + 10]);

@@ -6,7 +6,8 @@
 //! * **No byte is trusted.** Damage is an error that names the page or the file. Time and memory
 //!   are limited by the length of the file.
 //! * **Reading changes nothing**: files are opened for reading only.
-//! * **Writing needs no room.** A database is written from front to end, a few pages at a time.
+//! * **Writing needs little memory.** A database is written from front to end, a few pages at a
+//!   time.
 //!
 //! ```
 //! use std::io::{Cursor, sink};

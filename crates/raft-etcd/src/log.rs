@@ -9,8 +9,6 @@
 //! * The last record of the last file may be cut off by a crash; it is left out. Other damage is an
 //!   error.
 //! * An entry replaces an earlier one with its index, and removes those behind it.
-//!
-//! Read next: `request.rs` for what entries hold.
 
 use std::fmt;
 use std::fs;
@@ -203,7 +201,8 @@ impl Log {
         let text = |error: prost::DecodeError| error.to_string();
         let Record { kind, checksum: stored, data } = Record::decode(record).map_err(text)?;
         let stored = Checksum::new(stored);
-        // The first file may be one of many; its first record says what was reached before.
+        // The first file may be one of many; its first record has the checksum of the records
+        // before it.
         let so_far = *checksum.get_or_insert(stored);
         let reached = if kind == KIND_CHECKSUM { so_far } else { so_far.extend(&data) };
         if reached != stored {

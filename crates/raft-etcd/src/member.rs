@@ -28,7 +28,7 @@ use crate::schema::{Contents, release};
 pub struct StoppedMember {
     /// Its database, locked against a start of etcd until this is dropped.
     pub database: Database<File>,
-    /// What the database has beside its keys.
+    /// The content of the database besides its keys.
     pub contents: Contents,
     /// The committed entries whose effect the database does not have.
     pub entries: Vec<LogEntry>,

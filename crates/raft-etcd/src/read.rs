@@ -4,8 +4,6 @@
 //! * Each reading visits at most as many pages as the file has, so a cycle ends as an error.
 //! * A page that has lost entries is noted and read, so that an operator can take what is left.
 //! * The list of free pages is not read: trees alone say what is in use.
-//!
-//! Read next: `schema.rs` for the content.
 
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -171,7 +169,7 @@ impl<R: Read + Seek> Database<R> {
         Ok(Self { file, page_bytes, pages, root, first_loss: None })
     }
 
-    /// What a file without valid meta data is.
+    /// Returns the error for a file without valid meta data.
     fn foreign(mut file: R) -> DatabaseError {
         let mut magic = [0; 4];
         let place = SeekFrom::Start(HEADER_BYTES as u64);
@@ -382,7 +380,8 @@ impl Page {
         Ok(Self { number, bytes, is_branch, elements: elements.into(), next: 0 })
     }
 
-    /// The first key follows the last element, so its offset tells their number a second time.
+    /// Whether the page has more elements than its header says. The first key follows the last
+    /// element, so its offset gives their number a second time.
     fn has_uncounted_elements(&self) -> bool {
         let offset = u32_at(&self.bytes, HEADER_BYTES + if self.is_branch { 0 } else { 4 });
         offset.is_some_and(|offset| offset as usize > self.elements * ELEMENT_BYTES)
@@ -403,7 +402,7 @@ impl Page {
     }
 }
 
-/// What a database says of itself, twice: the newer copy counts.
+/// The meta data of a database. The file has two copies, of which the newer one is valid.
 struct Meta {
     version: u32,
     page_bytes: u64,
@@ -477,16 +476,16 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-/// The sizes of pages that operating systems have, and room beyond, as powers of two.
+/// The accepted page sizes as powers of two: those of operating systems, and a margin.
 const PAGE_BITS: RangeInclusive<u32> = 9..=24;
 
-/// The pages before it hold the meta data.
+/// The first page of the trees. The pages before it hold the meta data.
 const FIRST_PAGE: u64 = 2;
 
 /// A page and those that belong to it are read at once. bbolt allows values of up to 2 GiB.
 const RUN_BYTES_MAX: u64 = (2 << 30) + (1 << 24);
 
-/// What a bucket has before an inline leaf: its root page and a sequence number.
+/// The bytes of a bucket before an inline leaf: its root page and a sequence number.
 const BUCKET_BYTES: usize = 16;
 
 const OUTSIDE: &str = "an element that is not inside of the page";

@@ -85,10 +85,10 @@ pub struct Checkpoint {
     pub remaining_ttl: i64,
 }
 
-/// What a request has beside its change of the store.
+/// The fields of a request besides its change of the store.
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    /// Requests of etcd's second API, which have other fields, never have a header.
+    /// Requests of etcd's v2 API, which have other fields, never have a header.
     #[prost(message, optional, tag = "100")]
     header: Option<RequestId>,
     #[prost(message, optional, tag = "1300")]

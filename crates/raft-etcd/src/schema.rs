@@ -108,7 +108,7 @@ pub struct Lease {
     pub remaining_ttl: i64,
 }
 
-/// What a database has beside its keys.
+/// The content of a database besides its keys.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     /// The index of the last log entry whose effect is in the database.
@@ -201,7 +201,7 @@ impl Contents {
 /// An entry of the bucket `meta` that etcd ignores: the cluster of raftd that made the backup, as
 /// 16 bytes, the highest first.
 pub const RAFTD_CLUSTER: &[u8] = b"raftdCluster";
-/// Another one: the version of raftd.
+/// An entry of the bucket `meta` that etcd ignores: the version of raftd that made the backup.
 pub const RAFTD_VERSION: &[u8] = b"raftdVersion";
 
 /// The buckets that are read.
@@ -215,7 +215,7 @@ const READ: [&str; 7] = [
     bucket::META,
 ];
 
-/// Later versions may keep something else in the same buckets.
+/// The newest supported version. Later ones may store something else in the same buckets.
 const STORAGE_VERSION_MAX: [u32; 2] = [3, 7];
 
 /// The first two numbers of a version such as `3.6.0`; zeros for an empty one.

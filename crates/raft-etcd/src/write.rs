@@ -4,11 +4,9 @@
 //!   its first key goes to the branch above, which is written when it is full in turn. So memory
 //!   holds one page for each level of the tree.
 //! * The first two pages name the root and the number of pages, which are known at the end only.
-//!   The same entries are therefore written twice, the first time to nowhere, to learn the
+//!   The same entries are therefore written twice, the first time to a sink, to learn the
 //!   [`Layout`].
 //! * There is no list of free pages, because each page is used: bbolt finds that out itself.
-//!
-//! Read next: `page.rs` for the format.
 
 use std::io::{self, Write};
 use std::mem;
@@ -129,7 +127,7 @@ impl<W: Write> DatabaseWriter<W> {
     /// # Errors
     ///
     /// Those of the output, and [`InvalidInput`](io::ErrorKind::InvalidInput) for a key that is not
-    /// above the last one: nothing finds it in a database.
+    /// above the last one, because no lookup would find it.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> io::Result<()> {
         let key = key.into();
         if key <= self.last {

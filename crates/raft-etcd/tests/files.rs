@@ -1,4 +1,4 @@
-//! Databases: what etcd wrote is read, and what is written here is sound.
+//! Databases: the reader accepts the files of etcd, and the writer produces valid ones.
 
 use std::collections::BTreeSet;
 use std::fs;

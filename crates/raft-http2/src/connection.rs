@@ -84,14 +84,14 @@ pub struct Connection {
     last_stream: u32,
     /// The identifiers that the client left out last: they cannot be used any more (§5.1.1).
     skipped: Range<u32>,
-    /// Streams that were reset while the client may have been sending, the latest last. What comes
-    /// on them is ignored (§5.1).
+    /// Streams that were reset while the client may have been sending, the latest last. Their
+    /// frames are ignored (§5.1).
     reset_streams: VecDeque<u32>,
     recv_window: RecvWindow,
     send_window: SendWindow,
     /// Initial send window of each stream, as set by the client.
     initial_send_window: u32,
-    /// Up to here the initial window can grow without a look at each stream.
+    /// The initial window can grow up to this value without a check of each stream.
     initial_send_window_max: i64,
     go_away: GoAwayState,
     /// The last stream that a GOAWAY frame named.
@@ -412,8 +412,8 @@ impl Connection {
         Ok(Some(Event::Request { stream, head, is_complete }))
     }
 
-    /// Whether a stream was reset while the client may have been sending. `is_complete`: the
-    /// client ends it with this frame.
+    /// Whether a stream was reset while the client may have been sending. The stream is forgotten
+    /// if the client ends it with this frame (`is_complete`).
     fn was_reset(&mut self, stream: u32, is_complete: bool) -> bool {
         let Some(place) = self.reset_streams.iter().position(|id| *id == stream) else {
             return false;
@@ -650,7 +650,7 @@ const MAX_HEADER_LIST_SIZE: u16 = 6;
 /// Frames of one header block. 32 KiB of headers fit in 2; the limit stops floods of small frames.
 const FRAMES_MAX: u32 = 64;
 
-/// Streams that are remembered after they were reset. What comes on an older one resets it again.
+/// The number of reset streams that are remembered. A frame on an older one resets it again.
 const RESET_STREAMS_MAX: usize = 128;
 
 const KEEPALIVE_PING: &[u8; 8] = b"there?  ";

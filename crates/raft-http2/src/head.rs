@@ -52,7 +52,7 @@ impl Head {
     pub(crate) fn take(&mut self, field: Field) -> Result<(), Malformed> {
         let Some(name) = field.name.strip_prefix(b":") else {
             let len = check(&field)?;
-            // Two lengths are one if they are equal (RFC 9110 §8.6).
+            // Repeated lengths are allowed if they are equal (RFC 9110 §8.6).
             if len.is_some() && self.content_len.is_some_and(|other| len != Some(other)) {
                 return Err(Malformed);
             }
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(head.fields().len(), 3);
     }
 
-    /// A body has one length, however often it is said.
+    /// Repeated `content-length` headers must be equal.
     #[test]
     fn lengths_agree() {
         let len = |other| head(&[&BEGIN[..], &[("content-length", "5"), other]].concat());

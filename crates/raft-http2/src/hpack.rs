@@ -284,7 +284,7 @@ mod tests {
         Some(fields)
     }
 
-    /// The three requests of RFC 7541, Appendix C.4, which share a table and are shortened.
+    /// The three requests of RFC 7541, Appendix C.4, which share a table and are Huffman-coded.
     #[test]
     fn the_requests_of_the_standard_are_read() {
         let mut decoder = Decoder::new();
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(decoder.bytes, 164);
     }
 
-    /// The oldest headers are forgotten when there is no room, and all when one is larger than the
+    /// A full table evicts its oldest headers, and all of them for a header that is larger than the
     /// table.
     #[test]
     fn the_oldest_are_forgotten() {
@@ -320,7 +320,7 @@ mod tests {
         assert!(newest[0].starts_with("z: "));
         assert_eq!((decoder.table.len(), decoder.bytes), (25, 25 * 159));
         assert_eq!(decode(&mut decoder, b"\xd7"), None, "a was the oldest");
-        // A table of 100 bytes has room for none of these.
+        // None of these headers fits in a table of 100 bytes.
         decode(&mut decoder, &[&[0x3f, 100 - 31][..], &header(b'a')].concat());
         assert_eq!((decoder.table.len(), decoder.bytes), (0, 0));
     }
@@ -344,7 +344,7 @@ mod tests {
         }
     }
 
-    /// What is written is read as it was meant, whatever its length.
+    /// An encoded block decodes to the same headers, whatever their length.
     #[test]
     fn an_answer_is_read_as_it_was_written() {
         for len in [0, 1, 126, 127, 128, 254, 255, 1000, 100_000] {

@@ -2,8 +2,8 @@
 
 use crate::ErrorCode;
 
-/// What a client may send. It is replenished as soon as half of it is used, so a client that
-/// respects the window does not wait. A client that overruns it is not detected.
+/// The bytes that a client may send. It is replenished as soon as half of it is used, so a client
+/// that respects the window does not wait. A client that overruns it is not detected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecvWindow {
     window: u32,
@@ -23,8 +23,8 @@ impl RecvWindow {
     }
 }
 
-/// What may be sent to a client, relative to the initial window. The initial window is stored once
-/// for all streams, because the client can change it at any time (§6.9.2).
+/// The bytes that may be sent to a client, relative to the initial window. The initial window is
+/// stored once for all streams, because the client can change it at any time (§6.9.2).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SendWindow(i64);
 
@@ -42,7 +42,7 @@ impl SendWindow {
         if is_possible { Ok(()) } else { Err(ErrorCode::FlowControlError) }
     }
 
-    /// By how much a client's initial window may grow.
+    /// The largest initial window with which this window stays within the maximum.
     pub(crate) fn below_max(self) -> i64 {
         i64::from(WINDOW_BYTES_MAX) - self.0
     }

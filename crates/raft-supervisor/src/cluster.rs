@@ -27,13 +27,13 @@ pub struct Member {
     pub peer_url: String,
     /// Whether it is an initial member of the cluster. Others join later.
     pub is_founder: bool,
-    /// More flags. The last one of the same name counts.
+    /// Additional flags. Of flags with the same name, the last one applies.
     pub flags: Vec<String>,
 }
 
 impl Member {
-    /// The founder at this place, n1 at the first: on this machine, with its data below `dir`, and
-    /// with a port for clients and one for peers.
+    /// Creates the initial member with the index `place`, named n1 for index 0. It runs on this
+    /// machine, with its data below `dir`; `ports` are those for clients and for peers.
     pub fn local(place: usize, scheme: &str, ports: [u16; 2], dir: &Path) -> Self {
         let [client_url, peer_url] = ports.map(|port| format!("{scheme}://127.0.0.1:{port}"));
         let name = format!("n{}", place + 1);
@@ -52,7 +52,7 @@ impl Member {
 /// Members as child processes. Dropping it kills them.
 #[derive(Debug)]
 pub struct Cluster {
-    /// All of them, whether they run or not.
+    /// All members, whether they run or not.
     pub members: Vec<Member>,
     /// Keeps clusters with equal URLs apart.
     token: String,
@@ -62,9 +62,9 @@ pub struct Cluster {
 /// Why members did not become ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotReady {
-    /// This one ended.
+    /// The member with this index exited.
     Ended(usize, ExitStatus),
-    /// These took too long; one of them answered this last.
+    /// These members were not ready in time. The text is the last answer of one of them.
     Late(Vec<usize>, String),
 }
 
@@ -75,7 +75,7 @@ impl Cluster {
         Self { members, token: token.to_owned(), processes }
     }
 
-    /// One more member, which does not run.
+    /// Adds a member without starting it.
     pub fn add(&mut self, member: Member) {
         self.members.push(member);
         self.processes.push(None);
@@ -103,8 +103,8 @@ impl Cluster {
         arguments
     }
 
-    /// Starts a member with its flags behind those of `program`, unless it runs. Its lines go to
-    /// `on_line`.
+    /// Starts a member, unless it runs, with its flags after those of `program`. Each line of its
+    /// output goes to `on_line`.
     ///
     /// # Errors
     ///
@@ -132,7 +132,7 @@ impl Cluster {
         self.processes.iter().flatten().filter_map(Process::pid).collect()
     }
 
-    /// Those that have a process.
+    /// The indexes of the members that have a process.
     pub fn running(&self) -> Vec<usize> {
         (0..self.processes.len()).filter(|index| self.processes[*index].is_some()).collect()
     }
@@ -209,14 +209,14 @@ impl Cluster {
         }
     }
 
-    /// Stops every member: SIGTERM, then, for those that do not end within `limit`, SIGKILL. Gives
-    /// the latter.
+    /// Stops every member with SIGTERM, and with SIGKILL if it has not exited within `limit`.
+    /// Returns the indexes of the killed members.
     pub async fn stop(&mut self, limit: Duration) -> Vec<usize> {
         self.processes.iter().flatten().for_each(Process::terminate);
         let deadline = Instant::now() + limit;
         let mut killed = Vec::new();
         for (index, process) in self.processes.iter_mut().enumerate() {
-            // Dropping it kills it.
+            // Dropping the process at the end of this iteration kills it.
             let Some(mut process) = process.take() else { continue };
             let left = deadline.saturating_duration_since(Instant::now());
             if timeout(left, process.ended()).await.is_err() {
@@ -255,8 +255,9 @@ where
     Err(summary)
 }
 
-/// How often members are looked at: often enough that a start feels immediate.
+/// The time between two checks of the members: short enough that a start feels immediate.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A member that is well answers at once; one that has no leader yet may wait with its answer.
+/// The time limit of a readiness probe. A healthy member answers at once; one without a leader may
+/// delay its answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);

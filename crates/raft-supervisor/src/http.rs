@@ -1,17 +1,17 @@
-//! HTTP/1.1 by hand: what a probe or a scraper sends, and every byte of the answer.
+//! A minimal HTTP/1.1 client, for probes and for reading metrics.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// An answer, taken apart.
+/// A parsed HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpAnswer {
-    /// The number in the first line.
+    /// The status code.
     pub status: u16,
     /// Names in lower case, and values.
     pub headers: Vec<(String, String)>,
-    /// What follows the headers.
+    /// The body.
     pub body: String,
 }
 
@@ -26,7 +26,7 @@ impl HttpAnswer {
 ///
 /// # Errors
 ///
-/// The connection, or an answer that is not HTTP/1.1.
+/// The connection failed, or the answer is not HTTP/1.1.
 pub async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     (method, path): (&str, &str),
@@ -42,7 +42,7 @@ pub async fn exchange(
     stream.write_all(format!("{request}\r\n{body}").as_bytes()).await?;
     stream.flush().await?;
     let mut bytes = Vec::new();
-    // Some promise to close the connection and wait for the client to do it.
+    // Some servers announce that they close the connection, but wait for the client to do it.
     while !is_whole(&bytes) && stream.read_buf(&mut bytes).await? > 0 {}
     let answer = String::from_utf8(bytes).map_err(io::Error::other)?;
     parse(&answer).ok_or_else(|| io::Error::other(format!("this is not HTTP/1.1: {answer:?}")))

@@ -1,13 +1,11 @@
-//! Members of a cluster as child processes of this one: started, asked, signalled and ended.
+//! Members of a cluster as child processes of this one: starts, probes, signals and stops them.
 //!
 //! `raftd dev` and `raftd demo`, the tests with real processes and the benches all run their
 //! servers with it. It knows the flags that `raftd` and etcd share, and nothing else of either.
 //!
 //! * Members end when their [`Cluster`] or [`Process`] is dropped. Should this process be killed,
-//!   those that look at [`SUPERVISED`] see the end of their stdin.
+//!   those that look at [`SUPERVISED`] stop when their stdin closes.
 //! * Each wait for a member also ends when the member exits.
-//!
-//! Read next: `cluster.rs`, then `process.rs`.
 
 mod cluster;
 mod http;

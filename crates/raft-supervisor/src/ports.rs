@@ -4,7 +4,7 @@
 //!   and it must stay free while the member is dead.
 //! * So ports come from below the range that systems give to outgoing connections, and a locked
 //!   file keeps the block from other clusters, also of other processes.
-//! * What remains is a stranger that takes a port between a look and a start; the tests then take
+//! * Another program can still take a port between the check and the start; the tests then lease
 //!   another block.
 
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ const BLOCK: u16 = 128;
 const PROXIES: u16 = 50;
 const PEERS: u16 = 100;
 
-/// Members a block has ports for.
+/// The number of members for which a block has ports.
 const MEMBERS_MAX: u16 = 9;
 
 /// The first port of the first block, and how many blocks there are: all end below 32768.
@@ -35,7 +35,7 @@ impl Ports {
     ///
     /// # Panics
     ///
-    /// There is none, or no file can be made for the lease.
+    /// If no block is free, or the lock file cannot be created.
     pub fn lease() -> Self {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let dir = std::env::temp_dir().join("raft-tests-ports");

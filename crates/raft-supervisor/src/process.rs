@@ -28,7 +28,7 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// The program is not there, or the system starts no more.
+    /// The program does not exist, or the system cannot start another process.
     pub fn start(
         mut command: Command,
         on_line: impl FnMut(&str) + Send + 'static,
@@ -43,7 +43,7 @@ impl Process {
             }
         }
         let mut child = command.spawn()?;
-        // It holds the sink, and the end of the child should be the end of what is read.
+        // The command holds the write end of the pipe, which has to close when the child exits.
         drop(command);
         let stdin = child.stdin.take();
         let reader = thread::spawn(move || read(source, on_line));
@@ -105,8 +105,8 @@ impl Process {
 
     fn signal(&self, signal: Signal) {
         if self.end.is_none() {
-            // It was not waited for, so the number is still its own. An error means that it has
-            // exited.
+            // The child was not reaped, so its pid cannot have been reused. An error means that it
+            // has exited.
             _ = kill_process(Pid::from_child(&self.child), signal);
         }
     }
@@ -115,7 +115,8 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
-        // Its files may be removed next. One that hangs in the kernel is not waited for.
+        // Wait for the exit, because the caller may remove the files of the process next. The wait
+        // is limited, because a process may hang in the kernel.
         let began = Instant::now();
         while self.end.is_none() && began.elapsed() < KILL_TIME_MAX {
             self.exited();
@@ -140,7 +141,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long after the end of a process its last lines may take to be read.
 const OUTPUT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// SIGKILL works at once, unless the process hangs in the kernel.
+/// The time limit for an exit after SIGKILL, which is immediate unless the process hangs in the
+/// kernel.
 const KILL_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A longer line is cut into several.
@@ -170,7 +172,7 @@ mod tests {
         assert_eq!(output.iter().collect::<Vec<_>>(), ["out", "err", "more"]);
     }
 
-    /// SIGTERM is asked for and obeyed; SIGKILL ends a process that ignores other signals; one
+    /// SIGTERM stops a process that handles it, SIGKILL stops one that ignores it, and a process
     /// whose supervisor is gone sees the end of its stdin.
     #[tokio::test]
     #[expect(clippy::used_underscore_binding, reason = "only a test closes what is held")]

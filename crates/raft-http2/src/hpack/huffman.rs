@@ -106,7 +106,7 @@ const IN_ORDER: [u8; 256] = [
 mod tests {
     use super::*;
 
-    /// Writes a text as others do.
+    /// Encodes a string as a client does.
     fn encode(text: &[u8]) -> Vec<u8> {
         let code = |byte| {
             let place = IN_ORDER.iter().position(|known| known == byte).unwrap();
