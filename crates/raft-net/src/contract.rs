@@ -295,7 +295,10 @@ impl Drop for Background {
 
 macro_rules! property_tests {
     ($($file:ident: $($name:ident),+;)+) => {
-        &[$($(PropertyTest { name: stringify!($name), run: |harness| Box::pin($file::$name(harness)) }),+),+]
+        &[$($(PropertyTest {
+            name: stringify!($name),
+            run: |harness| Box::pin($file::$name(harness)),
+        }),+),+]
     };
 }
 

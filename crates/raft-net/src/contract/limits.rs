@@ -78,7 +78,7 @@ pub(super) async fn a_full_queue_says_so_and_forgets_nothing(harness: &mut Harne
     ensure(bytes_max == declared, || format!("the bound is {declared}, said is {bytes_max}"))?;
     let least = declared.saturating_sub(2 * MESSAGE_BYTES as u64);
     ensure(queued_bytes > least && queued_bytes < declared + OVERSHOOT_BYTES, || {
-        format!("of {declared} bytes {queued_bytes} are said to wait, with no room for one more")
+        format!("a full queue of {declared} bytes reports {queued_bytes} queued bytes")
     })?;
 
     let mut full = 1;
@@ -115,7 +115,7 @@ pub(super) async fn a_slow_host_is_not_flooded(harness: &mut Harness) -> CheckRe
         let content = content_bytes(&arrived.envelope.message.body);
         let (bytes, number) = (arrived.permit.bytes(), number(&arrived.envelope.message));
         ensure(bytes >= content, || {
-            format!("message {number:?} has {content} bytes and takes {bytes} bytes of room")
+            format!("message {number:?} has {content} bytes and a permit for {bytes} bytes")
         })?;
     }
     let (bytes, bytes_max) = (
@@ -123,7 +123,7 @@ pub(super) async fn a_slow_host_is_not_flooded(harness: &mut Harness) -> CheckRe
         SMALL.bulk_bytes_max + OVERSHOOT_BYTES,
     );
     ensure(bytes <= bytes_max, || {
-        format!("{bytes} bytes arrive where {} bytes have room", SMALL.bulk_bytes_max)
+        format!("{bytes} bytes arrive in an inbox of {} bytes", SMALL.bulk_bytes_max)
     })?;
     two.must_get_all(Class::Bulk, &taken).await?;
     finish([one, two]).await

@@ -123,7 +123,7 @@ mod tests {
     /// Constraints and key usage decide whether a certificate can sign others.
     #[test]
     fn a_ca_signs_within_its_constraints() {
-        assert!(!may_sign(&certificate(|_| ()), 0), "version 3 says who is a CA");
+        assert!(!may_sign(&certificate(|_| ()), 0), "a CA of version 3 must be marked");
         assert!(!may_sign(&certificate(|it| it.is_ca = IsCa::ExplicitNoCa), 0));
         let free = certificate(|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
         assert!(may_sign(&free, 0) && may_sign(&free, 300));

@@ -124,7 +124,7 @@ async fn a_certificate_that_was_taken_back_opens_no_door() {
     let list = dir.path().join("crl.pem");
     fs::write(&list, other.revoke(&[7]).pem().unwrap()).unwrap();
     let revocations = Some(list.clone());
-    let checking = Tls { revocations, ..authority.tls("judge", serial(1)) };
+    let checking = Tls { revocations, ..authority.tls("checking", serial(1)) };
     let (good, bad) = (authority.tls("good", serial(6)), authority.tls("bad", serial(7)));
     let node = start(Protection::Tls(checking.clone())).unwrap();
     probe_node(&node, &Protection::Tls(bad.clone())).await.unwrap();
