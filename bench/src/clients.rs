@@ -9,7 +9,7 @@
 //!
 //! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `clients/malice.rs`.
 
-mod malice;
+mod malicious;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use self::malice::Malice;
+use self::malicious::Malice;
 use crate::clock::now;
 use crate::conditions::Conditions;
 use crate::connection::{Connection, Dial};
-use crate::contestant::Peers;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::Peers;
 use crate::members::Members;
 use crate::process::{DIRECTORY, build};
 use crate::progress::say;

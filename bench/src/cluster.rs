@@ -19,13 +19,13 @@ use serde_json::json;
 
 pub(crate) use self::ours::{Count, open, ours};
 pub(crate) use self::processes::Node;
+use crate::baseline::FLOOR;
 use crate::clock::now;
 use crate::conditions::Conditions;
-use crate::contestant::{ClientLoad, Cluster, Library, Peers};
-use crate::duel::Duel;
 use crate::error::BenchError;
-use crate::floor::FLOOR;
 use crate::histogram::Histogram;
+use crate::implementation::{ClientLoad, Cluster, Library, Peers};
+use crate::paired_run::Duel;
 use crate::payloads::PAYLOAD_BYTES;
 use crate::probe::Probe;
 use crate::process::{DIRECTORY, scratch};

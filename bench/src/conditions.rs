@@ -6,9 +6,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::contestant::{Peer, Peers};
+use crate::baseline;
 use crate::error::BenchError;
-use crate::floor;
+use crate::implementation::{Peer, Peers};
 
 /// What a reader must know to compare two reports.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Conditions {
         }
         let cpuinfo = read("/proc/cpuinfo");
         let cpu = cpuinfo.lines().find_map(|line| line.strip_prefix("model name"));
-        let floor = floor::look(&directory)?;
+        let floor = baseline::look(&directory)?;
         Ok(Self {
             floor,
             cpus: std::thread::available_parallelism().map_or(0, usize::from),

@@ -19,9 +19,9 @@ use tokio::time::interval;
 
 use crate::clock::now;
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
 use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request, Running, Tally};
+use crate::implementation::Peers;
 use crate::members::{Members, Setup};
 use crate::progress::say;
 use crate::report::{Report, Row, Target};

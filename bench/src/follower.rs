@@ -17,11 +17,11 @@ use tokio::time::{interval, sleep};
 
 use crate::clock::now;
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
-use crate::duel::{Duel, Pair};
 use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
+use crate::implementation::Peers;
 use crate::members::{Members, Setup};
+use crate::paired_run::{Duel, Pair};
 use crate::progress::say;
 use crate::report::{Report, Row, Target};
 use crate::statistics::{Slice, median};

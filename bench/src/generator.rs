@@ -9,7 +9,7 @@
 //!
 //! Read next: `generator/line.rs`, one connection; `generator/request.rs`, what is asked.
 
-mod line;
+mod pipeline;
 mod request;
 
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
-use self::line::{Line, Share};
+use self::pipeline::{Line, Share};
 pub(crate) use self::request::{KEYS, Request};
 use crate::clock::now;
 use crate::error::BenchError;

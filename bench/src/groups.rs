@@ -20,9 +20,9 @@ use serde_json::json;
 
 pub(crate) use self::idle::Node;
 use crate::conditions::Conditions;
-use crate::contestant::{ClientLoad, Cluster as _, Peers};
-use crate::duel::Duel;
 use crate::error::BenchError;
+use crate::implementation::{ClientLoad, Cluster as _, Peers};
+use crate::paired_run::Duel;
 use crate::probe::Probe;
 use crate::process::{DIRECTORY, scratch};
 use crate::progress::say;
@@ -102,7 +102,7 @@ impl Groups {
             let name = |what: &str| format!("{groups} groups, {bytes} bytes, {what}");
             ours.run(&load)?;
             let Some(peer) = &mut peer else {
-                let slice = crate::duel::with_cpu(&mut || ours.run(&load))?;
+                let slice = crate::paired_run::with_cpu(&mut || ours.run(&load))?;
                 let row = |what, unit, figure| Row::alone((name(what), unit), figure, Target::None);
                 rows.push(row("rate", "1/s", slice.rate()));
                 rows.push(row("processors per command", "us", slice.cpu_us()));

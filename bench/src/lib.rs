@@ -23,26 +23,26 @@
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line speaks")]
 
+mod baseline;
 mod clients;
 mod clock;
 mod cluster;
 mod conditions;
 mod connection;
-mod contestant;
 mod cpu_time;
-mod duel;
 mod error;
 mod etcd;
 mod failover;
-mod floor;
 mod follower;
 mod generator;
 mod groups;
 mod histogram;
+mod implementation;
 mod job_queue;
 mod members;
 mod network;
 mod page;
+mod paired_run;
 mod payloads;
 mod probe;
 mod process;
@@ -64,12 +64,12 @@ use serde_json::json;
 
 pub use self::clock::now;
 pub use self::cluster::drive;
-pub use self::contestant::{
+pub use self::error::BenchError;
+pub use self::histogram::Histogram;
+pub use self::implementation::{
     BareFile, ClientLoad, Cluster, Contestant, Crowd, CrowdLoad, Library, Open, OpenCluster,
     OpenCrowd, Peer, Peers,
 };
-pub use self::error::BenchError;
-pub use self::histogram::Histogram;
 pub use self::payloads::Sample;
 pub use self::process::cargo;
 pub use self::statistics::Slice;

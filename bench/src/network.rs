@@ -17,10 +17,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
-use crate::duel::{Duel, Pair};
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::Peers;
+use crate::paired_run::{Duel, Pair};
 use crate::process::{DIRECTORY, cargo, scratch};
 use crate::progress::say;
 use crate::report::{Report, Row, Target};

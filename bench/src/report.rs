@@ -4,8 +4,8 @@ use core::fmt::{self, Write};
 
 use serde_json::{Value, json};
 
-use crate::duel::{Duel, Pair};
 use crate::histogram::Histogram;
+use crate::paired_run::{Duel, Pair};
 use crate::statistics::{Slice, median, percentile};
 
 /// All that a run found.

@@ -17,8 +17,8 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
 use crate::error::BenchError;
+use crate::implementation::Peers;
 use crate::process::{DIRECTORY, scratch};
 use crate::report::{Report, Row, Target};
 

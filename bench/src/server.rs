@@ -19,9 +19,9 @@ use serde_json::json;
 
 use self::stage::{SHARED, Stage, connections};
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
 use crate::error::BenchError;
 use crate::generator::{KEYS, Request};
+use crate::implementation::Peers;
 use crate::members::Setup;
 use crate::payloads::PAYLOAD_BYTES;
 use crate::report::Report;

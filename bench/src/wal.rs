@@ -6,7 +6,7 @@
 //! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `contestant.rs`.
 
 mod append;
-mod crowd;
+mod concurrent;
 mod long;
 
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use serde_json::json;
 
 pub(crate) use self::long::{evict, for_each_file};
 use crate::conditions::Conditions;
-use crate::contestant::Peers;
 use crate::cpu_time::OTHERS_MAX;
-use crate::duel::{DISTURBED, PAIRS_MIN};
 use crate::error::BenchError;
+use crate::implementation::Peers;
+use crate::paired_run::{DISTURBED, PAIRS_MIN};
 use crate::probe::Probe;
 use crate::process::{DIRECTORY, scratch};
 use crate::report::{Report, Row};
@@ -65,8 +65,11 @@ enum Part {
 
 type Measure = fn(&mut Stage<'_>) -> Result<(), BenchError>;
 
-const PARTS: [(Part, Measure); 3] =
-    [(Part::Append, append::measure), (Part::Crowd, crowd::measure), (Part::Long, long::measure)];
+const PARTS: [(Part, Measure); 3] = [
+    (Part::Append, append::measure),
+    (Part::Crowd, concurrent::measure),
+    (Part::Long, long::measure),
+];
 
 /// How much is measured.
 struct Scale {

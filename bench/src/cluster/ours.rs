@@ -9,8 +9,8 @@ use raft_runtime::{
 use tokio::runtime::Runtime;
 
 use super::drive;
-use crate::contestant::{ClientLoad, Cluster};
 use crate::error::BenchError;
+use crate::implementation::{ClientLoad, Cluster};
 use crate::statistics::Slice;
 
 /// Counts commands, and answers nothing.

@@ -15,8 +15,8 @@ use tokio::time::interval;
 use super::drive;
 use super::ours::{Count, ours};
 use crate::clock::now;
-use crate::contestant::{ClientLoad, Cluster};
 use crate::error::BenchError;
+use crate::implementation::{ClientLoad, Cluster};
 use crate::progress::say;
 use crate::statistics::Slice;
 

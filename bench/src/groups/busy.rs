@@ -10,8 +10,8 @@ use raft_supervisor::Ports;
 use tokio::runtime::Runtime;
 
 use crate::cluster::{Count, drive, ours};
-use crate::contestant::{ClientLoad, Cluster};
 use crate::error::BenchError;
+use crate::implementation::{ClientLoad, Cluster};
 use crate::statistics::Slice;
 
 struct Busy {

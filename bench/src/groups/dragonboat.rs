@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use raft_supervisor::Ports;
 
-use crate::contestant::{ClientLoad, Cluster};
 use crate::cpu_time::used_by;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::{ClientLoad, Cluster};
 use crate::process::target_directory;
 use crate::progress::say;
 use crate::statistics::Slice;

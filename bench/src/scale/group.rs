@@ -2,9 +2,9 @@
 
 use super::{BASE, Stage};
 use crate::cluster::open;
-use crate::contestant::{ClientLoad, Cluster};
-use crate::duel::with_cpu;
 use crate::error::BenchError;
+use crate::implementation::{ClientLoad, Cluster};
+use crate::paired_run::with_cpu;
 use crate::progress::say;
 use crate::report::Target;
 use crate::statistics::{Slice, median};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::{BASE, Stage};
 use crate::clock::now;
-use crate::contestant::{Contestant, Ours};
 use crate::error::BenchError;
+use crate::implementation::{Contestant, Ours};
 use crate::payloads::Payloads;
 use crate::process::own_resident_bytes;
 use crate::progress::say;

@@ -6,10 +6,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::Scale;
 use super::system::{Load, System};
-use crate::duel::Duel;
 use crate::error::BenchError;
 use crate::generator::{Pace, Request};
 use crate::members::{ETCD, Members, Setup};
+use crate::paired_run::Duel;
 use crate::probe::Probe;
 use crate::progress::say;
 use crate::report::{Row, Target};
@@ -116,7 +116,7 @@ impl Stage {
                 let target = if name == ETCD { target } else { Target::None };
                 Row::compare(what(figure, unit), (&duel, name), of, target)
             }));
-            let slower = |pair: &crate::duel::Pair| pair.ours.rate().min(pair.peer.rate());
+            let slower = |pair: &crate::paired_run::Pair| pair.ours.rate().min(pair.peer.rate());
             return Ok(median(duel.judged().into_iter().map(slower)));
         }
         let slice = self.ring.alone(&mut self.ours, load)?;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::Stage;
 use crate::clock::now;
-use crate::contestant::{Bare, Contestant, Ours, Peer};
-use crate::duel::Duel;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::{Bare, Contestant, Ours, Peer};
+use crate::paired_run::Duel;
 use crate::payloads::{PAYLOAD_BYTES, Payloads};
 use crate::progress::say;
 use crate::report::{Row, Target};

@@ -7,10 +7,10 @@ use rustix::fs::{Advice, fadvise};
 
 use super::Stage;
 use crate::clock::now;
-use crate::contestant::{Contestant, Ours, Peer};
-use crate::duel::Duel;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::{Contestant, Ours, Peer};
+use crate::paired_run::Duel;
 use crate::payloads::Payloads;
 use crate::progress::say;
 use crate::report::{Row, Target};

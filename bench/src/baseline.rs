@@ -13,9 +13,9 @@ use raft_core::Checksum;
 use serde_json::{Value, json};
 
 use crate::clock::now;
-use crate::contestant::{BareFile, ClientLoad, Cluster, Library};
 use crate::error::BenchError;
 use crate::histogram::Histogram;
+use crate::implementation::{BareFile, ClientLoad, Cluster, Library};
 use crate::probe::Probe;
 use crate::process::scratch;
 use crate::statistics::{Slice, median};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::Stage;
 use super::append::{Age, RUN_IN_BYTES};
-use crate::contestant::{Crowd, CrowdLoad, OursCrowd};
-use crate::duel::Duel;
 use crate::error::BenchError;
+use crate::implementation::{Crowd, CrowdLoad, OursCrowd};
+use crate::paired_run::Duel;
 use crate::payloads::{Payloads, Sample};
 use crate::progress::say;
 use crate::report::Target;
