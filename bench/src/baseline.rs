@@ -1,9 +1,10 @@
-//! The floor: the limits of disk, loopback and CPU of this machine.
+//! The baseline: what the disk, loopback and CPU of this machine can do at best. Reports call it
+//! `floor`.
 //!
-//! * [`look`] times them one by one. Every report has these figures.
-//! * [`FLOOR`] commits entries with nothing but them: a leader that sends an entry to two followers
-//!   while it syncs it, and waits for the first answer. No protocol on this machine answers a
-//!   single client sooner.
+//! * [`measure`] times the three one by one. Every report has these figures.
+//! * [`BASELINE`] commits entries with no other work: a leader sends an entry to two followers,
+//!   syncs it meanwhile, and waits for the first acknowledgement. No protocol on this machine
+//!   answers a single client sooner.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -20,21 +21,21 @@ use crate::probe::Probe;
 use crate::process::scratch;
 use crate::statistics::{Slice, median};
 
-/// The floor of a group of three.
-pub(crate) const FLOOR: Library =
+/// The baseline for a group of three.
+pub(crate) const BASELINE: Library =
     Library { name: "floor", version: env!("CARGO_PKG_VERSION"), open, needs_disk: true };
 
-/// Looks at a machine, in less than a tenth of a second.
-pub(crate) fn look(directory: &Path) -> Result<Value, BenchError> {
+/// Times a sync, a round trip and a checksum, in less than a tenth of a second.
+pub(crate) fn measure(directory: &Path) -> Result<Value, BenchError> {
     let directory = scratch(directory)?;
     Ok(json!({
-        "page_and_sync_us": Probe::new(directory.path())?.look()?,
+        "page_and_sync_us": Probe::new(directory.path())?.measure()?,
         "loopback_us": round_trip_us()?,
         "checksum_of_1_kib_ns": checksum_ns(),
     }))
 }
 
-/// To another thread and back, which takes two wake-ups.
+/// Times a datagram to another thread and back, which takes two wake-ups.
 fn round_trip_us() -> Result<f64, BenchError> {
     let (here, there) = (socket()?, socket()?);
     let (from, to) = (address(&here)?, address(&there)?);
@@ -55,7 +56,7 @@ fn round_trip_us() -> Result<f64, BenchError> {
 
 const ROUND_TRIPS: usize = 500;
 
-/// Plain work, as this system does it.
+/// Times the checksum of 1 KiB, as a measure of the CPU.
 fn checksum_ns() -> f64 {
     let bytes = [0x5a; 1024];
     let times = (0..100).map(|_| {
@@ -85,12 +86,12 @@ struct Leader {
     socket: UdpSocket,
     followers: Vec<SocketAddr>,
     disk: BareFile,
-    /// Of the newest entry.
+    /// The number of the newest entry.
     number: u64,
 }
 
 fn open(directory: Option<&Path>) -> Result<Box<dyn Cluster>, BenchError> {
-    let directory = directory.expect("the floor is about disks");
+    let directory = directory.expect("the baseline needs a disk");
     let socket = socket()?;
     let leader = address(&socket)?;
     let mut followers = Vec::new();
@@ -143,7 +144,7 @@ impl Leader {
 }
 
 impl Cluster for Leader {
-    /// Has one client for every load.
+    /// Runs one client, whatever number `load` asks for.
     fn run(&mut self, load: &ClientLoad) -> Result<Slice, BenchError> {
         let (began, mut times) = (now(), Histogram::default());
         let mut before = began;
@@ -160,7 +161,7 @@ impl Cluster for Leader {
 impl Drop for Leader {
     fn drop(&mut self) {
         for follower in &self.followers {
-            // A follower that misses it ends with the process.
+            // An empty datagram stops a follower. One that misses it ends with the process.
             let _ = self.socket.send_to(&[], follower);
         }
     }

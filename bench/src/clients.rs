@@ -1,13 +1,13 @@
 //! `raft-bench clients`: the cost of idle and malicious clients for a server and its other clients.
 //!
-//! * A real `raftd`, one member, with its defaults, in two runs: all clients in plaintext, and all
-//!   with TLS.
-//! * A few honest clients write one after the other. How long their writes take is measured alone,
-//!   beside idle clients, beside idle and malicious ones, and alone again: the last shows how much
-//!   the machine itself varied.
-//! * Memory is what is resident in the server.
+//! * The server is one member of `raftd` with its defaults. There are two runs: all clients in
+//!   plaintext, and all with TLS.
+//! * A few honest clients write sequentially. Their latency is measured alone, beside idle clients,
+//!   beside idle and malicious ones, and alone again. The last figure shows how much the machine
+//!   itself varied.
+//! * Memory is the resident set of the server.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `clients/malice.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod malicious;
 
@@ -21,7 +21,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use self::malicious::Malice;
+use self::malicious::MaliciousClients;
 use crate::clock::now;
 use crate::conditions::Conditions;
 use crate::connection::{Connection, Dial};
@@ -30,7 +30,7 @@ use crate::histogram::Histogram;
 use crate::implementation::Peers;
 use crate::members::Members;
 use crate::process::{DIRECTORY, build};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 
 /// Measures the cost of idle and malicious clients for a server and its other clients.
@@ -44,7 +44,7 @@ pub(crate) struct Clients {
     /// Clients that made one request and stay connected.
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Clients that never finish what they begin, or never end it.
+    /// Clients that send nothing, half a handshake, endless headers or huge frames.
     #[arg(long, default_value_t = 100)]
     malicious: usize,
     /// Clients that write, one write after the other each.
@@ -61,7 +61,7 @@ pub(crate) struct Clients {
 /// Idle clients that connect at the same time.
 const CONNECTING: usize = 32;
 
-/// Files that this program needs beside its connections.
+/// File descriptors that this program needs in addition to its connections.
 const FILES: u64 = 100;
 
 impl Clients {
@@ -84,7 +84,7 @@ impl Clients {
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 
-    /// Makes room for all connections in this process; the server does so itself.
+    /// Raises the limit of open files of this process. The server raises its own.
     fn raise_limit(&self) -> Result<Option<u64>, BenchError> {
         let maximum = getrlimit(Resource::Nofile).maximum;
         let needed = (self.idle + self.malicious + self.honest) as u64 + FILES;
@@ -111,44 +111,45 @@ impl Clients {
         let tls = Dial { address: server.tls, keyring: Some(keyring) };
         let dial = if is_tls { tls.clone() } else { plain.clone() };
 
-        say(&format!("{kind}: honest clients alone"));
+        log_progress(&format!("{kind}: honest clients alone"));
         let alone = self.write(&dial).await?;
         let empty_bytes = server.resident_bytes();
-        say(&format!("{kind}: {} idle clients connect", self.idle));
+        log_progress(&format!("{kind}: {} idle clients connect", self.idle));
         let mut idle = self.connect_idle(&dial).await?;
         let idle_bytes = server.resident_bytes();
         let beside_idle = self.write(&dial).await?;
-        say(&format!("{kind}: {} malicious clients join them", self.malicious));
-        let before_malice = server.resident_bytes();
-        let malice = Malice::start(self.malicious, &plain, &tls, is_tls);
-        let malice = malice.map_err(BenchError::server("start malicious clients"))?;
-        let beside_malice = self.write(&dial).await;
-        let malice_bytes = server.resident_bytes().saturating_sub(before_malice);
-        let hung_up = malice.end().await;
-        let beside_malice = beside_malice?;
+        log_progress(&format!("{kind}: {} malicious clients join them", self.malicious));
+        let before_malicious = server.resident_bytes();
+        let malicious = MaliciousClients::start(self.malicious, &plain, &tls, is_tls);
+        let malicious = malicious.map_err(BenchError::server("start malicious clients"))?;
+        let beside_malicious = self.write(&dial).await;
+        let malicious_bytes = server.resident_bytes().saturating_sub(before_malicious);
+        let hung_up = malicious.end().await;
+        let beside_malicious = beside_malicious?;
         let mut still_served = 0;
         for connection in &mut idle {
             still_served += u32::from(connection.read().await.is_ok());
         }
         drop(idle);
-        say(&format!("{kind}: honest clients alone again"));
+        log_progress(&format!("{kind}: honest clients alone again"));
         let again = self.write(&dial).await?;
 
         let mut rows = Vec::new();
         let mut row = |what: &str, unit, figure, target| {
-            rows.push(Row::alone((format!("{kind}, {what}"), unit), figure, target));
+            rows.push(Row::alone(format!("{kind}, {what}"), unit, figure, target));
         };
         let kib = |bytes: u64| as_float(bytes) / 1024.0;
         let per_idle = kib(idle_bytes.saturating_sub(empty_bytes)) / as_float(self.idle as u64);
         row("memory of an idle client", "KiB", per_idle, Target::None);
-        row("more memory with malicious clients", "MiB", kib(malice_bytes) / 1024.0, Target::None);
+        let malicious_mib = kib(malicious_bytes) / 1024.0;
+        row("more memory with malicious clients", "MiB", malicious_mib, Target::None);
         row("malicious clients hung up on", "", as_float(hung_up), Target::None);
         let all = Target::AtLeast(as_float(self.idle as u64));
         row("idle clients served afterwards", "", f64::from(still_served), all);
         for (when, writes) in [
             ("alone", alone),
             ("beside idle clients", beside_idle),
-            ("beside idle and malicious clients", beside_malice),
+            ("beside idle and malicious clients", beside_malicious),
             ("alone again", again),
         ] {
             row(&format!("put p50, {when}"), "us", writes.per_mille_us(500), Target::None);
@@ -157,7 +158,7 @@ impl Clients {
         Ok(rows)
     }
 
-    /// Lets the honest clients write for a while; an error of any is one of the measurement.
+    /// Lets the honest clients write for `--seconds`. An error of any client ends the measurement.
     async fn write(&self, dial: &Dial) -> Result<Histogram, BenchError> {
         let until = now() + Duration::from_secs(self.seconds);
         let mut writers = JoinSet::new();
@@ -182,12 +183,12 @@ impl Clients {
     }
 
     async fn connect_idle(&self, dial: &Dial) -> Result<Vec<Connection>, BenchError> {
-        let room = Arc::new(tokio::sync::Semaphore::new(CONNECTING));
+        let permits = Arc::new(tokio::sync::Semaphore::new(CONNECTING));
         let mut connecting = JoinSet::new();
         for _ in 0..self.idle {
-            let (dial, room) = (dial.clone(), Arc::clone(&room));
+            let (dial, permits) = (dial.clone(), Arc::clone(&permits));
             connecting.spawn(async move {
-                let _permit = room.acquire().await.map_err(std::io::Error::other)?;
+                let _permit = permits.acquire().await.map_err(std::io::Error::other)?;
                 let mut connection = dial.connect().await?;
                 connection.read().await?;
                 Ok(connection)

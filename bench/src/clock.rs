@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-/// The time on a clock that never runs backwards.
+/// Returns the time of the monotonic clock.
 #[expect(clippy::disallowed_methods, reason = "the one clock of this tool: it measures")]
 pub fn now() -> Instant {
     Instant::now()

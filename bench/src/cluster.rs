@@ -1,11 +1,12 @@
 //! `raft-bench core` and `raft-bench library`: three nodes in this process, beside others.
 //!
 //! * All systems have the same clients: tasks that propose, wait for the answer, and propose again.
-//! * `core` keeps everything in memory: what protocol and threads cost, with empty commands and
-//!   with commands of 256 bytes. `library` writes the latter to real logs, and what counts as done
-//!   is synced. At the end it does that with nodes in three processes, too.
+//! * `core` keeps everything in memory and measures the cost of the protocol and its threads, with
+//!   empty commands and with commands of 256 bytes.
+//! * `library` writes commands of 256 bytes to real logs and counts them once they are synced. At
+//!   the end it repeats this with nodes in three processes.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `cluster/ours.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod ours;
 mod processes;
@@ -19,17 +20,17 @@ use serde_json::json;
 
 pub(crate) use self::ours::{Count, open, ours};
 pub(crate) use self::processes::Node;
-use crate::baseline::FLOOR;
+use crate::baseline::BASELINE;
 use crate::clock::now;
 use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::implementation::{ClientLoad, Cluster, Library, Peers};
-use crate::paired_run::Duel;
+use crate::paired_run::PairedRun;
 use crate::payloads::PAYLOAD_BYTES;
 use crate::probe::Probe;
 use crate::process::{DIRECTORY, scratch};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::Slice;
 
@@ -57,7 +58,7 @@ pub(crate) struct Options {
     /// Prints JSON to standard output instead of a table.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: fewer pairs, shorter slices.
+    /// Takes a rough measurement: fewer pairs, shorter slices.
     #[arg(long)]
     quick: bool,
     /// Leaves the peers out, and does not build them.
@@ -110,14 +111,14 @@ impl Options {
         let mut rows = Vec::new();
         let mut ours = open(3, place("ours").as_deref())?;
         if is_durable {
-            say("writing until the log goes round");
+            log_progress("writing until the log goes round");
             age(&mut *ours, &payload())?;
         }
-        let is_asked = |peer: &&Library| {
+        let is_selected = |peer: &&Library| {
             (is_durable || !peer.needs_disk)
                 && self.only.as_ref().is_none_or(|only| only == peer.name)
         };
-        let libraries: Vec<_> = peers.libraries.iter().filter(is_asked).collect();
+        let libraries: Vec<_> = peers.libraries.iter().filter(is_selected).collect();
         let loads = self.clients.iter().flat_map(|clients| {
             let load = |command: &Bytes| ClientLoad {
                 clients: *clients,
@@ -129,21 +130,22 @@ impl Options {
         for load in loads {
             let clients = load.clients;
             if libraries.is_empty() {
-                rows.extend(alone(&mut *ours, &load, ("", Target::None))?);
+                rows.extend(alone(&mut *ours, &load, "", Target::None)?);
             }
             for peer in &libraries {
-                say(&format!("{} against {}", named(&load), peer.name));
+                log_progress(&format!("{} against {}", named(&load), peer.name));
                 let place = place(&format!("{}-{clients}", peer.name));
-                let duel = duel(&mut *ours, (peer, place.as_deref()), &load, (&mut probe, pairs))?;
-                rows.extend(compare(&duel, peer.name, &load, rate(peer.name)));
+                let paired =
+                    run_paired(&mut *ours, peer, place.as_deref(), &load, &mut probe, pairs)?;
+                rows.extend(compare(&paired, peer.name, &load, rate(peer.name)));
             }
-            if is_durable && clients == 1 && is_asked(&&FLOOR) {
-                say("1 client against the floor");
-                let place = place(FLOOR.name);
-                let duel =
-                    duel(&mut *ours, (&FLOOR, place.as_deref()), &load, (&mut probe, pairs))?;
-                let (what, target) = (("1 clients, p50".into(), "us"), Target::AtMost(1.2));
-                rows.push(Row::compare(what, (&duel, FLOOR.name), Slice::p50_us, target));
+            if is_durable && clients == 1 && is_selected(&&BASELINE) {
+                log_progress("1 client against the baseline");
+                let place = place(BASELINE.name);
+                let paired =
+                    run_paired(&mut *ours, &BASELINE, place.as_deref(), &load, &mut probe, pairs)?;
+                let (name, target) = ("1 clients, p50".into(), Target::AtMost(1.2));
+                rows.push(Row::compare(name, "us", &paired, BASELINE.name, Slice::p50_us, target));
             }
         }
         drop(ours);
@@ -161,28 +163,28 @@ impl Options {
 }
 
 impl Options {
-    /// What nodes in processes of their own do.
+    /// Measures three nodes that each have a process of their own.
     fn apart(
         &self,
         directory: &Path,
         length: Duration,
         command: &Bytes,
     ) -> Result<Vec<Row>, BenchError> {
-        say("three processes");
+        log_progress("three processes");
         let mut apart = processes::open(directory)?;
         age(&mut *apart, command)?;
         let mut rows = Vec::new();
         for clients in &self.clients {
             let load = ClientLoad { clients: *clients, length, command: command.clone() };
             let rate = if *clients == 1024 { Target::AtLeast(400e3) } else { Target::None };
-            rows.extend(alone(&mut *apart, &load, (" of three processes", rate))?);
+            rows.extend(alone(&mut *apart, &load, " of three processes", rate)?);
         }
         Ok(rows)
     }
 }
 
-/// Writes until the files of each log are used again: new ones are filled with zeros first, and
-/// the peers' file is as well, before anything counts.
+/// Writes until each log recycles its files. A new file is first filled with zeros, and the peers'
+/// bare file also pays that cost before the measurement.
 fn age(ours: &mut dyn Cluster, command: &Bytes) -> Result<(), BenchError> {
     let load =
         ClientLoad { clients: 1024, length: Duration::from_secs(1), command: command.clone() };
@@ -196,33 +198,35 @@ fn age(ours: &mut dyn Cluster, command: &Bytes) -> Result<(), BenchError> {
 /// Five segments of the default size.
 const AGED_BYTES: u64 = 320 << 20;
 
-fn duel(
+fn run_paired(
     ours: &mut dyn Cluster,
-    (peer, place): (&Library, Option<&Path>),
+    peer: &Library,
+    place: Option<&Path>,
     load: &ClientLoad,
-    (probe, pairs): (&mut Probe, usize),
-) -> Result<Duel, BenchError> {
+    probe: &mut Probe,
+    pairs: usize,
+) -> Result<PairedRun, BenchError> {
     let mut peer = (peer.open)(place)?;
     let warm_up = ClientLoad { length: load.length / 2, ..load.clone() };
     ours.run(&warm_up)?;
     peer.run(&warm_up)?;
-    let mut duel = Duel::default();
-    while !duel.is_decided(pairs) {
-        duel.round(probe, &mut || ours.run(load), &mut || peer.run(load))?;
+    let mut paired = PairedRun::default();
+    while !paired.is_decided(pairs) {
+        paired.round(probe, &mut || ours.run(load), &mut || peer.run(load))?;
     }
-    Ok(duel)
+    Ok(paired)
 }
 
-/// A load by its number of clients, and by the size of a command if that is not the usual one.
+/// Names a load by its number of clients, and marks it if its commands are empty.
 fn named(load: &ClientLoad) -> String {
     let is_empty = if load.command.is_empty() { ", empty commands" } else { "" };
     format!("{} clients{is_empty}", load.clients)
 }
 
-fn compare(duel: &Duel, peer: &'static str, load: &ClientLoad, rate: f64) -> [Row; 3] {
+fn compare(paired: &PairedRun, peer: &'static str, load: &ClientLoad, rate: f64) -> [Row; 3] {
     let row = |name: &str, unit, figure, target| {
         let name = format!("{}, {name}", named(load));
-        Row::compare((name, unit), (duel, peer), figure, target)
+        Row::compare(name, unit, paired, peer, figure, target)
     };
     [
         row("rate", "1/s", Slice::rate, Target::AtLeast(rate)),
@@ -235,24 +239,25 @@ fn compare(duel: &Duel, peer: &'static str, load: &ClientLoad, rate: f64) -> [Ro
 fn alone(
     ours: &mut dyn Cluster,
     load: &ClientLoad,
-    (place, rate): (&str, Target),
+    place: &str,
+    rate: Target,
 ) -> Result<[Row; 3], BenchError> {
     ours.run(load)?;
     let slice = ours.run(load)?;
     let name = |what: &str| format!("{}{place}, {what}", named(load));
     Ok([
-        Row::alone((name("rate"), "1/s"), slice.rate(), rate),
-        Row::alone((name("p50"), "us"), slice.p50_us(), Target::None),
-        Row::alone((name("p99"), "us"), slice.p99_us(), Target::None),
+        Row::alone(name("rate"), "1/s", slice.rate(), rate),
+        Row::alone(name("p50"), "us", slice.p50_us(), Target::None),
+        Row::alone(name("p99"), "us", slice.p99_us(), Target::None),
     ])
 }
 
-/// The clients of a cluster, as tasks of the runtime it is called in: each calls `propose` again as
-/// soon as it is answered.
+/// Runs the clients of a cluster as tasks of the current runtime. Each calls `propose` again as
+/// soon as it has its response.
 ///
 /// # Errors
 ///
-/// The first that `propose` gives.
+/// Returns the first error of `propose`.
 pub async fn drive<F, A>(load: &ClientLoad, propose: F) -> Result<Slice, BenchError>
 where
     F: Fn() -> A + Clone + Send + 'static,
@@ -264,7 +269,7 @@ where
     for _ in 0..load.clients {
         let propose = propose.clone();
         clients.spawn(async move {
-            // Kept as they are: a histogram for each of thousands would fill the caches.
+            // A plain list, because thousands of histograms would fill the CPU caches.
             let mut times = Vec::new();
             let mut before = now();
             while before < end {

@@ -20,8 +20,8 @@ pub(crate) struct Conditions {
     directory: PathBuf,
     /// Load of the last minute, when the run began.
     load_before: String,
-    /// The limits of disk, loopback and CPU.
-    floor: Value,
+    /// The baseline: what the disk, loopback and CPU can do at best.
+    baseline: Value,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,19 +35,19 @@ impl Conditions {
     ///
     /// # Errors
     ///
-    /// [`BenchError::Volatile`] where a sync has nothing to wait for.
+    /// [`BenchError::Volatile`] if `directory` is on a file system where a sync has no effect.
     pub(crate) fn observe(directory: &Path) -> Result<Self, BenchError> {
         fs::create_dir_all(directory).map_err(BenchError::io("create", directory))?;
         let directory = directory.canonicalize().map_err(BenchError::io("find", directory))?;
-        let file_system = FileSystem::of(&directory, &read("/proc/self/mounts"));
+        let file_system = FileSystem::containing(&directory, &read("/proc/self/mounts"));
         if ["tmpfs", "ramfs", "overlay"].contains(&file_system.kind.as_str()) {
             return Err(BenchError::Volatile { path: directory, kind: file_system.kind });
         }
         let cpuinfo = read("/proc/cpuinfo");
         let cpu = cpuinfo.lines().find_map(|line| line.strip_prefix("model name"));
-        let floor = baseline::look(&directory)?;
+        let baseline = baseline::measure(&directory)?;
         Ok(Self {
-            floor,
+            baseline,
             cpus: std::thread::available_parallelism().map_or(0, usize::from),
             cpu: cpu.unwrap_or("unknown").trim_start_matches(['\t', ' ', ':']).into(),
             kernel: read("/proc/sys/kernel/osrelease").trim().into(),
@@ -67,7 +67,7 @@ impl Conditions {
             "kernel": self.kernel,
             "file_system": self.file_system.kind,
             "device": self.file_system.device,
-            "floor": self.floor,
+            "floor": self.baseline,
             "disk": disk(&self.file_system.device),
         });
         let conditions = json!({
@@ -89,21 +89,21 @@ impl Conditions {
 fn disk(device: &str) -> Value {
     let name = device.trim_start_matches("/dev/");
     let base = Path::new("/sys/class/block").join(name);
-    let fact = |file: &str| {
+    let property = |file: &str| {
         // The settings of a partition are those of its disk.
         let paths = [base.join(file), base.join("..").join(file)];
         let found = paths.iter().find_map(|path| fs::read_to_string(path).ok());
         found.map(|text| text.trim().to_owned())
     };
     json!({
-        "rotational": fact("queue/rotational"),
-        "write_cache": fact("queue/write_cache"),
-        "scheduler": fact("queue/scheduler"),
-        "sectors_of_512": fact("size"),
+        "rotational": property("queue/rotational"),
+        "write_cache": property("queue/write_cache"),
+        "scheduler": property("queue/scheduler"),
+        "sectors_of_512": property("size"),
     })
 }
 
-/// What the sources are, if this is a working copy and git is there.
+/// Returns the commit of the sources, if they are a working copy and git is installed.
 fn commit() -> Option<String> {
     let mut git = Command::new("git");
     git.args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"]);
@@ -118,8 +118,8 @@ fn memory_kib() -> Option<u64> {
 }
 
 impl FileSystem {
-    /// Where a directory is, by the longest mount point it is below.
-    fn of(directory: &Path, mounts: &str) -> Self {
+    /// Finds the file system of `directory`: that of the longest mount point above it.
+    fn containing(directory: &Path, mounts: &str) -> Self {
         let found = mounts
             .lines()
             .filter_map(|line| {
@@ -138,7 +138,7 @@ fn load() -> String {
     read("/proc/loadavg").split(' ').next().unwrap_or_default().into()
 }
 
-/// A file of the kernel; empty where there is none.
+/// Reads a file of the kernel; returns an empty string if it is missing.
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
@@ -147,11 +147,11 @@ fn read(path: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The longest mount point decides, and none is mistaken for a neighbour with the same letters.
+    /// The longest mount point decides, and `/tm` is not taken for a parent of `/tmp`.
     #[test]
     fn the_longest_mount_point_decides() {
         let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /tm tmpfs rw 0 0\n/dev/b /tmp/x xfs rw 0 0\n";
-        let kind = |path: &str| FileSystem::of(Path::new(path), mounts).kind;
+        let kind = |path: &str| FileSystem::containing(Path::new(path), mounts).kind;
         assert_eq!(kind("/tmp/y"), "ext4");
         assert_eq!(kind("/tmp/x/y"), "xfs");
         assert_eq!(kind("/tm/y"), "tmpfs");

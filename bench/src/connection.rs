@@ -1,7 +1,5 @@
-//! A client that makes one call after the other, where speed does not matter: ten thousand idle
-//! clients in one process, or finding the leader.
-//!
-//! Read next: `wire.rs`, its frames; `generator.rs`, the client that is in a hurry.
+//! A gRPC client that makes one call at a time, for uses where speed does not matter: ten thousand
+//! idle clients in one process, or finding the leader. `generator.rs` has the fast client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,10 +12,10 @@ use tokio::net::TcpStream;
 
 use crate::wire::{
     DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, PREFIX_BYTES, SETTINGS, WINDOW_UPDATE,
-    field, frame, greeting, headers, prefixed,
+    field, frame, headers, preface, prefixed,
 };
 
-/// Where a server is, and how it is spoken to.
+/// The address of a server, and whether to use TLS.
 #[derive(Clone, Debug)]
 pub(crate) struct Dial {
     pub(crate) address: SocketAddr,
@@ -30,12 +28,12 @@ pub(crate) struct Dial {
 pub(crate) struct Connection {
     stream: BufReader<Socket>,
     next_stream: u32,
-    /// Bytes that came since the server was granted more.
+    /// Bytes received since this client last extended the server's window.
     taken: u32,
 }
 
 impl Dial {
-    /// Connects, with TLS if the port wants it.
+    /// Connects, with TLS if there is a keyring.
     pub(crate) async fn socket(&self) -> io::Result<Socket> {
         let stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
@@ -48,35 +46,35 @@ impl Dial {
     pub(crate) async fn connect(&self) -> io::Result<Connection> {
         let mut stream = BufReader::with_capacity(BUFFER_BYTES, self.socket().await?);
         // A large window, so that many small answers need no window updates.
-        let room = frame(WINDOW_UPDATE, 0, 0, &ROOM_BYTES.to_be_bytes());
-        stream.write_all(&[greeting(), room].concat()).await?;
+        let grant = frame(WINDOW_UPDATE, 0, 0, &GRANT_BYTES.to_be_bytes());
+        stream.write_all(&[preface(), grant].concat()).await?;
         Ok(Connection { stream, next_stream: 1, taken: 0 })
     }
 }
 
-/// A handshake on a busy machine.
+/// The time limit of a TLS handshake, long enough for a busy machine.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The answer to a small call.
+/// The size of the read buffer, which fits the response to a small call.
 const BUFFER_BYTES: usize = 512;
 
-/// What this client grants, and after half of it was used it does so again.
-const ROOM_BYTES: u32 = 1 << 30;
+/// The flow-control window that this client grants. It is refilled when half of it is used.
+const GRANT_BYTES: u32 = 1 << 30;
 
 impl Connection {
-    /// Writes 100 bytes to a key of this number.
+    /// Writes 100 bytes to the key with this number.
     pub(crate) async fn write(&mut self, number: usize) -> io::Result<()> {
         let key = format!("client/{number:04}");
         let message = [&field(1, key.as_bytes())[..], &field(2, &[b'v'; 100])].concat();
         self.call("/etcdserverpb.KV/Put", &message).await.map(drop)
     }
 
-    /// Reads a key, linearizably; gives the answer.
+    /// Reads a key linearizably and returns the response message.
     pub(crate) async fn read(&mut self) -> io::Result<Vec<u8>> {
         self.call("/etcdserverpb.KV/Range", &field(1, b"client/0000")).await
     }
 
-    /// Makes a call; gives the message of the answer.
+    /// Makes a unary call and returns the response message.
     pub(crate) async fn call(&mut self, path: &str, message: &[u8]) -> io::Result<Vec<u8>> {
         let mut answer = Vec::new();
         self.read_all(path, message, |part| answer.extend_from_slice(part)).await?;
@@ -84,7 +82,7 @@ impl Connection {
         answer.get(PREFIX_BYTES..).map(<[u8]>::to_vec).ok_or_else(refused)
     }
 
-    /// Makes a call and hands over the answer in parts, as a download wants it.
+    /// Makes a call and passes the response to `take` in parts, so that it need not fit in memory.
     pub(crate) async fn read_all(
         &mut self,
         path: &str,
@@ -99,12 +97,12 @@ impl Connection {
         Ok(())
     }
 
-    /// Begins a call whose messages follow one by one; gives the number of its stream.
+    /// Opens a call whose messages are sent with `send`, and returns its stream id.
     pub(crate) async fn open(&mut self, path: &str) -> io::Result<u32> {
         let stream = self.next_stream;
         self.next_stream += 2;
         let mut begin = frame(HEADERS, END_HEADERS, stream, &headers(path));
-        begin.extend(frame(WINDOW_UPDATE, 0, stream, &ROOM_BYTES.to_be_bytes()));
+        begin.extend(frame(WINDOW_UPDATE, 0, stream, &GRANT_BYTES.to_be_bytes()));
         self.stream.write_all(&begin).await?;
         Ok(stream)
     }
@@ -115,7 +113,7 @@ impl Connection {
         self.stream.flush().await
     }
 
-    /// The next bytes of an answer; `None` at its end.
+    /// Returns the next bytes of a response, or `None` at its end.
     pub(crate) async fn next_data(&mut self, stream: u32) -> io::Result<Option<Vec<u8>>> {
         loop {
             let mut head = [0; 9];
@@ -133,9 +131,9 @@ impl Connection {
                 GO_AWAY => return Err(io::Error::other("the server sent this client away")),
                 DATA if u32::from_be_bytes(own) == stream => {
                     self.taken += len;
-                    if self.taken > ROOM_BYTES / 2 {
+                    if self.taken > GRANT_BYTES / 2 {
                         let more = std::mem::take(&mut self.taken).to_be_bytes();
-                        let windows = [0, stream].map(|of| frame(WINDOW_UPDATE, 0, of, &more));
+                        let windows = [0, stream].map(|id| frame(WINDOW_UPDATE, 0, id, &more));
                         self.stream.write_all(&windows.concat()).await?;
                     }
                     return Ok(Some(payload));

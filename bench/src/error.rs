@@ -16,7 +16,7 @@ pub enum BenchError {
     Storage(StorageError),
     /// Our own snapshots.
     Snapshot(SnapshotError),
-    /// A peer, with the words it has for it.
+    /// An error of a peer.
     Peer {
         /// The name of the system or program.
         name: &'static str,
@@ -32,7 +32,7 @@ pub enum BenchError {
         /// The error of the system.
         error: io::Error,
     },
-    /// A directory where a sync means nothing.
+    /// A directory on a file system where a sync has no effect.
     Volatile {
         /// The directory.
         path: PathBuf,

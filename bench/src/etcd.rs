@@ -1,4 +1,4 @@
-//! Where etcd is: named, on the path, or fetched as a package of Python, which holds its programs.
+//! Finds etcd: as named by a flag, on the path, or in a Python package that holds its programs.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

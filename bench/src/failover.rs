@@ -3,11 +3,11 @@
 //!
 //! * Three members of `raftd`, and three of etcd, with their defaults: heartbeats every 100 ms,
 //!   elections after a second of silence and more.
-//! * Puts are due all the time, through the two members that stay well. The *gap* is the longest
-//!   time without an acknowledged one, from the event on.
+//! * Puts are due at a steady rate, through the two members that stay healthy. The *gap* is the
+//!   longest time without an acknowledged put after the event.
 //! * The systems take turns, event by event.
 //!
-//! What happens when networks break is a command of its own: `network.rs`.
+//! `network.rs` measures network faults.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request, Running, Tally};
 use crate::implementation::Peers;
 use crate::members::{Members, Setup};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::percentile;
 use crate::wire::number;
@@ -36,7 +36,7 @@ pub(crate) struct Failover {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: each event five times.
+    /// Takes a rough measurement: each event five times.
     #[arg(long)]
     quick: bool,
     /// How often each event happens to each system.
@@ -52,7 +52,7 @@ pub(crate) struct Failover {
 /// What happens to a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Event {
-    /// It is killed, and started again when others are answered.
+    /// It is killed, and restarted when the other members answer.
     Kill,
     /// It is suspended, and resumed when the other members answer.
     Stop,
@@ -61,7 +61,7 @@ enum Event {
 }
 
 /// What clients saw of an event.
-struct Seen {
+struct Observed {
     gap: Duration,
     failed: u64,
     /// Successes in each tenth of a second since the event.
@@ -71,13 +71,13 @@ struct Seen {
 /// Puts per second: the gap is known to a millisecond.
 const RATE: u32 = 1000;
 
-/// Connections to the members that stay well. Each takes a limited number of calls at a time, and
-/// those that wait for a leader shall not keep new ones away.
+/// Connections to the members that stay healthy. Each carries a limited number of calls, so there
+/// must be enough that calls which wait for a leader do not block new ones.
 const CONNECTIONS: usize = 32;
 
-/// Clients are well when none of them waited for longer than this, for so long.
-const HICCUP_MAX: Duration = Duration::from_millis(50);
-const WELL: Duration = Duration::from_millis(500);
+/// Clients have settled when no pause between responses exceeds `PAUSE_MAX` for `STEADY_TIME`.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+const STEADY_TIME: Duration = Duration::from_millis(500);
 
 /// A cluster that has no leader by then will not get one.
 const GAP_MAX: Duration = Duration::from_mins(1);
@@ -93,26 +93,26 @@ impl Failover {
         let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
         let start = |name, program: &Path| runtime.block_on(Members::start(name, program, dir));
         let mut systems = vec![start("raftd", &self.setup.raftd()?)?];
-        if let Some(rival) = self.setup.peer()? {
-            systems.push(start(rival.name, &rival.program)?);
+        if let Some(other) = self.setup.peer()? {
+            systems.push(start(other.name, &other.program)?);
         }
         let repeats = if self.quick { 5 } else { self.repeats };
         let (mut rows, mut time_line) = (Vec::new(), None);
         let events = [Event::Kill, Event::Stop, Event::Transfer];
         for event in events.into_iter().filter(|it| self.only.is_none_or(|only| only == *it)) {
-            let mut seen: Vec<Vec<Seen>> = systems.iter().map(|_| Vec::new()).collect();
+            let mut observed: Vec<Vec<Observed>> = systems.iter().map(|_| Vec::new()).collect();
             for repeat in 1..=repeats {
-                say(&format!("{}, {repeat} of {repeats}", event.name()));
-                for (members, seen) in systems.iter_mut().zip(&mut seen) {
-                    seen.push(runtime.block_on(event.happen(members))?);
+                log_progress(&format!("{}, {repeat} of {repeats}", event.name()));
+                for (members, observed) in systems.iter_mut().zip(&mut observed) {
+                    observed.push(runtime.block_on(event.inject(members))?);
                 }
             }
-            for (members, seen) in systems.iter().zip(&seen) {
-                rows.extend(event.rows(members.name, seen));
+            for (members, observed) in systems.iter().zip(&observed) {
+                rows.extend(event.rows(members.name, observed));
             }
             if event == Event::Kill {
-                let first = systems.iter().zip(&seen).filter_map(|(members, seen)| {
-                    Some(json!({ "name": members.name, "points": seen.first()?.rates() }))
+                let first = systems.iter().zip(&observed).filter_map(|(members, observed)| {
+                    Some(json!({ "name": members.name, "points": observed.first()?.rates() }))
                 });
                 time_line = Some(first.collect());
             }
@@ -135,8 +135,8 @@ impl Event {
         }
     }
 
-    /// Lets it happen while clients put, and leaves a cluster that is well.
-    async fn happen(self, members: &mut Members) -> Result<Seen, BenchError> {
+    /// Causes the event while clients put, and leaves the cluster healthy.
+    async fn inject(self, members: &mut Members) -> Result<Observed, BenchError> {
         members.wait().await?;
         let leader = members.leader().await?;
         let others: Vec<_> = (1..3).map(|step| (leader.place + step) % 3).collect();
@@ -144,7 +144,7 @@ impl Event {
         let mut clients = Generator::connect(&addresses, CONNECTIONS).await?;
         let running = clients.begin(Request::Put, Pace::Open { rate: RATE }, GAP_MAX);
         settle(&running).await?;
-        running.look(|tally| *tally = Tally::new(now()));
+        running.with_tally(|tally| *tally = Tally::new(now()));
         match self {
             Self::Kill => members.process(leader.place).kill(),
             Self::Stop => members.process(leader.place).pause(),
@@ -157,7 +157,7 @@ impl Event {
             }
         }
         settle(&running).await?;
-        let seen = running.look(|tally| Seen {
+        let observed = running.with_tally(|tally| Observed {
             gap: tally.longest_pause,
             failed: tally.failed,
             successes: std::mem::take(&mut tally.tenths),
@@ -167,15 +167,16 @@ impl Event {
             Self::Stop => members.process(leader.place).resume(),
             Self::Transfer => {}
         }
-        Ok(seen)
+        Ok(observed)
     }
 
-    fn rows(self, system: &str, seen: &[Seen]) -> Vec<Row> {
+    fn rows(self, system: &str, observed: &[Observed]) -> Vec<Row> {
         let is_ours = system == "raftd";
-        let gaps = |percent| percentile(seen.iter().map(|it| it.gap.as_secs_f64() * 1e3), percent);
+        let gaps =
+            |percent| percentile(observed.iter().map(|it| it.gap.as_secs_f64() * 1e3), percent);
         let row = |what: &str, unit, figure, target| {
             let target = if is_ours { target } else { Target::None };
-            Row::alone((format!("{}, {system}, {what}", self.name()), unit), figure, target)
+            Row::alone(format!("{}, {system}, {what}", self.name()), unit, figure, target)
         };
         let p50 = match self {
             Self::Kill => Target::AtMost(1.5 * ELECTION_MS),
@@ -189,14 +190,14 @@ impl Event {
         ];
         if self == Self::Transfer {
             #[expect(clippy::cast_precision_loss, reason = "there are few, if any")]
-            let failed = seen.iter().map(|it| it.failed).sum::<u64>() as f64;
+            let failed = observed.iter().map(|it| it.failed).sum::<u64>() as f64;
             rows.push(row("failed puts", "", failed, Target::AtMost(0.0)));
         }
         rows
     }
 }
 
-impl Seen {
+impl Observed {
     /// Seconds since the event, each with successes per second.
     fn rates(&self) -> Vec<(f64, u32)> {
         let rate = |(tenth, successes): (u32, &u32)| (f64::from(tenth) / 10.0, successes * 10);
@@ -206,13 +207,13 @@ impl Seen {
 
 /// Waits until clients have been answered steadily for a while.
 async fn settle(running: &Running) -> Result<(), BenchError> {
-    let (began, mut pace) = (now(), interval(HICCUP_MAX / 5));
-    let mut well_since = began;
-    while now() - well_since < WELL {
+    let (began, mut pace) = (now(), interval(PAUSE_MAX / 5));
+    let mut steady_since = began;
+    while now() - steady_since < STEADY_TIME {
         pace.tick().await;
-        let silent = running.look(|tally| tally.last_success).elapsed();
-        if silent > HICCUP_MAX {
-            well_since = now();
+        let silent = running.with_tally(|tally| tally.last_success).elapsed();
+        if silent > PAUSE_MAX {
+            steady_since = now();
         }
         if began.elapsed() > GAP_MAX {
             let error = std::io::Error::other("no requests are answered");

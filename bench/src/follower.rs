@@ -1,8 +1,8 @@
 //! `raft-bench follower`: what clients notice of a follower that is dead, slow or behind.
 //!
-//! * Three members of `raftd`, and three of etcd, with their defaults. Puts are due at a steady
-//!   rate, through the two members that stay well, and each counts from when it was due.
-//! * A pair is a stretch while all are well, and one of the same load during the event.
+//! * Three members of `raftd`, and three of etcd, run with their defaults. Puts are due at a steady
+//!   rate, through the two members that stay healthy, and each latency counts from the due time.
+//! * A pair is a slice while all members are healthy, and one with the same load during the event.
 //! * A member that was away for some puts catches up from the log. One that was away for many is
 //!   sent a snapshot.
 
@@ -21,8 +21,8 @@ use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
 use crate::members::{Members, Setup};
-use crate::paired_run::{Duel, Pair};
-use crate::progress::say;
+use crate::paired_run::{Pair, PairedRun};
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::{Slice, median};
 use crate::store::Fill;
@@ -36,7 +36,7 @@ pub(crate) struct Follower {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: each event once, for a shorter time.
+    /// Takes a rough measurement: each event once, for a shorter time.
     #[arg(long)]
     quick: bool,
     /// How often each event happens to each system.
@@ -58,7 +58,7 @@ pub(crate) struct Follower {
 /// What happens to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Event {
-    /// Nothing: what chance does.
+    /// Nothing happens, which shows the random variation.
     Nothing,
     /// It was killed.
     Dead,
@@ -70,30 +70,30 @@ enum Event {
     Lost,
 }
 
-/// Puts that are due so often, for so long.
+/// The rate of puts and the length of a slice.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     rate: u32,
     length: Duration,
 }
 
-/// What was seen of an event.
-struct Seen {
+/// The measurements of one event.
+struct Observed {
     pair: Pair,
     /// How long a member that came back was behind.
     behind: Option<Duration>,
 }
 
-/// Connections to the members that stay well.
+/// Connections to the members that stay healthy.
 const CONNECTIONS: usize = 32;
 
-/// A stretch of a slow member: half of it awake.
-const BLINK: Duration = Duration::from_millis(50);
+/// A slow member is alternately stopped and resumed for this long.
+const PAUSE_TIME: Duration = Duration::from_millis(50);
 
 /// Time limit for catching up.
 const BEHIND_MAX: Duration = Duration::from_mins(5);
 
-/// The most that the slowest of a hundred puts may take during an event, by what it took before.
+/// The target: the p99 latency during an event, divided by that before it.
 const RATIO_MAX: f64 = 2.0;
 
 impl Follower {
@@ -104,8 +104,8 @@ impl Follower {
         let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
         let start = |name, program: &Path| runtime.block_on(Members::start(name, program, dir));
         let mut systems = vec![start("raftd", &self.setup.raftd()?)?];
-        if let Some(rival) = self.setup.peer()? {
-            systems.push(start(rival.name, &rival.program)?);
+        if let Some(other) = self.setup.peer()? {
+            systems.push(start(other.name, &other.program)?);
         }
         let (repeats, length) = if self.quick { (1, 2) } else { (self.repeats, 4) };
         let load = Load { rate: self.rate, length: Duration::from_secs(length) };
@@ -114,15 +114,15 @@ impl Follower {
             if self.only.is_some_and(|only| only != *event) {
                 continue;
             }
-            let mut seen: Vec<Vec<Seen>> = systems.iter().map(|_| Vec::new()).collect();
+            let mut observed: Vec<Vec<Observed>> = systems.iter().map(|_| Vec::new()).collect();
             for repeat in 1..=repeats {
-                say(&format!("{}, {repeat} of {repeats}", event.name()));
-                for (members, seen) in systems.iter_mut().zip(&mut seen) {
-                    seen.push(runtime.block_on(event.happen(members, load, self.keys))?);
+                log_progress(&format!("{}, {repeat} of {repeats}", event.name()));
+                for (members, observed) in systems.iter_mut().zip(&mut observed) {
+                    observed.push(runtime.block_on(event.inject(members, load, self.keys))?);
                 }
             }
-            for (members, seen) in systems.iter().zip(seen) {
-                rows.extend(event.rows(members.name, seen));
+            for (members, observed) in systems.iter().zip(observed) {
+                rows.extend(event.rows(members.name, observed));
             }
         }
         let (machine, mut conditions) = conditions.json(&Peers::default());
@@ -145,36 +145,36 @@ impl Event {
         }
     }
 
-    /// Lets it happen while clients put, and leaves a cluster that is well.
-    async fn happen(
+    /// Causes the event while clients put, and leaves the cluster healthy.
+    async fn inject(
         self,
         members: &mut Members,
         load: Load,
         keys: u32,
-    ) -> Result<Seen, BenchError> {
+    ) -> Result<Observed, BenchError> {
         members.wait().await?;
         members.compact().await?;
         let leader = members.leader().await?.place;
         let (victim, other) = ((leader + 1) % 3, (leader + 2) % 3);
         let addresses = [leader, other].map(|place| members.clients[place]);
         let mut clients = Generator::connect(&addresses, CONNECTIONS).await?;
-        // A new leader or restarted member has its connections by then.
-        load.stretch(&mut clients).await?;
-        let peer = load.stretch(&mut clients).await?;
+        // The first slice is discarded: it gives a new leader or restarted member time to connect.
+        load.slice(&mut clients).await?;
+        let peer = load.slice(&mut clients).await?;
         let mut behind = None;
         let ours = match self {
-            Self::Nothing => load.stretch(&mut clients).await?,
+            Self::Nothing => load.slice(&mut clients).await?,
             Self::Slow => {
                 let ours = tokio::select! {
-                    ours = load.stretch(&mut clients) => ours?,
-                    () = blink(members.process(victim)) => unreachable!("it blinks for ever"),
+                    ours = load.slice(&mut clients) => ours?,
+                    () = pause_periodically(members.process(victim)) => unreachable!("endless"),
                 };
                 members.process(victim).resume();
                 ours
             }
             Self::Dead => {
                 members.process(victim).kill();
-                let ours = load.stretch(&mut clients).await?;
+                let ours = load.slice(&mut clients).await?;
                 members.restart(victim).await?;
                 ours
             }
@@ -193,34 +193,37 @@ impl Event {
                 ours
             }
         };
-        Ok(Seen { pair: Pair { ours, peer }, behind })
+        Ok(Observed { pair: Pair { ours, peer }, behind })
     }
 
-    fn rows(self, system: &str, seen: Vec<Seen>) -> Vec<Row> {
+    fn rows(self, system: &str, observed: Vec<Observed>) -> Vec<Row> {
         let name = |figure: &str| format!("{}, {system}, {figure}", self.name());
-        let behind: Vec<_> =
-            seen.iter().filter_map(|seen| Some(seen.behind?.as_secs_f64() * 1e3)).collect();
-        let duel =
-            Duel { pairs: seen.into_iter().map(|seen| seen.pair).collect(), ..Duel::default() };
+        let behind: Vec<_> = observed
+            .iter()
+            .filter_map(|observed| Some(observed.behind?.as_secs_f64() * 1e3))
+            .collect();
+        let paired = PairedRun {
+            pairs: observed.into_iter().map(|observed| observed.pair).collect(),
+            ..PairedRun::default()
+        };
         let target = if system == "raftd" { Target::AtMost(RATIO_MAX) } else { Target::None };
-        let before = (&duel, "before");
         let mut rows = vec![
-            Row::compare((name("put p50"), "us"), before, Slice::p50_us, Target::None),
-            Row::compare((name("put p99"), "us"), before, Slice::p99_us, target),
+            Row::compare(name("put p50"), "us", &paired, "before", Slice::p50_us, Target::None),
+            Row::compare(name("put p99"), "us", &paired, "before", Slice::p99_us, target),
         ];
         if !behind.is_empty() {
-            rows.push(Row::alone((name("behind for"), "ms"), median(behind), Target::None));
+            rows.push(Row::alone(name("behind for"), "ms", median(behind), Target::None));
         }
         rows
     }
 }
 
 impl Load {
-    async fn stretch(self, clients: &mut Generator) -> Result<Slice, BenchError> {
+    async fn slice(self, clients: &mut Generator) -> Result<Slice, BenchError> {
         Ok(self.during(clients, async {}).await?.0)
     }
 
-    /// A stretch that lasts at least until the event is over.
+    /// Measures a slice that lasts at least until `event` is over.
     async fn during<T>(
         self,
         clients: &mut Generator,
@@ -234,9 +237,9 @@ impl Load {
     }
 }
 
-/// Lets a member stand still half of the time, until this is dropped.
-async fn blink(member: &Process) {
-    let mut every = interval(BLINK);
+/// Stops a member half of the time, until the future is dropped.
+async fn pause_periodically(member: &Process) {
+    let mut every = interval(PAUSE_TIME);
     loop {
         every.tick().await;
         member.pause();
@@ -245,12 +248,12 @@ async fn blink(member: &Process) {
     }
 }
 
-/// Waits until a member that was started has applied so much; gives how long that took.
+/// Waits until a restarted member has applied the index `until`, and returns how long that took.
 async fn catch_up(members: &Members, victim: usize, until: u64) -> Result<Duration, BenchError> {
     let (began, mut every) = (now(), interval(Duration::from_millis(20)));
     loop {
         every.tick().await;
-        // It may not listen yet.
+        // An error is ignored because the member may not listen yet.
         if members.applied(victim).await.is_ok_and(|applied| applied >= until) {
             return Ok(began.elapsed());
         }

@@ -1,13 +1,11 @@
 //! A load generator that costs a few microseconds per call, so that servers are what is measured.
 //!
-//! * One thread serves all connections. On each there are many calls under way, and whatever is due
-//!   when it has been read is written at once.
-//! * Calls are put together in advance; what changes are the key and the number of the stream.
-//! * A *closed* loop has so many clients, each of which calls again as soon as it is answered. In
-//!   an *open* one calls are due at a steady rate, whatever became of those before, and a call
-//!   takes as long as from when it was due: a server that stands still cannot hide it.
-//!
-//! Read next: `generator/line.rs`, one connection; `generator/request.rs`, what is asked.
+//! * One thread serves all connections. Each has many calls in flight, and after every read it
+//!   writes all calls that are due at once.
+//! * Calls are encoded in advance; only the key and the stream id change.
+//! * A *closed* loop has a fixed number of clients, each of which calls again as soon as it has its
+//!   response. In an *open* loop calls are due at a steady rate, whatever became of earlier ones.
+//!   Their latency counts from the due time, so a server that stalls cannot hide the stall.
 
 mod pipeline;
 mod request;
@@ -20,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
-use self::pipeline::{Line, Share};
+use self::pipeline::{Pipeline, Share};
 pub(crate) use self::request::{KEYS, Request};
 use crate::clock::now;
 use crate::error::BenchError;
@@ -29,21 +27,21 @@ use crate::histogram::Histogram;
 /// Connections over which calls are made.
 #[derive(Default)]
 pub(crate) struct Generator {
-    lines: Vec<Line>,
+    pipelines: Vec<Pipeline>,
 }
 
 /// How calls follow each other.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
-    /// So many clients call again and again. A single one visits all servers by turns.
+    /// Each client calls again as soon as it has its response. A single one visits all servers.
     Closed { clients: usize },
-    /// So many calls are due each second.
+    /// `rate` calls are due each second.
     Open { rate: u32 },
-    /// So many calls, as fast as they are answered. The first ones visit every key.
+    /// `calls` calls are made as fast as they are answered. The first ones visit every key.
     Count { calls: u32 },
 }
 
-/// What became of the calls.
+/// The counts and latencies of the calls of one load.
 #[derive(Debug)]
 pub(crate) struct Tally {
     /// Successes while the load went on.
@@ -65,35 +63,35 @@ pub(crate) struct Tally {
 
 /// A running load.
 pub(crate) struct Running {
-    tasks: Vec<JoinHandle<std::io::Result<Line>>>,
+    tasks: Vec<JoinHandle<std::io::Result<Pipeline>>>,
     tally: Arc<Mutex<Tally>>,
     /// Ends a steady rate when it is dropped.
     pacer: Option<Sender<()>>,
 }
 
 impl Generator {
-    /// Connects so often, to one server after the other.
+    /// Opens `connections` connections, spread over `servers` in turn.
     pub(crate) async fn connect(
         servers: &[SocketAddr],
         connections: usize,
     ) -> Result<Self, BenchError> {
-        let mut lines = Vec::new();
+        let mut pipelines = Vec::new();
         for (seed, server) in (0..).zip(servers.iter().cycle().take(connections)) {
-            let line = Line::connect(*server, seed).await;
-            lines.push(line.map_err(BenchError::server("let a client in"))?);
+            let pipeline = Pipeline::connect(*server, seed).await;
+            pipelines.push(pipeline.map_err(BenchError::server("let a client in"))?);
         }
-        Ok(Self { lines })
+        Ok(Self { pipelines })
     }
 
-    /// Begins a load, which takes the connections. A closed loop ends after `length`; the others
-    /// know their end.
+    /// Starts a load, which holds the connections until `Running::finish`. A closed loop ends after
+    /// `length`, an open one at `finish`, and a counted one after its last call.
     pub(crate) fn begin(&mut self, request: Request, pace: Pace, length: Duration) -> Running {
         let began = now();
         let tally = Arc::new(Mutex::new(Tally::new(began)));
-        let lines = std::mem::take(&mut self.lines);
-        let count = lines.len();
+        let pipelines = std::mem::take(&mut self.pipelines);
+        let count = pipelines.len();
         let (mut tasks, mut senders) = (Vec::new(), Vec::new());
-        for (place, mut line) in (0..).zip(lines) {
+        for (place, mut pipeline) in (0..).zip(pipelines) {
             let (sender, due) = unbounded_channel();
             senders.push(sender);
             let (clients, begins, ends) = match pace {
@@ -110,8 +108,8 @@ impl Generator {
             let share = Share { clients, begins, ends, due, over: began + length };
             let tally = Arc::clone(&tally);
             tasks.push(tokio::spawn(async move {
-                line.run(request, share, &tally).await?;
-                Ok(line)
+                pipeline.run(request, share, &tally).await?;
+                Ok(pipeline)
             }));
         }
         let pacer = match pace {
@@ -128,7 +126,7 @@ impl Generator {
     }
 }
 
-/// Says when calls are due, on a thread that wakes in time: timers of tokio are coarse.
+/// Sends the due times of calls from a thread of its own, because tokio's timers are too coarse.
 fn keep_pace(
     rate: u32,
     began: Instant,
@@ -143,7 +141,7 @@ fn keep_pace(
             if !wait.is_zero() && ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
-            // A broken connection reports itself.
+            // Sending fails if the connection broke, and its task reports that error.
             _ = sender.send((due, request::random_key(&mut random)));
         }
     });
@@ -151,8 +149,8 @@ fn keep_pace(
 }
 
 impl Running {
-    /// What happened until now.
-    pub(crate) fn look<T>(&self, at: impl FnOnce(&mut Tally) -> T) -> T {
+    /// Calls `at` with the tally so far.
+    pub(crate) fn with_tally<T>(&self, at: impl FnOnce(&mut Tally) -> T) -> T {
         at(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -160,11 +158,11 @@ impl Running {
     pub(crate) async fn finish(mut self, generator: &mut Generator) -> Result<Tally, BenchError> {
         drop(self.pacer.take());
         for task in &mut self.tasks {
-            let line = task.await.map_err(std::io::Error::other).flatten();
-            generator.lines.push(line.map_err(BenchError::server("answer every call"))?);
+            let pipeline = task.await.map_err(std::io::Error::other).flatten();
+            generator.pipelines.push(pipeline.map_err(BenchError::server("answer every call"))?);
         }
         let now = now();
-        Ok(self.look(|tally| std::mem::replace(tally, Tally::new(now))))
+        Ok(self.with_tally(|tally| std::mem::replace(tally, Tally::new(now))))
     }
 }
 
@@ -188,7 +186,7 @@ impl Tally {
         }
     }
 
-    /// A call that was due then has succeeded now.
+    /// Records the success, at `now`, of a call that was due at `due`.
     fn succeed(&mut self, due: Instant, now: Instant) {
         self.times.record(now.saturating_duration_since(due));
         let pause = now.saturating_duration_since(self.last_success);

@@ -2,10 +2,8 @@
 //!
 //! * Busy: all nodes are in one process and speak TCP, dragonboat's as well. Clients are spread
 //!   over the groups.
-//! * Idle: three processes, each with all groups: what they cost, how long a start takes, and how
-//!   long groups are without a leader after `SIGKILL`.
-//!
-//! Read next: `groups/busy.rs`.
+//! * Idle: three processes each host all groups. The command measures what the groups cost, how
+//!   long a start takes, and how long groups are without a leader after `SIGKILL`.
 
 mod busy;
 mod dragonboat;
@@ -22,10 +20,10 @@ pub(crate) use self::idle::Node;
 use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::implementation::{ClientLoad, Cluster as _, Peers};
-use crate::paired_run::Duel;
+use crate::paired_run::PairedRun;
 use crate::probe::Probe;
 use crate::process::{DIRECTORY, scratch};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::Slice;
 
@@ -37,7 +35,7 @@ pub(crate) struct Groups {
     /// Prints JSON to standard output instead of a table.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: fewer pairs, shorter slices.
+    /// Takes a rough measurement: fewer pairs, shorter slices.
     #[arg(long)]
     quick: bool,
     /// Leaves dragonboat out, and does not build it.
@@ -88,7 +86,7 @@ impl Groups {
         peer: Option<&Path>,
         directory: &Path,
     ) -> Result<Vec<Row>, BenchError> {
-        say(&format!("{groups} busy groups"));
+        log_progress(&format!("{groups} busy groups"));
         let (pairs, length) = if self.quick { (4, 500) } else { (10, 2000) };
         let length = Duration::from_millis(length);
         let mut probe = Probe::new(directory)?;
@@ -103,19 +101,19 @@ impl Groups {
             ours.run(&load)?;
             let Some(peer) = &mut peer else {
                 let slice = crate::paired_run::with_cpu(&mut || ours.run(&load))?;
-                let row = |what, unit, figure| Row::alone((name(what), unit), figure, Target::None);
+                let row = |what, unit, figure| Row::alone(name(what), unit, figure, Target::None);
                 rows.push(row("rate", "1/s", slice.rate()));
                 rows.push(row("processors per command", "us", slice.cpu_us()));
                 rows.push(row("p99", "us", slice.p99_us()));
                 continue;
             };
             peer.run(&load)?;
-            let mut duel = Duel { servers: vec![peer.pid()], ..Duel::default() };
-            while !duel.is_decided(pairs) {
-                duel.round(&mut probe, &mut || ours.run(&load), &mut || peer.run(&load))?;
+            let mut paired = PairedRun { servers: vec![peer.pid()], ..PairedRun::default() };
+            while !paired.is_decided(pairs) {
+                paired.round(&mut probe, &mut || ours.run(&load), &mut || peer.run(&load))?;
             }
             let mut row = |what, unit, figure, target| {
-                rows.push(Row::compare((name(what), unit), (&duel, "dragonboat"), figure, target));
+                rows.push(Row::compare(name(what), unit, &paired, "dragonboat", figure, target));
             };
             row("rate", "1/s", Slice::rate, Target::AtLeast(2.0));
             row("processors per command", "us", Slice::cpu_us, Target::AtMost(0.5));

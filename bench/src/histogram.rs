@@ -1,4 +1,4 @@
-//! How long things took: counts in buckets that grow with what they hold, as in `HdrHistogram`.
+//! A histogram of durations, with buckets that grow with their values, as in `HdrHistogram`.
 //!
 //! * A duration is off by less than one part in 128, from a nanosecond to 18 minutes.
 //! * Counting costs a shift and an addition, so that the measurement is not disturbed.
@@ -58,13 +58,12 @@ impl Histogram {
         self.longest
     }
 
-    /// The duration that so many in a thousand do not exceed, in microseconds; not a number if none
-    /// was counted.
+    /// Returns a quantile, given in thousandths, in microseconds; NaN if the histogram is empty.
     pub fn per_mille_us(&self, per_mille: u64) -> f64 {
         self.ranked_us((self.total * per_mille).div_ceil(1000).max(1))
     }
 
-    /// The duration at a place among all, the shortest first.
+    /// Returns the duration with this rank in ascending order, in microseconds.
     fn ranked_us(&self, rank: u64) -> f64 {
         let mut below = 0;
         let found = self.counts.iter().position(|count| {
@@ -75,7 +74,7 @@ impl Histogram {
         found.map_or(f64::NAN, |bucket| middle(bucket) as f64 / 1e3)
     }
 
-    /// The percentiles a reader asks for, in microseconds.
+    /// Returns the count and the usual percentiles, in microseconds.
     pub(crate) fn json(&self) -> Value {
         json!({
             "count": self.total,
@@ -88,8 +87,8 @@ impl Histogram {
         })
     }
 
-    /// Percentiles with their durations, for a plot: nearer and nearer to all, as long as ten took
-    /// longer.
+    /// Returns percentiles with their durations for a plot. They approach 100 % as long as at least
+    /// ten samples are slower.
     fn percentiles_us(&self) -> Vec<(f64, f64)> {
         let halves = (2..40).map(|half| 1.0 - 0.5_f64.powf(f64::from(half) / 2.0));
         #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
@@ -119,7 +118,7 @@ fn middle(bucket: usize) -> u64 {
 mod tests {
     use super::*;
 
-    /// Whatever is counted is found again, off by less than one part in 128.
+    /// The bucket of a duration is off by less than one part in 128.
     #[test]
     fn a_duration_is_found_again() {
         for exponent in 0..END_LOG2 {

@@ -1,10 +1,10 @@
-//! The measured logs, this one and others, behind one small trait.
+//! The traits behind which the measured logs and libraries run, ours and the peers'.
 //!
 //! * An append returns when the entries are durable.
 //! * All logs get the same payloads, file system and thread.
 //!
-//! The settings that differ from a peer's defaults stand beside it, and in
-//! `docs/evidence/BENCHMARKS.md`.
+//! Where a setting differs from a peer's defaults, the module of that peer and
+//! `docs/evidence/BENCHMARKS.md` say so.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,10 +20,10 @@ mod ours;
 
 pub(crate) use self::bare::Bare;
 pub use self::bare::BareFile;
-pub(crate) use self::ours::{Ours, OursCrowd};
+pub(crate) use self::ours::{Ours, OursConcurrent};
 
 /// A log that is written by one thread.
-pub trait Contestant {
+pub trait MeasuredLog {
     /// Appends one entry per payload; all are durable on return.
     ///
     /// # Errors
@@ -31,8 +31,8 @@ pub trait Contestant {
     /// The error of the log.
     fn append(&mut self, payloads: &[Sample]) -> Result<(), BenchError>;
 
-    /// Maintenance between two appends, which is not measured. It is in the mean and in rates, and
-    /// not in the time of an append.
+    /// Does maintenance between two appends. Its time counts in means and rates, but not in the
+    /// latency of an append.
     ///
     /// # Errors
     ///
@@ -57,14 +57,14 @@ pub trait Contestant {
 }
 
 /// A log that many threads write, each one entry at a time.
-pub trait Crowd {
+pub trait ConcurrentLog {
     /// Lets every appender append until the time is over; returns the number of durable entries,
     /// the time, and the latencies.
     ///
     /// # Errors
     ///
     /// The error of the log.
-    fn run(&mut self, load: &CrowdLoad) -> Result<Slice, BenchError>;
+    fn run(&mut self, load: &ConcurrentLoad) -> Result<Slice, BenchError>;
 
     /// Forgets all entries but the last of each appender. Not measured.
     ///
@@ -76,19 +76,18 @@ pub trait Crowd {
 
 /// The load of many appending threads.
 #[derive(Clone, Debug)]
-pub struct CrowdLoad {
+pub struct ConcurrentLoad {
     /// Duration of the measurement.
     pub length: Duration,
     /// The entry that each of them appends repeatedly.
     pub payload: Sample,
 }
 
-/// Opens the log in a directory, or begins one; when it returns, the log can be appended to and
-/// read.
-pub type Open = fn(&Path) -> Result<Box<dyn Contestant>, BenchError>;
+/// Opens or creates the log in a directory. The returned log is ready for appends and reads.
+pub type Open = fn(&Path) -> Result<Box<dyn MeasuredLog>, BenchError>;
 
-/// The same for a number of appenders.
-pub type OpenCrowd = fn(&Path, u64) -> Result<Box<dyn Crowd>, BenchError>;
+/// Opens the log in a directory for the given number of concurrent appenders.
+pub type OpenConcurrent = fn(&Path, u64) -> Result<Box<dyn ConcurrentLog>, BenchError>;
 
 /// Three nodes in this process, and clients that propose to them.
 pub trait Cluster {
@@ -111,8 +110,8 @@ pub struct ClientLoad {
     pub command: Bytes,
 }
 
-/// Starts three nodes in this process and waits for a leader. With a directory, whatever counts as
-/// done is durable there; without, everything is in memory.
+/// Starts three nodes in this process and waits for a leader. With a directory, a command is
+/// durable there before it is acknowledged; without one, everything is in memory.
 pub type OpenCluster = fn(Option<&Path>) -> Result<Box<dyn Cluster>, BenchError>;
 
 /// Another consensus library.
@@ -124,7 +123,7 @@ pub struct Library {
     pub version: &'static str,
     /// Starts three nodes.
     pub open: OpenCluster,
-    /// Whether it only differs from another one on disk.
+    /// Whether to skip it in memory, where it does not differ from another entry of the list.
     pub needs_disk: bool,
 }
 
@@ -138,15 +137,15 @@ pub struct Peer {
     /// Opens it for one thread.
     pub open: Open,
     /// Opens it for many threads, if it supports them.
-    pub open_crowd: Option<OpenCrowd>,
+    pub open_concurrent: Option<OpenConcurrent>,
 }
 
-/// The available ones.
+/// The peers that are linked into this program.
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     /// The libraries that replicate a state machine.
     pub libraries: Vec<Library>,
-    /// The log of `TiKV`: the one to beat.
+    /// The log of `TiKV`, against which the targets are set.
     pub raft_engine: Option<Peer>,
     /// The log of Databend's meta service.
     pub raft_log: Option<Peer>,

@@ -1,6 +1,6 @@
-//! Where many threads hand in work for one, and wait until it is done.
+//! A queue in which many threads submit jobs to one worker, and wait until the jobs are done.
 //!
-//! * Whatever is handed in while a batch is worked on is the next batch.
+//! * The jobs that arrive while the worker handles a batch form the next batch.
 //! * As in a node, where the disk thread wakes the host and the host its clients, the worker wakes
 //!   one thread per batch, which wakes the others.
 
@@ -8,9 +8,9 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 pub(crate) struct JobQueue<T> {
     inner: Mutex<Inner<T>>,
-    handed_in: Condvar,
-    /// For batches with even and odd numbers: while some wait for the batch that is worked on, the
-    /// others wait for the next one, and nothing of it concerns them.
+    submitted: Condvar,
+    /// One each for batches with even and odd numbers, so that the end of a batch does not wake the
+    /// threads that wait for the next one.
     done: [Condvar; 2],
 }
 
@@ -21,7 +21,7 @@ struct Inner<T> {
     /// Number of the last batch that is done.
     done: u64,
     /// Numbers of the last batches, even and odd, whose first waiter was woken.
-    heard: [u64; 2],
+    woken: [u64; 2],
     /// Threads that may still hand something in.
     present: usize,
     /// The worker gave up: nothing will be done any more.
@@ -31,25 +31,25 @@ struct Inner<T> {
 impl<T> JobQueue<T> {
     pub(crate) const fn new(present: usize) -> Self {
         let inner =
-            Inner { jobs: Vec::new(), filling: 1, done: 0, heard: [0; 2], present, failed: false };
+            Inner { jobs: Vec::new(), filling: 1, done: 0, woken: [0; 2], present, failed: false };
         let done = [Condvar::new(), Condvar::new()];
-        Self { inner: Mutex::new(inner), handed_in: Condvar::new(), done }
+        Self { inner: Mutex::new(inner), submitted: Condvar::new(), done }
     }
 
-    /// Hands in a job and waits until it is done. Answers no if it never will be.
+    /// Submits a job and waits until it is done. Returns false if the worker failed.
     pub(crate) fn submit(&self, job: T) -> bool {
         let mut inner = self.lock();
         inner.jobs.push(job);
         let mine = inner.filling;
         if inner.jobs.len() == 1 {
-            self.handed_in.notify_one();
+            self.submitted.notify_one();
         }
         let done = &self.done[parity(mine)];
         let waited = done.wait_while(inner, |inner| inner.done < mine && !inner.failed);
         let mut inner = waited.unwrap_or_else(PoisonError::into_inner);
-        let heard = &mut inner.heard[parity(mine)];
-        let is_first = *heard < mine;
-        *heard = mine.max(*heard);
+        let woken = &mut inner.woken[parity(mine)];
+        let is_first = *woken < mine;
+        *woken = mine.max(*woken);
         let failed = inner.failed;
         drop(inner);
         if is_first {
@@ -58,16 +58,16 @@ impl<T> JobQueue<T> {
         !failed
     }
 
-    /// A thread has finished.
+    /// Records that a thread will submit no more jobs.
     pub(crate) fn leave(&self) {
         self.lock().present -= 1;
-        self.handed_in.notify_one();
+        self.submitted.notify_one();
     }
 
     /// Takes the next batch, waiting for it; `None` when all threads have finished.
     pub(crate) fn take(&self) -> Option<Vec<T>> {
         let waited = self
-            .handed_in
+            .submitted
             .wait_while(self.lock(), |inner| inner.jobs.is_empty() && inner.present > 0);
         let mut inner = waited.unwrap_or_else(PoisonError::into_inner);
         if inner.jobs.is_empty() {
@@ -77,15 +77,15 @@ impl<T> JobQueue<T> {
         Some(core::mem::take(&mut inner.jobs))
     }
 
-    /// The batch that was taken is done, or failed and with it everything after.
-    pub(crate) fn done(&self, well: bool) {
+    /// Marks the batch that was taken as done. If it failed, all later batches fail too.
+    pub(crate) fn done(&self, is_ok: bool) {
         let mut inner = self.lock();
         inner.done += 1;
-        inner.failed |= !well;
+        inner.failed |= !is_ok;
         let done = inner.done;
         drop(inner);
         self.done[parity(done)].notify_one();
-        if !well {
+        if !is_ok {
             self.done.iter().for_each(Condvar::notify_all);
         }
     }

@@ -1,25 +1,27 @@
-//! This system beside others, interleaved in one run on one machine.
+//! Benchmarks of this system beside others, interleaved in one run on one machine.
 //!
 //! ```sh
 //! cargo run --release -p raft-bench -- wal --json
 //! ```
 //!
-//! Figures of different runs are never compared: machines differ, disks have moods, and neighbours
-//! come and go. What is compared are pairs of short slices, ours and a peer's, one right after the
-//! other; a row of a report is the median over many pairs. `docs/evidence/BENCHMARKS.md` explains
-//! the rows and has results.
+//! Figures of different runs are never compared, because machines differ, and the speed of a disk
+//! and the load of other processes vary. The commands compare pairs of short slices of time, ours
+//! and a peer's, one right after the other; a row of a report is the median over many pairs. A
+//! *peer* is a system of another project. `docs/evidence/BENCHMARKS.md` explains the rows and has
+//! results.
 //!
-//! The peers are not dependencies of this crate: building or testing the workspace does not build
-//! them. They come in from outside, as [`Peers`], by a program of its own in the directory `peers`;
-//! the program of this crate builds and runs that one.
+//! The peers are not dependencies of this crate, so building or testing the workspace does not
+//! build them. A separate program in the directory `peers` passes them in as [`Peers`]; the program
+//! of this crate builds and runs that one.
 //!
 //! # Map
 //!
-//! `cluster.rs`, `scale.rs`, `wal.rs`, `snapshot.rs`, `clients.rs`, `network.rs`, `server.rs`,
-//! `failover.rs`, `follower.rs` and `groups.rs` are the commands, `contestant.rs` and `members.rs`
-//! the measured systems, `generator.rs` the clients of servers, `floor.rs` the limits of the
-//! machine, `duel.rs` the comparison of two systems, `report.rs` the results, `page.rs` a page of
-//! several results.
+//! * The commands are `cluster.rs`, `scale.rs`, `wal.rs`, `snapshot.rs`, `clients.rs`,
+//!   `network.rs`, `server.rs`, `failover.rs`, `follower.rs`, `store.rs` and `groups.rs`.
+//! * `implementation.rs` and `members.rs` run the measured systems, and `generator.rs` the clients
+//!   of servers.
+//! * `baseline.rs` measures the limits of the machine, and `paired_run.rs` compares two systems.
+//! * `report.rs` prints results, and `page.rs` makes a page of several.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line speaks")]
 
@@ -67,8 +69,8 @@ pub use self::cluster::drive;
 pub use self::error::BenchError;
 pub use self::histogram::Histogram;
 pub use self::implementation::{
-    BareFile, ClientLoad, Cluster, Contestant, Crowd, CrowdLoad, Library, Open, OpenCluster,
-    OpenCrowd, Peer, Peers,
+    BareFile, ClientLoad, Cluster, ConcurrentLoad, ConcurrentLog, Library, MeasuredLog, Open,
+    OpenCluster, OpenConcurrent, Peer, Peers,
 };
 pub use self::payloads::Sample;
 pub use self::process::cargo;
@@ -152,8 +154,8 @@ impl Cli {
     pub fn run(&self, peers: &Peers) -> ExitCode {
         let none = Peers::default();
         let peers = if self.is_without_peers() { &none } else { peers };
-        match self.answer(peers) {
-            Ok(answer) => print!("{answer}"),
+        match self.output(peers) {
+            Ok(output) => print!("{output}"),
             Err(error) => {
                 eprint!("raft-bench: {error}");
                 let mut source = error.source();
@@ -168,7 +170,7 @@ impl Cli {
         ExitCode::SUCCESS
     }
 
-    fn answer(&self, peers: &Peers) -> Result<String, BenchError> {
+    fn output(&self, peers: &Peers) -> Result<String, BenchError> {
         let (mut report, is_json) = match &self.command {
             Command::Core(core) => (core.run(peers)?, core.options.json),
             Command::Library(library) => (library.run(peers)?, library.options.json),
@@ -186,7 +188,7 @@ impl Cli {
             Command::Node(node) => return node.run().map(|()| String::new()),
             Command::GroupNode(node) => return node.run().map(|()| String::new()),
         };
-        // A result has the command that produces it.
+        // A result records the arguments that reproduce it.
         let arguments: Vec<String> = std::env::args().skip(1).collect();
         report.conditions["arguments"] = json!(arguments);
         Ok(if is_json { format!("{}\n", report.json()) } else { report.to_string() })

@@ -1,7 +1,6 @@
-//! `raft-bench`: builds and runs the program that has the peers, in its own place.
+//! `raft-bench`: runs a command itself, or builds and runs the program in `peers` for it.
 //!
-//! The peers are not built with the workspace, but automatically when they are measured. Read next:
-//! `lib.rs`; the other program is in the directory `peers`.
+//! The peers are not part of the workspace. They are built when a command compares with them.
 
 #![expect(clippy::print_stderr, reason = "a command line speaks")]
 
@@ -18,8 +17,8 @@ fn main() -> ExitCode {
     run_with_peers()
 }
 
-/// Builds with the profile and the lock file of that program, below the target directory of this
-/// one, so that nothing is written where sources are.
+/// Builds and runs the program in `peers`, with its own profile and lock file. The build goes below
+/// the target directory of this program, so that nothing is written among the sources.
 fn run_with_peers() -> ExitCode {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/Cargo.toml");
     let mut command = cargo();

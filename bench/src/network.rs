@@ -1,6 +1,6 @@
 //! `raft-bench network`: what the others notice when the network of one member breaks.
 //!
-//! * A pair is a stretch of puts before the trouble and one of the same load during it, one right
+//! * A pair is a slice of puts before the fault and one with the same load during it, one right
 //!   after the other on the same cluster. Ratios are taken pair by pair.
 //! * The fault may hit the leader; then the others elect a new one. The time without answers is
 //!   reported separately, and the measurement starts after it.
@@ -20,9 +20,9 @@ use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::implementation::Peers;
-use crate::paired_run::{Duel, Pair};
+use crate::paired_run::{Pair, PairedRun};
 use crate::process::{DIRECTORY, cargo, scratch};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::{Slice, median};
 
@@ -35,16 +35,16 @@ pub(crate) struct Network {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// How often each trouble is made.
+    /// How often each fault is injected.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Seconds of a stretch. Connections are given up after three.
+    /// Seconds of each measurement. Members give up a connection after three.
     #[arg(long, default_value_t = 6)]
     seconds: u64,
     /// One member only: follower or leader.
     #[arg(long, value_parser = VICTIMS)]
     only: Option<String>,
-    /// A directory with the programs `raftd` and `trouble` to measure, instead of building them.
+    /// A directory with the programs `raftd` and `fault` to measure, instead of building them.
     #[arg(long)]
     programs: Option<PathBuf>,
     /// Where members keep their data, below a directory that is removed at the end.
@@ -55,11 +55,10 @@ pub(crate) struct Network {
 /// The member with the fault.
 const VICTIMS: [&str; 2] = ["follower", "leader"];
 
-/// What happens, as the program calls it. The first shows the random variation.
-const TROUBLES: [&str; 7] =
-    ["nothing", "unplugged", "deaf", "mute", "loose", "black-hole", "still"];
+/// The faults, as the program `fault` names them. The first shows the random variation.
+const FAULTS: [&str; 7] = ["nothing", "unplugged", "deaf", "mute", "loose", "black-hole", "still"];
 
-/// The most that the slowest of a hundred puts may take during a trouble, by what it took before.
+/// The target: the p99 latency during a fault, divided by that before it.
 const RATIO_MAX: f64 = 2.0;
 
 impl Network {
@@ -69,16 +68,17 @@ impl Network {
         let mut rows = Vec::new();
         let victims =
             VICTIMS.iter().filter(|who| self.only.as_deref().is_none_or(|it| it == **who));
-        for (victim, trouble) in victims.flat_map(|who| TROUBLES.map(|what| (*who, what))) {
-            let (mut duel, mut gaps) = (Duel::default(), Vec::new());
+        for (victim, fault) in victims.flat_map(|who| FAULTS.map(|what| (*who, what))) {
+            let (mut paired, mut gaps) = (PairedRun::default(), Vec::new());
             for round in 1..=self.rounds {
-                say(&format!("{victim}, {trouble}, {round} of {}", self.rounds));
-                let seen = self.seen(&programs, victim, trouble)?;
-                let (during, before) = (slice(&seen["during_us"]), slice(&seen["before_us"]));
-                duel.pairs.push(Pair { ours: during, peer: before });
-                gaps.push(seen["gap_us"].as_f64().unwrap_or(f64::NAN) / 1e3);
+                log_progress(&format!("{victim}, {fault}, {round} of {}", self.rounds));
+                let observed = self.inject(&programs, victim, fault)?;
+                let (during, before) =
+                    (slice(&observed["during_us"]), slice(&observed["before_us"]));
+                paired.pairs.push(Pair { ours: during, peer: before });
+                gaps.push(observed["gap_us"].as_f64().unwrap_or(f64::NAN) / 1e3);
             }
-            rows.extend(self::rows(&format!("{victim} {trouble}"), &duel, gaps));
+            rows.extend(self::rows(&format!("{victim} {fault}"), &paired, gaps));
         }
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["rounds"] = json!(self.rounds);
@@ -86,19 +86,19 @@ impl Network {
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 
-    /// Makes one trouble for a new cluster.
-    fn seen(&self, programs: &Path, victim: &str, trouble: &str) -> Result<Value, BenchError> {
+    /// Injects one fault into a new cluster, and returns what the clients measured.
+    fn inject(&self, programs: &Path, victim: &str, fault: &str) -> Result<Value, BenchError> {
         let directory = scratch(&self.dir)?;
         let mut command = Command::new(programs.join("trouble"));
-        command.args([victim, trouble, &self.seconds.to_string()]).arg(directory.path());
+        command.args([victim, fault, &self.seconds.to_string()]).arg(directory.path());
         command.env("RAFT_TESTS_RAFTD", programs.join("raftd"));
         serde_json::from_slice(&output(&mut command)?).map_err(|error| failed(error.into()))
     }
 }
 
-/// Builds the server and the program that runs it; gives the directory they are in.
+/// Builds `raftd` and `fault`, and returns their directory.
 fn build() -> Result<PathBuf, BenchError> {
-    say("building the members, unless they are");
+    log_progress("building the members, unless they are");
     let target = Path::new(DIRECTORY);
     let mut command = cargo();
     command.args(["build", "--release", "--quiet", "-p", "raftd", "-p", "raft-tests"]);
@@ -107,19 +107,19 @@ fn build() -> Result<PathBuf, BenchError> {
     Ok(target.join("release"))
 }
 
-/// The output of a program, if it succeeds. What it complains about is shown.
+/// Runs a program and returns its standard output. Its standard error is passed through.
 fn output(command: &mut Command) -> Result<Vec<u8>, BenchError> {
     let output = command.stderr(Stdio::inherit()).output();
     let output = output.map_err(|error| failed(error.into()))?;
-    let is_well = output.status.success();
-    if is_well { Ok(output.stdout) } else { Err(failed(output.status.to_string().into())) }
+    let is_success = output.status.success();
+    if is_success { Ok(output.stdout) } else { Err(failed(output.status.to_string().into())) }
 }
 
 fn failed(error: Box<dyn std::error::Error + Send + Sync>) -> BenchError {
     BenchError::Peer { name: "the members", error }
 }
 
-/// A list of times in microseconds.
+/// Converts a JSON list of latencies in microseconds into a slice.
 fn slice(times_us: &Value) -> Slice {
     let mut times = Histogram::default();
     for us in times_us.as_array().into_iter().flatten().filter_map(Value::as_u64) {
@@ -129,12 +129,12 @@ fn slice(times_us: &Value) -> Slice {
     Slice { entries: times.count(), took: Duration::ZERO, times, cpu: Duration::ZERO }
 }
 
-fn rows(what: &str, duel: &Duel, gaps: Vec<f64>) -> [Row; 3] {
+fn rows(what: &str, paired: &PairedRun, gaps: Vec<f64>) -> [Row; 3] {
     let name = |figure: &str| format!("{what}, {figure}");
-    let before = (duel, "before");
+    let target = Target::AtMost(RATIO_MAX);
     [
-        Row::compare((name("put p50"), "us"), before, Slice::p50_us, Target::None),
-        Row::compare((name("put p99"), "us"), before, Slice::p99_us, Target::AtMost(RATIO_MAX)),
-        Row::alone((name("answers again"), "ms"), median(gaps), Target::None),
+        Row::compare(name("put p50"), "us", paired, "before", Slice::p50_us, Target::None),
+        Row::compare(name("put p99"), "us", paired, "before", Slice::p99_us, target),
+        Row::alone(name("answers again"), "ms", median(gaps), Target::None),
     ]
 }

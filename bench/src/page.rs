@@ -1,10 +1,8 @@
 //! `raft-bench report`: results of other commands as one page, for people.
 //!
-//! * What goes in is what `--json` gave; nothing is measured again.
-//! * The page needs nothing but itself: `page.html` gets the results written into it, and draws
-//!   them where it is opened.
-//!
-//! Read next: `page.html`; `page/markdown.rs`, the same as tables of GitHub.
+//! * The input is what `--json` printed; nothing is measured again.
+//! * The page is self-contained: the results are written into `page.html`, whose script draws them.
+//! * `page/markdown.rs` prints the same results as Markdown tables.
 
 mod markdown;
 
@@ -33,7 +31,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Writes what was asked for. Gives what is to be printed, if nothing was.
+    /// Writes the requested files. If none is requested, returns the Markdown to print.
     pub(crate) fn run(&self) -> Result<String, BenchError> {
         let found: Result<Vec<_>, _> = self.results.iter().map(|path| read(path)).collect();
         let found = found?;
@@ -59,7 +57,7 @@ fn write(path: &Path, text: &str) -> Result<(), BenchError> {
     std::fs::write(path, text).map_err(BenchError::io("write", path))
 }
 
-/// A result with what stands above it: its title, how to have it run again, and on what it ran.
+/// Adds a heading to a result: its title, the command that reproduces it, and the machine.
 fn headed(file: &str, result: &Value) -> Value {
     let arguments = result["conditions"]["arguments"].as_array().into_iter().flatten();
     let arguments: Vec<_> = arguments.filter_map(Value::as_str).collect();
@@ -85,7 +83,7 @@ fn headed(file: &str, result: &Value) -> Value {
     json!({ "title": title, "command": command, "machine": machine, "result": result })
 }
 
-/// The page with these results in it. Their text cannot close the element that contains it.
+/// Returns the page with these results. `<` is escaped so that no result can close its element.
 fn html(found: &[Value]) -> String {
     let found = json!(found).to_string().replace('<', "\\u003c");
     include_str!("page.html").replacen("RESULTS", &found, 1)
@@ -120,7 +118,7 @@ mod tests {
         headed("core", &result)
     }
 
-    /// Nothing is fetched from elsewhere, and no result can leave its place.
+    /// The page fetches nothing, and no result can close the script element that holds it.
     #[test]
     fn a_page_needs_nothing_else() {
         let page = html(&[found()]);
@@ -128,10 +126,10 @@ mod tests {
         assert_eq!(page.matches("</script>").count(), 2);
     }
 
-    /// In a browser the page has curves that join the rows whose names are numbers, readable
-    /// verdicts, and the text of each result without markup.
+    /// In a browser the page has curves that join the rows whose names are numbers, says which
+    /// targets are met, and shows the text of results without interpreting markup.
     #[test]
-    fn a_page_has_curves_and_verdicts() {
+    fn a_page_has_curves_and_shows_which_targets_are_met() {
         let directory = tempfile::tempdir().unwrap();
         let page = directory.path().join("page.html");
         write(&page, &html(&[found()])).unwrap();
@@ -146,7 +144,7 @@ mod tests {
         let drawn = match browser.arg(&page).stderr(Stdio::null()).output() {
             Ok(output) => String::from_utf8(output.stdout).unwrap(),
             Err(error) => {
-                // Not by `eprintln!`, which a test that passes keeps to itself.
+                // The test harness captures `eprintln!` of a passing test, but not this write.
                 _ = writeln!(std::io::stderr(), "SKIPPED: no browser draws the page: {error}");
                 return;
             }

@@ -1,10 +1,10 @@
-//! Two contestants by turns: A B B A, with a look at the disk between any two slices.
+//! A paired run: two systems take turns in the order A B B A, with a disk probe between slices.
 //!
-//! * A *pair* is a slice of ours and one of the peer's, one right after the other. Turning the
-//!   order around takes out what drifts.
-//! * A pair is *disturbed* if the disk was not the same before, between and after its slices, or if
-//!   other processes used CPU time. It is dropped and counted, and another one is measured, within
-//!   limits.
+//! * A *pair* is a slice of ours and one of the peer's, one right after the other. Reversing the
+//!   order cancels drift of the machine.
+//! * A pair is *disturbed* if the disk changed its speed before, between or after its slices, or if
+//!   other processes used CPU time. It is dropped and counted, and another one is measured, up to
+//!   twice the wanted number.
 
 use crate::cpu_time::CpuTicks;
 use crate::error::BenchError;
@@ -17,46 +17,46 @@ pub(crate) struct Pair {
     pub(crate) peer: Slice,
 }
 
-/// What a duel came to.
+/// The pairs that a paired run has measured.
 #[derive(Default)]
-pub(crate) struct Duel {
+pub(crate) struct PairedRun {
     pub(crate) pairs: Vec<Pair>,
     pub(crate) disturbed: Vec<Pair>,
-    /// Processes of the contestants, which do not count as a disturbance.
+    /// Processes of the measured systems, which do not count as a disturbance.
     pub(crate) servers: Vec<u32>,
 }
 
 /// A pair is disturbed if the probe saw times around it that differ by more than this factor.
 pub(crate) const DISTURBED: f64 = 1.35;
 
-/// With fewer pairs than this, nothing is said: all of them are taken, the disturbed ones too.
+/// With fewer undisturbed pairs than this, the disturbed ones are counted too.
 pub(crate) const PAIRS_MIN: usize = 3;
 
-/// One slice of a contestant.
+/// Measures one slice of one system.
 pub(crate) type Turn<'a> = &'a mut dyn FnMut() -> Result<Slice, BenchError>;
 
-impl Duel {
-    /// Whether this many pairs are there, or as many were disturbed as can be waited for.
+impl PairedRun {
+    /// Whether there are `wanted` undisturbed pairs, or twice as many pairs in all.
     pub(crate) fn is_decided(&self, wanted: usize) -> bool {
         self.pairs.len() >= wanted || self.pairs.len() + self.disturbed.len() >= 2 * wanted
     }
 
-    /// Four slices: two pairs.
+    /// Measures two pairs, in the order ours, peer, peer, ours.
     pub(crate) fn round(
         &mut self,
         probe: &mut Probe,
         ours: Turn<'_>,
         peer: Turn<'_>,
     ) -> Result<(), BenchError> {
-        let mut before = probe.look()?;
+        let mut before = probe.measure()?;
         for is_ours_first in [true, false] {
             let ticks = CpuTicks::now(&self.servers);
             let turns: [Turn<'_>; 2] = if is_ours_first { [ours, peer] } else { [peer, ours] };
             let [first, second] = turns;
             let first = with_cpu(first)?;
-            let between = probe.look()?;
+            let between = probe.measure()?;
             let second = with_cpu(second)?;
-            let after = probe.look()?;
+            let after = probe.measure()?;
             let (ours, peer) = if is_ours_first { (first, second) } else { (second, first) };
             let pair = Pair { ours, peer };
             let times = [before, between, after];
@@ -68,8 +68,8 @@ impl Duel {
         Ok(())
     }
 
-    /// The pairs to be judged by.
-    pub(crate) fn judged(&self) -> Vec<&Pair> {
+    /// Returns the pairs that count for the result.
+    pub(crate) fn counted_pairs(&self) -> Vec<&Pair> {
         let disturbed = if self.is_dropping() { &[][..] } else { &self.disturbed };
         self.pairs.iter().chain(disturbed).collect()
     }
@@ -80,7 +80,7 @@ impl Duel {
     }
 }
 
-/// A slice, with the CPU time of this process, unless that of the servers is known.
+/// Measures a slice. If it reports no CPU time of servers, it gets that of this process.
 pub(crate) fn with_cpu(turn: Turn<'_>) -> Result<Slice, BenchError> {
     let before = CpuTicks::now(&[]);
     let slice = turn()?;
@@ -116,15 +116,15 @@ mod tests {
                 cpu: Duration::ZERO,
             })
         };
-        let mut duel = Duel::default();
-        duel.round(&mut probe, &mut || slice(1), &mut || slice(2)).unwrap();
+        let mut paired = PairedRun::default();
+        paired.round(&mut probe, &mut || slice(1), &mut || slice(2)).unwrap();
         assert_eq!(*order.borrow(), [1, 2, 2, 1]);
-        let pairs = duel.pairs.iter().chain(&duel.disturbed);
+        let pairs = paired.pairs.iter().chain(&paired.disturbed);
         assert_eq!(
             pairs.filter(|pair| (pair.ours.entries, pair.peer.entries) == (1, 2)).count(),
             2
         );
-        assert_eq!(duel.judged().len(), 2, "too few to drop any");
+        assert_eq!(paired.counted_pairs().len(), 2, "too few to drop any");
     }
 
     /// A disk that is twice as slow after a slice as before it disturbs the pair.

@@ -6,7 +6,7 @@ use raft_core::Payload;
 /// Bytes of a payload.
 pub(crate) const PAYLOAD_BYTES: usize = 256;
 
-/// So many different payloads: more than the largest batch, and too many for the caches of a CPU.
+/// The number of distinct payloads: more than the largest batch, and too many for the CPU caches.
 const POOL: usize = 4096;
 
 /// A command of a client.
@@ -14,14 +14,14 @@ const POOL: usize = 4096;
 pub struct Sample {
     /// Its bytes.
     pub bytes: Bytes,
-    /// The same with the seal that it gets from the node that proposes it, long before it comes to
-    /// a log. Ours compares it with the bytes, as the others make a checksum of theirs.
+    /// The bytes with the checksum that the proposing node computes long before they reach a log.
+    /// Our log verifies it, which corresponds to the checksum that the other logs compute.
     pub(crate) sealed: Payload,
 }
 
 impl Sample {
-    /// These bytes.
-    pub(crate) fn of(bytes: Vec<u8>) -> Self {
+    /// Seals `bytes` as a command.
+    pub(crate) fn new(bytes: Vec<u8>) -> Self {
         let bytes = Bytes::from(bytes);
         Self { sealed: Payload::command(bytes.clone()), bytes }
     }
@@ -34,7 +34,7 @@ pub(crate) struct Payloads {
 }
 
 impl Payloads {
-    /// The same ones in every run.
+    /// Generates the payloads from a fixed seed, so that every run has the same.
     pub(crate) fn new() -> Self {
         let mut state = 0x5eed_u64;
         let pool = (0..POOL).map(|_| payload(&mut state)).collect();
@@ -54,7 +54,7 @@ impl Payloads {
 
 fn payload(state: &mut u64) -> Sample {
     let words = (0..PAYLOAD_BYTES / 8).map(|_| random(state).to_le_bytes());
-    Sample::of(words.flatten().collect())
+    Sample::new(words.flatten().collect())
 }
 
 /// One step of `SplitMix64`.

@@ -1,6 +1,6 @@
 //! The disk probe: how long a page and its sync take right now.
 //!
-//! It is asked before and after every slice. If its results around a pair of slices differ much,
+//! It runs before and after every slice. If its results around a pair of slices differ much,
 //! another process used the disk or CPUs, and the pair is dropped.
 
 use std::fs::{File, OpenOptions};
@@ -11,14 +11,14 @@ use crate::clock::now;
 use crate::error::BenchError;
 use crate::statistics::median;
 
-/// A file of zeros and what was seen on it.
+/// A zero-filled file, and the times that were measured on it.
 pub(crate) struct Probe {
     file: File,
     path: PathBuf,
-    pub(crate) seen_us: Vec<f64>,
+    pub(crate) samples_us: Vec<f64>,
 }
 
-/// Writes of one look: their median does not care for a few slow ones.
+/// Writes per measurement, enough that a few slow ones do not move the median.
 const WRITES: usize = 24;
 
 const PAGE: [u8; 4096] = [0x5a; 4096];
@@ -31,11 +31,11 @@ impl Probe {
         let file = options.write(true).create(true).truncate(true).open(&path).map_err(io)?;
         file.write_all_at(&vec![0; WRITES * PAGE.len()], 0).map_err(io)?;
         file.sync_all().map_err(io)?;
-        Ok(Self { file, path, seen_us: Vec::new() })
+        Ok(Self { file, path, samples_us: Vec::new() })
     }
 
     /// The median time of a page and its sync, in microseconds.
-    pub(crate) fn look(&mut self) -> Result<f64, BenchError> {
+    pub(crate) fn measure(&mut self) -> Result<f64, BenchError> {
         let mut times = Vec::with_capacity(WRITES);
         for page in 0..WRITES {
             let began = now();
@@ -46,7 +46,7 @@ impl Probe {
             times.push((now() - began).as_secs_f64() * 1e6);
         }
         let us = median(times);
-        self.seen_us.push(us);
+        self.samples_us.push(us);
         Ok(us)
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::error::BenchError;
-use crate::progress::say;
+use crate::progress::log_progress;
 
 /// The project's own target directory.
 pub(crate) const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target");
@@ -24,22 +24,22 @@ pub(crate) fn target_directory() -> Result<PathBuf, BenchError> {
     Ok(own.parent().and_then(Path::parent).unwrap_or(&own).to_owned())
 }
 
-/// Cargo without the variables that it set for this program, because some crates are rebuilt
-/// whenever those differ.
+/// Returns a `cargo` command without the variables that cargo set for this program, because some
+/// crates are rebuilt whenever those differ.
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
-        let told = name.to_string_lossy();
-        if told.starts_with("CARGO_PKG_") || told.starts_with("CARGO_MANIFEST_") {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);
         }
     }
     command
 }
 
-/// Builds a program, if it is not as new as its sources, and gives its path.
+/// Builds a program unless it is up to date, and returns its path.
 pub(crate) fn build(package: &str, program: &str) -> Result<PathBuf, BenchError> {
-    say(&format!("building {program}, unless it is"));
+    log_progress(&format!("building {program}, unless it is"));
     let target = target_directory()?;
     let mut command = cargo();
     command.args(["build", "--release", "--quiet", "-p", package, "--bin", program]);
@@ -51,14 +51,14 @@ pub(crate) fn build(package: &str, program: &str) -> Result<PathBuf, BenchError>
     Ok(target.join("release").join(program))
 }
 
-/// Memory of a process that is in use, as the kernel counts it. Zero if it has ended.
+/// Returns the resident memory of a process, or zero if it has ended.
 pub(crate) fn resident_bytes(process: u32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap_or_default();
     let pages = text.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
     pages.unwrap_or_default() * rustix::param::page_size() as u64
 }
 
-/// The same for this process.
+/// Returns the resident memory of this process.
 pub(crate) fn own_resident_bytes() -> u64 {
     resident_bytes(std::process::id())
 }

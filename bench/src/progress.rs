@@ -1,7 +1,7 @@
 //! Prints the progress of a measurement.
 
-/// Says it on standard error, where no report is.
+/// Prints to standard error, because standard output is reserved for the report.
 #[expect(clippy::print_stderr, reason = "a command line speaks")]
-pub(crate) fn say(text: &str) {
+pub(crate) fn log_progress(text: &str) {
     eprintln!("raft-bench: {text}");
 }

@@ -5,7 +5,7 @@ use core::fmt::{self, Write};
 use serde_json::{Value, json};
 
 use crate::histogram::Histogram;
-use crate::paired_run::{Duel, Pair};
+use crate::paired_run::{Pair, PairedRun};
 use crate::statistics::{Slice, median, percentile};
 
 /// All that a run found.
@@ -23,19 +23,19 @@ pub(crate) struct Row {
     unit: &'static str,
     ours: f64,
     target: Target,
-    peer: Option<Rival>,
+    peer: Option<Comparison>,
 }
 
 /// The other system, and the result.
-struct Rival {
+struct Comparison {
     name: &'static str,
-    /// Nothing if the peer was not there.
+    /// `None` if the peer was not measured.
     outcome: Option<Outcome>,
 }
 
 struct Outcome {
     peer: f64,
-    /// Ours by the peer's: the median of the pairs, and the quarters of them below and above.
+    /// Ours divided by the peer's: the median over the pairs, then the lower and upper quartiles.
     ratio: f64,
     ratio_low: f64,
     ratio_high: f64,
@@ -46,7 +46,7 @@ struct Outcome {
     peer_times: Histogram,
 }
 
-/// What the ratio should be; without a peer, what ours should be.
+/// The bound for the ratio; without a peer, for our own figure.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Target {
     AtMost(f64),
@@ -56,24 +56,29 @@ pub(crate) enum Target {
 }
 
 impl Row {
-    /// Compares a figure of the slices of a duel, pair by pair, so that a slow minute of the whole
-    /// machine affects both.
+    /// Compares one figure of a paired run, pair by pair, so that a slow minute of the whole
+    /// machine affects both systems.
     pub(crate) fn compare(
-        (name, unit): (String, &'static str),
-        (duel, peer): (&Duel, &'static str),
+        name: String,
+        unit: &'static str,
+        paired: &PairedRun,
+        peer: &'static str,
         figure: fn(&Slice) -> f64,
         target: Target,
     ) -> Self {
-        let pairs = duel.judged();
-        let outcome = (!pairs.is_empty()).then(|| Outcome::of(duel, &pairs, figure));
+        let pairs = paired.counted_pairs();
+        let outcome = (!pairs.is_empty()).then(|| Outcome::from_pairs(paired, &pairs, figure));
         let ours = median(pairs.iter().map(|pair| figure(&pair.ours)));
-        Self { name, unit, ours, target, peer: Some(Rival { name: peer, outcome }) }
+        Self { name, unit, ours, target, peer: Some(Comparison { name: peer, outcome }) }
     }
 
-    /// Compares two figures that were seen once.
+    /// Compares two figures that were measured once.
     pub(crate) fn once(
-        (name, unit): (String, &'static str),
-        (ours, peer, peer_name): (f64, f64, &'static str),
+        name: String,
+        unit: &'static str,
+        ours: f64,
+        peer: f64,
+        peer_name: &'static str,
         target: Target,
     ) -> Self {
         let ratio = ours / peer;
@@ -88,12 +93,12 @@ impl Row {
             our_times: Histogram::default(),
             peer_times: Histogram::default(),
         };
-        let peer = Some(Rival { name: peer_name, outcome: Some(outcome) });
+        let peer = Some(Comparison { name: peer_name, outcome: Some(outcome) });
         Self { name, unit, ours, target, peer }
     }
 
     /// A figure without a peer.
-    pub(crate) fn alone((name, unit): (String, &'static str), ours: f64, target: Target) -> Self {
+    pub(crate) fn alone(name: String, unit: &'static str, ours: f64, target: Target) -> Self {
         Self { name, unit, ours, target, peer: None }
     }
 
@@ -101,15 +106,15 @@ impl Row {
         self.peer.as_ref()?.outcome.as_ref()
     }
 
-    /// Whether the target is met; `None` without a duel.
+    /// Whether the target is met; `None` without a target, or if the peer was not measured.
     fn met(&self) -> Option<bool> {
-        let judged = match &self.peer {
+        let value = match &self.peer {
             None => self.ours,
-            Some(rival) => rival.outcome.as_ref()?.ratio,
+            Some(comparison) => comparison.outcome.as_ref()?.ratio,
         };
         match self.target {
-            Target::AtMost(most) => Some(judged <= most),
-            Target::AtLeast(least) => Some(judged >= least),
+            Target::AtMost(most) => Some(value <= most),
+            Target::AtLeast(least) => Some(value >= least),
             Target::None => None,
         }
     }
@@ -149,19 +154,20 @@ impl Row {
         };
         let met = self.met().map_or("", |met| if met { "yes" } else { "NO" });
         let outcome = self.outcome();
-        let told = |text: fn(&Outcome) -> String| outcome.map_or_else(|| "-".into(), text);
+        let cell = |text: fn(&Outcome) -> String| outcome.map_or_else(|| "-".into(), text);
         [
             self.name.clone(),
             self.unit.into(),
             figure(self.ours),
-            told(|outcome| figure(outcome.peer)),
+            cell(|outcome| figure(outcome.peer)),
             self.peer.as_ref().map_or("", |peer| peer.name).into(),
-            told(|outcome| format!("{:.2}", outcome.ratio)),
-            told(|outcome| format!("{:.2}..{:.2}", outcome.ratio_low, outcome.ratio_high)),
+            cell(|outcome| format!("{:.2}", outcome.ratio)),
+            cell(|outcome| format!("{:.2}..{:.2}", outcome.ratio_low, outcome.ratio_high)),
             target,
             met.into(),
-            told(|outcome| {
-                // Where too few were left to drop any, the verdict stands on shaky ground.
+            cell(|outcome| {
+                // The mark warns that disturbed pairs were counted because too few others were
+                // left.
                 let mark = if outcome.is_dropping { "" } else { " disturbed" };
                 format!("{} (-{}){mark}", outcome.pairs, outcome.dropped())
             }),
@@ -170,7 +176,7 @@ impl Row {
 }
 
 impl Outcome {
-    fn of(duel: &Duel, pairs: &[&Pair], figure: fn(&Slice) -> f64) -> Self {
+    fn from_pairs(paired: &PairedRun, pairs: &[&Pair], figure: fn(&Slice) -> f64) -> Self {
         let ratios: Vec<f64> =
             pairs.iter().map(|pair| figure(&pair.ours) / figure(&pair.peer)).collect();
         let at = |percent| percentile(ratios.iter().copied(), percent);
@@ -185,8 +191,8 @@ impl Outcome {
             ratio_low: at(25),
             ratio_high: at(75),
             pairs: pairs.len(),
-            disturbed: duel.disturbed.len(),
-            is_dropping: duel.is_dropping(),
+            disturbed: paired.disturbed.len(),
+            is_dropping: paired.is_dropping(),
             our_times,
             peer_times,
         }
@@ -262,28 +268,29 @@ mod tests {
         Slice { entries: 1, took: Duration::from_millis(ms), times, cpu: Duration::ZERO }
     }
 
-    fn duel(pairs: &[(u64, u64)]) -> Duel {
+    fn paired_run(pairs: &[(u64, u64)]) -> PairedRun {
         let pair = |(ours, peer): &(u64, u64)| Pair { ours: slice(*ours), peer: slice(*peer) };
-        Duel { pairs: pairs.iter().map(pair).collect(), ..Duel::default() }
+        PairedRun { pairs: pairs.iter().map(pair).collect(), ..PairedRun::default() }
     }
 
     /// Ratios are taken pair by pair: a slow minute of the machine changes none of them.
     #[test]
     fn a_minute_in_which_everything_is_slow_changes_no_ratio() {
-        let duel = duel(&[(100, 100), (900, 900), (102, 100)]);
-        let what = ("append".into(), "ms");
-        let row = Row::compare(what, (&duel, "bare loop"), Slice::took_ms, Target::AtMost(1.15));
+        let paired = paired_run(&[(100, 100), (900, 900), (102, 100)]);
+        let (name, target) = ("append".into(), Target::AtMost(1.15));
+        let row = Row::compare(name, "ms", &paired, "bare loop", Slice::took_ms, target);
         assert!((row.outcome().unwrap().ratio - 1.0).abs() < 1e-9);
         assert_eq!(row.met(), Some(true));
         assert_eq!(row.json()["target"], 1.15);
         assert_eq!(row.json()["our_times"]["count"], 3);
     }
 
-    /// A peer that is not there leaves its row with nulls, and no verdict.
+    /// The row of a peer that was not measured has nulls, and its target is neither met nor missed.
     #[test]
-    fn without_a_peer_there_is_no_verdict() {
-        let (what, target) = (("append".into(), "1/s"), Target::AtLeast(1.3));
-        let row = Row::compare(what, (&Duel::default(), "raft-engine"), Slice::rate, target);
+    fn without_a_peer_a_target_is_neither_met_nor_missed() {
+        let (name, target) = ("append".into(), Target::AtLeast(1.3));
+        let row =
+            Row::compare(name, "1/s", &PairedRun::default(), "raft-engine", Slice::rate, target);
         assert_eq!(row.json()["peer"], Value::Null);
         assert_eq!(row.json()["peer_name"], "raft-engine");
         assert_eq!(row.met(), None);

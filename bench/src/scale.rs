@@ -4,7 +4,7 @@
 //!   others keep their values of [`BASE`].
 //! * Rows are named `<how many> <of what>, <figure>`, so that a page draws them as curves.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `scale/group.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod group;
 mod keys;
@@ -31,7 +31,7 @@ pub(crate) struct Scale {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: one slice of each, and the longest log left out.
+    /// Takes a rough measurement: one slice of each, and the longest log left out.
     #[arg(long)]
     quick: bool,
     /// Nodes write to disk, and whatever counts as done is synced.
@@ -77,7 +77,7 @@ struct Base {
     members: u64,
     clients: usize,
     payload_bytes: usize,
-    /// A mebibyte from each of them is less than a leader takes at once.
+    /// Clients while the payload grows, few enough that a leader admits a mebibyte from each.
     clients_with_payload: usize,
 }
 
@@ -108,7 +108,7 @@ impl Scale {
             rows: Vec::new(),
         };
         for (part, measure) in PARTS {
-            if self.is_asked(part) {
+            if self.is_selected(part) {
                 measure(&mut stage)?;
             }
         }
@@ -125,7 +125,7 @@ impl Scale {
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 
-    fn is_asked(&self, part: Part) -> bool {
+    fn is_selected(&self, part: Part) -> bool {
         match part {
             _ if self.only.is_some() => self.only == Some(part),
             Part::Members | Part::Payload | Part::Clients => true,
@@ -136,7 +136,7 @@ impl Scale {
 }
 
 impl Stage<'_> {
-    fn row(&mut self, (name, unit): (String, &'static str), figure: f64, target: Target) {
-        self.rows.push(Row::alone((name, unit), figure, target));
+    fn row(&mut self, name: String, unit: &'static str, figure: f64, target: Target) {
+        self.rows.push(Row::alone(name, unit, figure, target));
     }
 }

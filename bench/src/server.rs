@@ -3,11 +3,11 @@
 //! * Both have their defaults, so whatever is acknowledged was synced. Both run all the time and
 //!   are idle while the other is measured.
 //! * Clients have a connection each, up to 100, or share nine: three to each member. They are
-//!   spread over the members, as clients are that know no leader.
-//! * A program that answers at once, with the gRPC stack of `raftd`, shows what that stack costs.
+//!   spread over the members, like clients that do not know the leader.
+//! * The *ceiling* is a program with the gRPC stack of `raftd` that answers at once. It shows what
+//!   that stack costs.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `server/stage.rs`, what is compared;
-//! `generator.rs`, the clients; `members.rs`, the servers.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod stage;
 mod system;
@@ -35,7 +35,7 @@ pub(crate) struct Server {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: fewer pairs, shorter slices.
+    /// Takes a rough measurement: fewer pairs, shorter slices.
     #[arg(long)]
     quick: bool,
     /// Numbers of clients.
@@ -65,20 +65,20 @@ impl Server {
         let mut stage = Stage::open(&self.setup, self.scale())?;
         stage.fill()?;
         let requests = [Request::Put, Request::Get, Request::Stale];
-        // A look has five minutes, and no target is about the last of them.
-        let is_asked = |request: &Request| match self.only {
+        // `--quick` has five minutes, so it skips stale reads, which have no target for the rate.
+        let is_selected = |request: &Request| match self.only {
             Some(only) => only == *request,
             None => !self.quick || *request != Request::Stale,
         };
-        for request in requests.into_iter().filter(is_asked) {
+        for request in requests.into_iter().filter(is_selected) {
             let mut slower = 0.0;
             for clients in &self.clients {
-                slower = stage.closed(request, (*clients, connections(*clients)))?;
+                slower = stage.closed(request, *clients, connections(*clients))?;
             }
             stage.open_loop(request, self.rate.unwrap_or_else(|| half(slower)))?;
-            // Fewer clients than that had a connection each already.
+            // With at most `SHARED` clients, each already had its own connection above.
             for clients in self.clients.iter().filter(|clients| **clients > SHARED) {
-                stage.closed(request, (*clients, SHARED))?;
+                stage.closed(request, *clients, SHARED)?;
             }
         }
         stage.end();
@@ -90,7 +90,7 @@ impl Server {
         conditions["pairs_wanted"] = json!(stage.scale.pairs);
         conditions["slice_ms"] = json!(stage.scale.slice.as_millis());
         conditions["quick"] = json!(self.quick);
-        conditions["probe_p50_us"] = json!(median(stage.ring.probe.seen_us.iter().copied()));
+        conditions["probe_p50_us"] = json!(median(stage.runner.probe.samples_us.iter().copied()));
         Ok(Report { rows: stage.rows, machine, conditions, time_line: None })
     }
 
@@ -102,7 +102,7 @@ impl Server {
     }
 }
 
-/// Half of a rate, which is at least one call a second.
+/// Returns half of `rate`, and at least one call a second.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate of calls")]
 fn half(rate: f64) -> u32 {
     (rate / 2.0).max(1.0) as u32

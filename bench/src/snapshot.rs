@@ -2,12 +2,12 @@
 //!
 //! * One thread applies entries, as in a node; a pause is what it takes for one of them, or for the
 //!   capture. Another thread builds the snapshot and syncs it.
-//! * Puts come at a steady rate, so that a stretch with a snapshot under way and the quiet one
-//!   before it do the same work, and their difference is the snapshot.
-//! * Old revisions are compacted all the time, as operators do: what is kept longer is kept for the
-//!   snapshot.
+//! * Puts come at a steady rate, so that a period with a snapshot under way and the quiet one
+//!   before it do the same work, and their difference is the cost of the snapshot.
+//! * Old revisions are compacted all the time, as operators do, so any memory that is held longer
+//!   is held for the snapshot.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `snapshot/machine.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod machine;
 
@@ -27,7 +27,7 @@ use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::implementation::Peers;
 use crate::process::{DIRECTORY, own_resident_bytes, scratch};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::median;
 
@@ -54,28 +54,28 @@ pub(crate) struct Snapshot {
     dir: PathBuf,
 }
 
-/// How long a stretch without a snapshot is.
+/// The length of a period without a snapshot.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// What is due in so much time is put at once.
+/// The writer sleeps this long when no put is due, and then makes all that are.
 const PACE: Duration = Duration::from_millis(1);
 
 /// The longest pause of apply that a snapshot may cause, in milliseconds.
 const PAUSE_MS_MAX: f64 = 10.0;
 
-/// What was seen in stretches of one kind.
+/// The measurements of all periods of one kind.
 #[derive(Default)]
-struct Seen {
-    /// What each entry took to be applied.
+struct Observed {
+    /// The time to apply each entry.
     applies: Histogram,
-    /// The longest of them without the time in which the thread was ready and others ran.
+    /// The longest of these times, without the time that the thread waited for a CPU.
     longest_own: Duration,
     captures: Vec<Duration>,
     builds: Vec<Duration>,
     /// How much more memory was resident at the peak than at the beginning.
     extra_bytes: Vec<f64>,
     ratio: f64,
-    /// Stretches in which other processes were at work.
+    /// Periods in which other processes used the CPUs.
     disturbed: usize,
 }
 
@@ -89,22 +89,23 @@ impl Snapshot {
         };
         let kinds = [SnapshotCompression::None, SnapshotCompression::Zstd];
         let managers = [manager(kinds[0])?, manager(kinds[1])?];
-        say(&format!("filling a store of {} keys", self.keys));
+        log_progress(&format!("filling a store of {} keys", self.keys));
         let mut machine = Machine::filled(self.keys)?;
         let store_bytes = own_resident_bytes();
         // The first snapshot shortens the log, which holds what filled the store.
-        self.stretch(&mut machine, Some(&managers[0]), &mut Seen::default())?;
-        let (mut quiet, mut busy) = (Seen::default(), [Seen::default(), Seen::default()]);
+        self.measure_period(&mut machine, Some(&managers[0]), &mut Observed::default())?;
+        let (mut quiet, mut busy) =
+            (Observed::default(), [Observed::default(), Observed::default()]);
         for round in 1..=self.rounds {
-            for (manager, seen) in managers.iter().zip(&mut busy) {
-                say(&format!("round {round} of {}", self.rounds));
-                self.stretch(&mut machine, None, &mut quiet)?;
-                self.stretch(&mut machine, Some(manager), seen)?;
+            for (manager, observed) in managers.iter().zip(&mut busy) {
+                log_progress(&format!("round {round} of {}", self.rounds));
+                self.measure_period(&mut machine, None, &mut quiet)?;
+                self.measure_period(&mut machine, Some(manager), observed)?;
             }
         }
         let mut rows = rows("no snapshot", &quiet);
-        for (kind, seen) in kinds.iter().zip(&busy) {
-            rows.extend(self::rows(&format!("snapshot ({})", kind.name()), seen));
+        for (kind, observed) in kinds.iter().zip(&busy) {
+            rows.extend(self::rows(&format!("snapshot ({})", kind.name()), observed));
         }
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["keys"] = json!(self.keys);
@@ -112,22 +113,23 @@ impl Snapshot {
         conditions["puts_per_second"] = json!(self.rate);
         conditions["rounds"] = json!(self.rounds);
         conditions["resident_bytes_when_filled"] = json!(store_bytes);
-        let disturbed = quiet.disturbed + busy.iter().map(|seen| seen.disturbed).sum::<usize>();
+        let disturbed =
+            quiet.disturbed + busy.iter().map(|observed| observed.disturbed).sum::<usize>();
         conditions["stretches_disturbed"] = json!(disturbed);
         conditions["stretches"] = json!(4 * self.rounds);
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 
     /// Writes at a steady rate for a while, or as long as a snapshot is being built.
-    fn stretch(
+    fn measure_period(
         &self,
         machine: &mut Machine,
         manager: Option<&Arc<SnapshotManager>>,
-        seen: &mut Seen,
+        observed: &mut Observed,
     ) -> Result<(), BenchError> {
         let (others, began, before) = (CpuTicks::now(&[]), now(), own_resident_bytes());
         let build =
-            manager.map(|manager| machine.capture(manager, &mut seen.captures)).transpose()?;
+            manager.map(|manager| machine.capture(manager, &mut observed.captures)).transpose()?;
         let (mut peak, mut puts) = (before, 0);
         let is_over = || match &build {
             Some(build) => build.is_finished(),
@@ -139,42 +141,42 @@ impl Snapshot {
                 std::thread::park_timeout(PACE);
                 continue;
             }
-            machine.put(seen)?;
+            machine.put(observed)?;
             puts += 1;
             if puts % (self.rate / 100).max(1) == 0 {
                 peak = peak.max(own_resident_bytes());
             }
         }
         #[expect(clippy::cast_precision_loss, reason = "some gigabytes")]
-        seen.extra_bytes.push(peak.saturating_sub(before) as f64);
-        seen.disturbed += usize::from(others.is_disturbed_until(CpuTicks::now(&[])));
+        observed.extra_bytes.push(peak.saturating_sub(before) as f64);
+        observed.disturbed += usize::from(others.is_disturbed_until(CpuTicks::now(&[])));
         let Some((build, manager)) = build.zip(manager) else { return Ok(()) };
-        seen.builds.push(machine.captured(build)?);
-        seen.ratio = manager.stats().newest.map_or(f64::NAN, |newest| newest.ratio());
+        observed.builds.push(machine.captured(build)?);
+        observed.ratio = manager.stats().newest.map_or(f64::NAN, |newest| newest.ratio());
         Ok(())
     }
 }
 
-fn rows(kind: &str, seen: &Seen) -> Vec<Row> {
+fn rows(kind: &str, observed: &Observed) -> Vec<Row> {
     let ms = |spans: &[Duration]| spans.iter().map(|span| span.as_secs_f64() * 1e3).collect();
-    let [captures, builds]: [Vec<f64>; 2] = [ms(&seen.captures), ms(&seen.builds)];
+    let [captures, builds]: [Vec<f64>; 2] = [ms(&observed.captures), ms(&observed.builds)];
     let mut rows = Vec::new();
     let mut row = |what: &str, unit, figure, target| {
-        rows.push(Row::alone((format!("{kind}, {what}"), unit), figure, target));
+        rows.push(Row::alone(format!("{kind}, {what}"), unit, figure, target));
     };
     for (what, per_mille) in [("apply p50", 500), ("apply p99", 990), ("apply p99.9", 999)] {
-        row(what, "us", seen.applies.per_mille_us(per_mille), Target::None);
+        row(what, "us", observed.applies.per_mille_us(per_mille), Target::None);
     }
     let pause = Target::AtMost(PAUSE_MS_MAX);
-    row("apply, longest", "ms", seen.applies.longest().as_secs_f64() * 1e3, pause);
-    let own = seen.longest_own.as_secs_f64() * 1e3;
+    row("apply, longest", "ms", observed.applies.longest().as_secs_f64() * 1e3, pause);
+    let own = observed.longest_own.as_secs_f64() * 1e3;
     row("apply, longest, given a processor", "ms", own, pause);
-    let extra = median(seen.extra_bytes.iter().copied()) / f64::from(1 << 20);
+    let extra = median(observed.extra_bytes.iter().copied()) / f64::from(1 << 20);
     row("more memory at the peak", "MiB", extra, Target::None);
     if !captures.is_empty() {
         row("capture, longest", "ms", captures.iter().copied().fold(0.0, f64::max), pause);
         row("build", "ms", median(builds), Target::None);
-        row("ratio", "", seen.ratio, Target::None);
+        row("ratio", "", observed.ratio, Target::None);
     }
     rows
 }

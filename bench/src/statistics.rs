@@ -1,4 +1,4 @@
-//! Slices of a measurement, and the middle of numbers.
+//! The measurement of one slice of time, and percentiles of numbers.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Slice {
         self.times.per_mille_us(500)
     }
 
-    /// What all but one in a hundred do not exceed, in microseconds.
+    /// The 99th percentile of the latencies, in microseconds.
     pub(crate) fn p99_us(&self) -> f64 {
         self.times.per_mille_us(990)
     }
@@ -52,8 +52,7 @@ impl Slice {
     }
 }
 
-/// The number that so many in a hundred do not exceed, the upper one of two; not a number if there
-/// are none.
+/// Returns a percentile, the upper value if it falls between two; NaN if there are no numbers.
 pub(crate) fn percentile(numbers: impl IntoIterator<Item = f64>, percent: usize) -> f64 {
     let mut sorted: Vec<f64> = numbers.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
@@ -61,7 +60,7 @@ pub(crate) fn percentile(numbers: impl IntoIterator<Item = f64>, percent: usize)
     sorted.get((sorted.len() * percent / 100).min(last)).copied().unwrap_or(f64::NAN)
 }
 
-/// The middle of some numbers.
+/// Returns the median; NaN if there are no numbers.
 pub(crate) fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
     percentile(numbers, 50)
 }
@@ -70,7 +69,7 @@ pub(crate) fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
 mod tests {
     use super::*;
 
-    /// The median does not care for order nor for one wild number.
+    /// The median depends neither on the order of the numbers nor on one outlier.
     #[test]
     fn a_median_is_the_middle() {
         assert!((median([9.0, 1.0, 1e9]) - 9.0).abs() < 1e-9);

@@ -1,10 +1,9 @@
 //! `raft-bench store`: one member with millions of keys, and one of etcd with the same.
 //!
-//! * Each has the machine for itself: both together would not fit into the memory of small ones.
-//! * Clients put at a steady rate while something happens to the store. A put counts from when it
-//!   was due.
-//!
-//! Read next: `store/clients.rs`, which fills the store; `store/watchers.rs`.
+//! * The two run one after the other, because together they would not fit into the memory of a
+//!   small machine.
+//! * Clients put at a steady rate while something happens to the store. The latency of a put counts
+//!   from its due time.
 
 mod clients;
 mod watchers;
@@ -28,7 +27,7 @@ use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
 use crate::members::{ETCD, Members, Setup};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::wire::{field, number};
 
@@ -58,16 +57,16 @@ pub(crate) struct Store {
     setup: Setup,
 }
 
-/// What was measured, and what its ratio should be.
+/// A figure: its name, its unit, its value, and the target for its ratio.
 type Figure = (&'static str, &'static str, f64, Target);
 
 /// The shortest time for which puts are measured.
-const STRETCH: Duration = Duration::from_secs(3);
+const PUT_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Connections of the clients that put.
 const CONNECTIONS: usize = 8;
 
-/// So many keys make a list of 500 MB.
+/// The limit of keys in a list, which then has 500 MB.
 const LISTED_MAX: u32 = 3_300_000;
 
 /// A member with ten million keys may start for a minute.
@@ -80,17 +79,17 @@ impl Store {
         let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
         let ours = runtime.block_on(self.measure("raftd", &self.setup.raftd()?))?;
         let peer = match self.setup.peer()? {
-            Some(rival) => {
-                Some((rival.name, runtime.block_on(self.measure(rival.name, &rival.program))?))
+            Some(other) => {
+                Some((other.name, runtime.block_on(self.measure(other.name, &other.program))?))
             }
             None => None,
         };
         let row = |place: usize, (name, unit, ours, target): Figure| match &peer {
             Some((peer, figures)) => {
                 let target = if *peer == ETCD { target } else { Target::None };
-                Row::once((name.into(), unit), (ours, figures[place].2, peer), target)
+                Row::once(name.into(), unit, ours, figures[place].2, peer, target)
             }
-            None => Row::alone((name.into(), unit), ours, Target::None),
+            None => Row::alone(name.into(), unit, ours, Target::None),
         };
         let rows = ours.into_iter().enumerate().map(|(place, figure)| row(place, figure)).collect();
         let (machine, mut conditions) = conditions.json(&Peers::default());
@@ -105,9 +104,9 @@ impl Store {
         let mut members =
             Members::start_with(name, program, &self.setup.dir, 1, |_| Vec::new()).await?;
         let mut figures = Vec::new();
-        // Before the keys: later, memory that was free hides what watches take.
+        // Watches come first, because later they would reuse freed memory and seem to need none.
         self.watch(&members, &mut figures).await?;
-        say(&format!("{name}: writing {} keys", self.keys));
+        log_progress(&format!("{name}: writing {} keys", self.keys));
         let began = now();
         Fill::keys(self.keys).run(&members, 0).await?;
         let rate = f64::from(self.keys) / began.elapsed().as_secs_f64();
@@ -116,11 +115,11 @@ impl Store {
         self.maintain(&members, &mut figures).await?;
         self.long_lists(&members, &mut figures).await?;
         self.end_leases(&members, &mut figures).await?;
-        say(&format!("{name}: stopping and starting"));
+        log_progress(&format!("{name}: stopping and starting"));
         let stopped = members.stop(0).await;
         let began = now();
         members.restart(0).await?;
-        answered(&members).await?;
+        wait_until_serving(&members).await?;
         figures.push(("stop", "s", stopped.as_secs_f64(), Target::AtMost(1.0)));
         figures.push(("start", "s", began.elapsed().as_secs_f64(), Target::AtMost(0.5)));
         let p99 = self.puts(&members, nothing()).await?;
@@ -128,13 +127,13 @@ impl Store {
         Ok(figures)
     }
 
-    /// Reads, and what operators do to a store while clients put.
+    /// Measures reads, and the latency of puts during a backup, a compaction and a defragmentation.
     async fn maintain(
         &self,
         members: &Members,
         figures: &mut Vec<Figure>,
     ) -> Result<(), BenchError> {
-        say(&format!("{}: reads, backup, compaction, defragmentation", members.name));
+        log_progress(&format!("{}: reads, backup, compaction, defragmentation", members.name));
         let mut client = members.connect(0).await.map_err(BenchError::server("let a client in"))?;
         let everything = [field(1, b"\0"), field(2, b"\0"), number(9, 1)].concat();
         let began = now();
@@ -169,7 +168,7 @@ impl Store {
         figures: &mut Vec<Figure>,
     ) -> Result<(), BenchError> {
         let keys = self.keys.min(LISTED_MAX);
-        say(&format!("{}: four lists of {keys} keys", members.name));
+        log_progress(&format!("{}: four lists of {keys} keys", members.name));
         let (began, before) = (now(), members.resident_bytes());
         let (mut peak, mut took) = (before, Duration::ZERO);
         let lists = async {
@@ -196,7 +195,7 @@ impl Store {
         members: &Members,
         figures: &mut Vec<Figure>,
     ) -> Result<(), BenchError> {
-        say(&format!("{}: {} leases", members.name, self.leases));
+        log_progress(&format!("{}: {} leases", members.name, self.leases));
         let end = now() + Duration::from_secs(u64::from(self.leases) / 2000 + 10);
         Fill::leases(self.leases, end).run(members, 0).await?;
         let mut client = members.connect(0).await.map_err(BenchError::server("let a client in"))?;
@@ -217,7 +216,7 @@ impl Store {
     }
 
     async fn watch(&self, members: &Members, figures: &mut Vec<Figure>) -> Result<(), BenchError> {
-        say(&format!("{}: {} watches", members.name, self.watches));
+        log_progress(&format!("{}: {} watches", members.name, self.watches));
         let failed = BenchError::server("serve its watches");
         let (before, cpu) = (members.resident_bytes(), members.cpu());
         let measured = async {
@@ -238,8 +237,8 @@ impl Store {
         Ok(())
     }
 
-    /// The slowest of a hundred puts while something happens, in milliseconds; the whole time if no
-    /// put succeeds.
+    /// Returns the p99 latency of puts during `event`, in milliseconds; the whole time if no put
+    /// succeeds.
     async fn puts<T>(
         &self,
         members: &Members,
@@ -247,15 +246,15 @@ impl Store {
     ) -> Result<f64, BenchError> {
         let mut clients = Generator::connect(&members.clients, CONNECTIONS).await?;
         let began = now();
-        let running = clients.begin(Request::Put, Pace::Open { rate: self.rate }, STRETCH);
-        let (happened, ()) = tokio::join!(event, sleep(STRETCH));
+        let running = clients.begin(Request::Put, Pace::Open { rate: self.rate }, PUT_TIME_MIN);
+        let (happened, ()) = tokio::join!(event, sleep(PUT_TIME_MIN));
         happened.map_err(BenchError::server("serve beside puts"))?;
         let p99 = running.finish(&mut clients).await?.times.per_mille_us(990) / 1e3;
         Ok(if p99.is_nan() { began.elapsed().as_secs_f64() * 1e3 } else { p99 })
     }
 }
 
-/// No event: a calm store.
+/// An event that does nothing, to measure an undisturbed store.
 fn nothing() -> impl Future<Output = io::Result<()>> {
     std::future::ready(Ok(()))
 }
@@ -270,7 +269,7 @@ fn mib(bytes: u64) -> f64 {
 }
 
 /// Waits until a member that was started answers a linearizable read.
-async fn answered(members: &Members) -> Result<(), BenchError> {
+async fn wait_until_serving(members: &Members) -> Result<(), BenchError> {
     let began = now();
     loop {
         let read = async { members.connect(0).await?.read().await };

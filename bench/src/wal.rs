@@ -1,9 +1,9 @@
 //! `raft-bench wal`: our log beside other logs and beside the bare disk.
 //!
-//! * All logs are measured in one run, in duels of short slices (`duel.rs`).
-//! * Everything that counts as done is durable.
+//! * All logs are measured in one run, in pairs of short slices (`paired_run.rs`).
+//! * An append counts only when it is durable.
 //!
-//! `docs/evidence/BENCHMARKS.md` explains the rows. Read next: `contestant.rs`.
+//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod append;
 mod concurrent;
@@ -37,7 +37,7 @@ pub(crate) struct Wal {
     /// `peer_name`, `ratio`, `target` and `met`, beside `machine` and `conditions`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// A look instead of a measurement: fewer pairs, shorter slices, a log of a tenth.
+    /// Takes a rough measurement: fewer pairs, shorter slices, a log of a tenth.
     #[arg(long)]
     quick: bool,
     /// Where the logs are written, below a directory that is removed at the end. A few gigabytes on
@@ -58,7 +58,8 @@ enum Part {
     /// Appends of one thread, in batches of 1, 16 and 256.
     Append,
     /// Single appends of 64 threads.
-    Crowd,
+    #[value(name = "crowd")]
+    Concurrent,
     /// Opening and reading a long log, and what its index takes.
     Long,
 }
@@ -67,13 +68,13 @@ type Measure = fn(&mut Stage<'_>) -> Result<(), BenchError>;
 
 const PARTS: [(Part, Measure); 3] = [
     (Part::Append, append::measure),
-    (Part::Crowd, concurrent::measure),
+    (Part::Concurrent, concurrent::measure),
     (Part::Long, long::measure),
 ];
 
 /// How much is measured.
 struct Scale {
-    /// Pairs of a duel of appends.
+    /// Pairs in a paired run of appends.
     pairs: usize,
     /// Length of a slice of appends.
     slice: Duration,
@@ -119,10 +120,10 @@ impl Wal {
         conditions["pairs_min"] = json!(PAIRS_MIN);
         conditions["probe_us"] = json!({
             "what": "4096 bytes written in place and synced",
-            "looks": probe.seen_us.len(),
-            "p10": percentile(probe.seen_us.iter().copied(), 10),
-            "p50": percentile(probe.seen_us.iter().copied(), 50),
-            "p90": percentile(probe.seen_us.iter().copied(), 90),
+            "looks": probe.samples_us.len(),
+            "p10": percentile(probe.samples_us.iter().copied(), 10),
+            "p50": percentile(probe.samples_us.iter().copied(), 50),
+            "p90": percentile(probe.samples_us.iter().copied(), 90),
         });
         Ok(Report { rows, machine, conditions, time_line: None })
     }

@@ -13,7 +13,7 @@ pub(crate) const GO_AWAY: u8 = 7;
 pub(crate) const WINDOW_UPDATE: u8 = 8;
 pub(crate) const CONTINUATION: u8 = 9;
 
-/// Of data and headers: nothing follows. Of settings and pings: an answer.
+/// On DATA and HEADERS this flag ends the stream. On SETTINGS and PING the same bit is ACK.
 pub(crate) const END_STREAM: u8 = 1;
 pub(crate) const END_HEADERS: u8 = 4;
 
@@ -23,8 +23,8 @@ pub(crate) const HEAD_BYTES: usize = 9;
 /// What gRPC puts before a message: a byte for compression, and four for the length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// What a client begins with: the preface, and the setting for a table of headers: none.
-pub(crate) fn greeting() -> Vec<u8> {
+/// Returns the client's preface, with a setting that makes the header table empty.
+pub(crate) fn preface() -> Vec<u8> {
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &*frame(SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 0])].concat()
 }
 
@@ -59,30 +59,30 @@ pub(crate) fn headers(path: &str) -> Vec<u8> {
     [&[0x83, 0x86, 0x04][..], &text(path), &[0x0f, 0x10], &text("application/grpc")].concat()
 }
 
-/// The status of gRPC in the headers of an answer: 0, a success, if there is none; [`UNREADABLE`]
-/// if they make no sense.
+/// Returns the gRPC status in a header block: 0 (success) if it has none, and [`UNREADABLE`] if it
+/// cannot be parsed.
 pub(crate) fn status(mut block: &[u8]) -> u32 {
     while !block.is_empty() {
         let Some((name, value)) = header(&mut block) else { return UNREADABLE };
-        if [&b"grpc-status"[..], &STATUS_SHORTENED].contains(&name.bytes) {
+        if [&b"grpc-status"[..], &STATUS_HUFFMAN].contains(&name.bytes) {
             return value.digits();
         }
     }
     0
 }
 
-/// No status of gRPC.
+/// A pseudo status, unknown to gRPC, for headers that cannot be parsed.
 const UNREADABLE: u32 = 999;
 
-/// `grpc-status` in the code of RFC 7541.
-const STATUS_SHORTENED: [u8; 8] = [0x9a, 0xca, 0xc8, 0xb2, 0x12, 0x34, 0xda, 0x8f];
+/// `grpc-status` in the Huffman code of RFC 7541.
+const STATUS_HUFFMAN: [u8; 8] = [0x9a, 0xca, 0xc8, 0xb2, 0x12, 0x34, 0xda, 0x8f];
 
-/// A text of a header, as it was sent.
+/// The name or value of a header, as it was sent.
 #[derive(Clone, Copy, Default)]
 struct Text<'a> {
     bytes: &'a [u8],
-    /// Whether it is in the code of RFC 7541, Appendix B.
-    is_shortened: bool,
+    /// Whether it is in the Huffman code of RFC 7541, Appendix B.
+    is_huffman: bool,
 }
 
 /// Takes a header; names and values of the static table are left empty.
@@ -99,14 +99,14 @@ fn header<'a>(block: &mut &'a [u8]) -> Option<(Text<'a>, Text<'a>)> {
 }
 
 fn text<'a>(block: &mut &'a [u8]) -> Option<Text<'a>> {
-    let is_shortened = block.first()? & 0x80 != 0;
+    let is_huffman = block.first()? & 0x80 != 0;
     let len = integer(block, 7)?;
     let (bytes, rest) = block.split_at_checked(len)?;
     *block = rest;
-    Some(Text { bytes, is_shortened })
+    Some(Text { bytes, is_huffman })
 }
 
-/// A number that begins in the last bits of a byte (RFC 7541 §5.1).
+/// Takes an integer with a prefix of `bits` bits (RFC 7541 §5.1).
 fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
     let most = (1 << bits) - 1;
     let first = block.split_off_first()? & most;
@@ -117,9 +117,9 @@ fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
 }
 
 impl Text<'_> {
-    /// The number that it is.
+    /// Parses the text as a decimal number.
     fn digits(self) -> u32 {
-        if !self.is_shortened {
+        if !self.is_huffman {
             let text = std::str::from_utf8(self.bytes).ok();
             return text.and_then(|text| text.parse().ok()).unwrap_or(UNREADABLE);
         }
@@ -161,7 +161,7 @@ fn push_varint(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// The number in a field; 0 if there is none, as the format wants it.
+/// Returns the number in a field, or the default of Protocol Buffers, 0, if it is absent.
 pub(crate) fn number_of(message: &[u8], field: u64) -> u64 {
     find(message, field).map_or(0, |(number, _)| number)
 }
@@ -171,7 +171,7 @@ pub(crate) fn bytes_of(message: &[u8], field: u64) -> &[u8] {
     find(message, field).map_or(&[], |(_, bytes)| bytes)
 }
 
-/// A field's number or length, and its bytes. Others than these two kinds are in no message here.
+/// Returns a field's number or length, and its bytes. The messages here have no other wire types.
 fn find(mut message: &[u8], wanted: u64) -> Option<(u64, &[u8])> {
     loop {
         let key = varint(&mut message)?;
@@ -185,7 +185,7 @@ fn find(mut message: &[u8], wanted: u64) -> Option<(u64, &[u8])> {
     }
 }
 
-/// A number of as many bytes as it needs, the lowest first. Both formats have it.
+/// Takes a varint, lowest bits first. HPACK and Protocol Buffers encode it alike.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
@@ -214,7 +214,7 @@ mod tests {
         assert_eq!(status(&plain("14")), 14);
         let short = |code: &[u8]| {
             let len = 0x80 | u8::try_from(code.len()).unwrap();
-            [&[0x00, 0x88][..], &STATUS_SHORTENED, &[len], code].concat()
+            [&[0x00, 0x88][..], &STATUS_HUFFMAN, &[len], code].concat()
         };
         assert_eq!(status(&short(&[0b0000_0111])), 0);
         assert_eq!(status(&short(&[0b0111_1011])), 8);
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(status(b"\x00\x7f"), UNREADABLE);
     }
 
-    /// What was written into a message is found there, and what was not is nothing.
+    /// Encoded fields are found again, and absent fields have their defaults.
     #[test]
     fn fields_are_found_again() {
         let message = [number(3, 300), field(1, &[7; 200]), number(4, u64::MAX)].concat();

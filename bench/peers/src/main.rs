@@ -1,6 +1,6 @@
-//! `raft-bench` with the logs of others. Started by the program of `raft-bench`, which builds it.
+//! `raft-bench` with other logs and Raft libraries linked in. `raft-bench` builds and starts it.
 //!
-//! Logs are `raft_engine.rs` and `raft_log.rs`; the others are libraries that replicate.
+//! `raft_engine.rs` and `raft_log.rs` adapt logs; the other modules adapt consensus libraries.
 
 mod omnipaxos;
 mod openraft;
@@ -17,13 +17,13 @@ fn main() -> ExitCode {
         name: "raft-engine",
         version: version("raft-engine"),
         open: raft_engine::open,
-        open_crowd: Some(raft_engine::open_crowd),
+        open_concurrent: Some(raft_engine::open_concurrent),
     };
     let raft_log = Peer {
         name: "raft-log",
         version: version("raft-log"),
         open: raft_log::open,
-        open_crowd: None,
+        open_concurrent: None,
     };
     let library =
         |name, package, open| Library { name, version: version(package), open, needs_disk: false };

@@ -1,8 +1,8 @@
-//! omnipaxos, driven by a loop of ours, for it is used so: a thread for each node, and channels.
+//! Runs omnipaxos, which leaves the loop to its user, with one thread per node and channels.
 //!
-//! In its favour: all waiting proposals are appended as one batch, and messages are sent once for
-//! all of it. On disk it has what raft-rs has, a bare file, which is written while the entries are
-//! on their way. The log in memory is its own.
+//! The setup favours omnipaxos: all waiting proposals are appended as one batch, and messages are
+//! sent once per batch. On disk it gets the same bare file as raft-rs, which the leader writes
+//! while the entries are being sent. In memory it uses its own storage.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -21,7 +21,7 @@ use raft_bench::{BareFile, BenchError, ClientLoad, Cluster, Slice, drive, now};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-/// What is proposed.
+/// The bytes that a client proposes.
 #[derive(Clone, Debug)]
 struct Command(Bytes);
 
@@ -50,7 +50,7 @@ struct Node {
     disk: Option<Disk>,
     /// Proposals since the last batch, with the clients that wait for them.
     proposed: Vec<Command>,
-    asking: Vec<oneshot::Sender<()>>,
+    proposers: Vec<oneshot::Sender<()>>,
     /// The clients that wait for entries, by index.
     waiting: VecDeque<(usize, oneshot::Sender<()>)>,
     outgoing: Vec<Message<Command>>,
@@ -74,7 +74,7 @@ impl Node {
                     }
                     Input::Propose(command, answer) => {
                         self.proposed.push(command);
-                        self.asking.push(answer);
+                        self.proposers.push(answer);
                     }
                     Input::IsLeader(answer) => drop(answer.send(self.is_leader())),
                     Input::Stop => return,
@@ -95,7 +95,7 @@ impl Node {
         self.paxos.get_current_leader() == Some((self.id, true))
     }
 
-    /// Puts what a message makes this node remember into the buffer of the disk.
+    /// Adds what a message obliges this node to persist to the write buffer.
     fn note(&mut self, message: &Message<Command>) {
         let Some(disk) = &mut self.disk else { return };
         let Message::SequencePaxos(message) = message else { return };
@@ -107,8 +107,8 @@ impl Node {
         }
     }
 
-    /// Appends what clients proposed as one batch, as if another node had passed it on: to append
-    /// them one by one costs it several allocations each.
+    /// Appends the clients' proposals as one batch, as if another node had forwarded them.
+    /// Appending them one by one costs omnipaxos several allocations each.
     fn append(&mut self) {
         if self.proposed.is_empty() {
             return;
@@ -116,7 +116,7 @@ impl Node {
         if !self.is_leader() {
             // The client sees the dropped channel.
             self.proposed.clear();
-            self.asking.clear();
+            self.proposers.clear();
             return;
         }
         if let Some(disk) = &mut self.disk {
@@ -126,11 +126,11 @@ impl Node {
         let batch = PaxosMessage { from: self.id, to: self.id, msg: batch };
         let first = self.paxos.get_accepted_idx() + 1;
         self.paxos.handle_incoming(Message::SequencePaxos(batch));
-        self.waiting.extend((first..).zip(self.asking.drain(..)));
+        self.waiting.extend((first..).zip(self.proposers.drain(..)));
     }
 
-    /// What others shall accept may leave before it is durable here: their answers are handled
-    /// after the sync. Whatever promises something waits for it.
+    /// Sends entries before the local sync, which is safe because their acknowledgements are
+    /// handled after it. Messages that promise durability are sent after the sync.
     fn send(&mut self) {
         self.paxos.take_outgoing_messages(&mut self.outgoing);
         let (entries, promises): (Vec<_>, Vec<_>) = self.outgoing.drain(..).partition(|message| {
@@ -149,7 +149,7 @@ impl Node {
     fn deliver(&self, messages: Vec<Message<Command>>) {
         for message in messages {
             let to = usize::try_from(message.get_receiver() - 1).expect("there are three");
-            // A node that ended hears nothing any more.
+            // Sending fails if the receiving node has stopped.
             drop(self.others[to].send(Input::Message(message)));
         }
     }
@@ -160,11 +160,11 @@ impl Node {
             && *index <= decided
         {
             let (_, answer) = self.waiting.pop_front().expect("it was just there");
-            // Its client may have gone.
+            // The client may have stopped waiting.
             let _ = answer.send(());
         }
         if decided > self.trimmed + 10 * KEPT && self.is_leader() {
-            // A follower that is far behind forbids it: then it is tried again.
+            // Trimming fails while a follower is far behind, and the next call tries again.
             if self.paxos.trim(Some(decided - KEPT)).is_ok() {
                 self.trimmed = decided - KEPT;
             }
@@ -172,10 +172,10 @@ impl Node {
     }
 }
 
-/// What a node remembers.
+/// The durable state of a node.
 struct Disk {
     file: BareFile,
-    /// Whether each entry has a checksum, as every log has that notices damage.
+    /// Whether each entry gets a checksum, as in every log that detects damage.
     has_checksums: bool,
 }
 
@@ -231,7 +231,7 @@ fn start(directory: Option<&Path>, has_checksums: bool) -> Result<Box<dyn Cluste
             others: inboxes.clone(),
             disk: file.map(|file| Disk { file, has_checksums }),
             proposed: Vec::new(),
-            asking: Vec::new(),
+            proposers: Vec::new(),
             waiting: VecDeque::new(),
             outgoing: Vec::new(),
             trimmed: 0,

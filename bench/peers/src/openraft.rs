@@ -1,8 +1,8 @@
-//! openraft: the nodes call each other, as its own benchmark has it.
+//! Runs openraft with nodes that call each other directly, as in its own benchmark.
 //!
-//! Its log is an ordered map behind a lock, and its state machine keeps nothing: what its authors
-//! measure, too. On disk each entry also goes to raft-log, which was made for it, and counts when
-//! that has synced it. Snapshots are as seldom as ours.
+//! As in that benchmark, the log is an ordered map behind a lock, and the state machine stores no
+//! data. On disk each entry is also written to raft-log, which was made for openraft, and counts
+//! once raft-log has synced it. Snapshots are taken as rarely as ours.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -32,7 +32,7 @@ use raft_log::{Callback, RaftLog};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-/// What is proposed.
+/// The bytes that a client proposes.
 #[derive(Clone, Debug)]
 pub(crate) struct Command(Bytes);
 
@@ -137,7 +137,7 @@ impl RaftLogStorage<Types> for Store {
     }
 }
 
-/// What raft-log is to write: (term, index) and the bytes of a command.
+/// The types that raft-log stores: (term, index) and the bytes of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Records;
 
@@ -182,7 +182,7 @@ impl Callback for Synced {
     }
 }
 
-/// Remembers how far it is, and nothing else.
+/// A state machine that stores only the last applied entry id and the membership.
 #[derive(Clone, Default)]
 struct Machine(Arc<Mutex<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)>>);
 
@@ -252,7 +252,7 @@ impl RaftStateMachine<Types> for Machine {
 #[derive(Clone, Default)]
 struct Neighbours(Arc<Mutex<BTreeMap<u64, Node>>>);
 
-/// One of them: a message is a call.
+/// A connection to one node, on which a message is a function call.
 struct Neighbour(Node);
 
 impl RaftNetworkFactory<Types> for Neighbours {
@@ -363,7 +363,8 @@ impl Cluster for Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // The others end with their runtime; an error means that this one has ended already.
+        // The other nodes stop with the runtime. An error means that the leader has already
+        // stopped.
         _ = self.runtime.block_on(self.leader.shutdown());
     }
 }

@@ -1,7 +1,8 @@
 //! raft-engine, the log of `TiKV`.
 //!
-//! Settings in its favour: no compression, which costs time and gains nothing on random payloads,
-//! and a purge threshold low enough for its files to be recycled, as in a store that runs long.
+//! Two settings favour it: compression is off, because it costs time and gains nothing on random
+//! payloads, and the purge threshold is low enough for files to be recycled, as in a long-running
+//! store.
 
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -9,20 +10,25 @@ use std::sync::Barrier;
 use std::thread;
 
 use protobuf::well_known_types::BytesValue;
-use raft_bench::{BenchError, Contestant, Crowd, CrowdLoad, Histogram, Sample, Slice, now};
+use raft_bench::{
+    BenchError, ConcurrentLoad, ConcurrentLog, Histogram, MeasuredLog, Sample, Slice, now,
+};
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-/// Opens it for one thread.
-pub(super) fn open(directory: &Path) -> Result<Box<dyn Contestant>, BenchError> {
+/// Opens the engine for one writing thread.
+pub(super) fn open(directory: &Path) -> Result<Box<dyn MeasuredLog>, BenchError> {
     let engine = open_engine(directory)?;
     let log = Log::new(1, engine.last_index(1).unwrap_or(0));
     Ok(Box::new(RaftEngine { engine, log }))
 }
 
-/// Opens it for many threads.
-pub(super) fn open_crowd(directory: &Path, appenders: u64) -> Result<Box<dyn Crowd>, BenchError> {
+/// Opens the engine for concurrent writers.
+pub(super) fn open_concurrent(
+    directory: &Path,
+    appenders: u64,
+) -> Result<Box<dyn ConcurrentLog>, BenchError> {
     let logs = (1..=appenders).map(|region| Log::new(region, 0)).collect();
-    Ok(Box::new(EngineCrowd { engine: open_engine(directory)?, logs }))
+    Ok(Box::new(ConcurrentEngine { engine: open_engine(directory)?, logs }))
 }
 
 /// An entry: term and index, then the payload.
@@ -44,19 +50,19 @@ struct RaftEngine {
     log: Log,
 }
 
-/// A region as its only writer sees it.
+/// The state that the only writer of a region keeps.
 struct Log {
     region: u64,
     last: u64,
-    /// Kept, so that making entries costs no more than a copy of the payload.
+    /// Reused, so that building entries costs no more than a copy of the payload.
     entries: Vec<BytesValue>,
     batch: LogBatch,
 }
 
-/// So many entries are asked for at once: about a mebibyte, as of the others.
+/// Entries per read: about a mebibyte, as for our own log.
 const READ_ENTRIES: u64 = 4096;
 
-impl Contestant for RaftEngine {
+impl MeasuredLog for RaftEngine {
     fn append(&mut self, payloads: &[Sample]) -> Result<(), BenchError> {
         self.log.append(&self.engine, payloads)
     }
@@ -88,14 +94,14 @@ impl Contestant for RaftEngine {
 }
 
 /// A region for each appender.
-struct EngineCrowd {
+struct ConcurrentEngine {
     engine: Engine,
     logs: Vec<Log>,
 }
 
-impl Crowd for EngineCrowd {
+impl ConcurrentLog for ConcurrentEngine {
     /// Every thread writes and syncs; the engine groups waiting writes.
-    fn run(&mut self, load: &CrowdLoad) -> Result<Slice, BenchError> {
+    fn run(&mut self, load: &ConcurrentLoad) -> Result<Slice, BenchError> {
         let start = Barrier::new(self.logs.len() + 1);
         let (engine, logs) = (&self.engine, &mut self.logs);
         thread::scope(|scope| {

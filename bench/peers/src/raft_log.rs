@@ -1,17 +1,17 @@
 //! raft-log, the log of Databend's meta service.
 //!
-//! Its writes are asynchronous; here each append waits for its flush. Settings as they come.
+//! Its writes are asynchronous; here each append waits for its flush. It has its default settings.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use raft_bench::{BenchError, Contestant, Sample};
+use raft_bench::{BenchError, MeasuredLog, Sample};
 use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::{Config, RaftLog, Types};
 
-/// What raft-log is to write: (term, index) and bytes.
+/// The types that raft-log stores: (term, index) and the bytes of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Kinds;
 
@@ -31,8 +31,8 @@ impl Types for Kinds {
     }
 }
 
-/// Opens it for one thread.
-pub(super) fn open(directory: &Path) -> Result<Box<dyn Contestant>, BenchError> {
+/// Opens the log for one writing thread.
+pub(super) fn open(directory: &Path) -> Result<Box<dyn MeasuredLog>, BenchError> {
     std::fs::create_dir_all(directory).map_err(peer)?;
     let config = Config::new(directory.to_string_lossy());
     let log = RaftLog::open(Arc::new(config)).map_err(peer)?;
@@ -53,7 +53,7 @@ impl OtherRaftLog {
     }
 }
 
-impl Contestant for OtherRaftLog {
+impl MeasuredLog for OtherRaftLog {
     fn append(&mut self, payloads: &[Sample]) -> Result<(), BenchError> {
         let indexes = self.last + 1..;
         let entries =

@@ -1,8 +1,8 @@
-//! raft-rs, driven by a loop of ours, for it has none: a thread for each node, and channels.
+//! Runs raft-rs, which has no loop of its own, with one thread per node and channels.
 //!
-//! In its favour: messages are batched, everything that waits is taken at once, the leader sends
-//! while it writes, and the log on disk is bare: bytes into a file full of zeros, round and round,
-//! and a sync. There is no index and no checksum, and it cannot be read back.
+//! The setup favours raft-rs: messages are batched, all waiting inputs are handled at once, and the
+//! leader sends while it writes. The log on disk is a zero-filled file that is overwritten in a
+//! circle and synced. It has no index and no checksum, and it cannot be read back.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -52,7 +52,7 @@ impl Node {
             };
             while let Some(input) = next {
                 match input {
-                    // What it refuses is lost, as messages may be.
+                    // A rejected message is dropped, which Raft tolerates.
                     Input::Message(message) => drop(self.raft.step(message)),
                     Input::Propose(command, answer) => {
                         if self.raft.propose(Vec::new(), command).is_ok() {
@@ -79,12 +79,12 @@ impl Node {
     fn send(&self, messages: Vec<Message>) {
         for message in messages {
             let to = usize::try_from(message.to - 1).expect("there are three");
-            // A node that ended hears nothing any more.
+            // Sending fails if the receiving node has stopped.
             drop(self.others[to].send(Input::Message(message)));
         }
     }
 
-    /// In the order that its documentation asks for.
+    /// Handles one `Ready`, in the order that the documentation of raft-rs prescribes.
     fn work(&mut self) {
         let mut ready = self.raft.ready();
         self.send(ready.take_messages());
@@ -121,7 +121,7 @@ impl Node {
             && *index <= last
         {
             let (_, answer) = self.waiting.pop_front().expect("it was just there");
-            // Its client may have gone.
+            // The client may have stopped waiting.
             let _ = answer.send(());
         }
         if last > self.compacted + 10 * KEPT {

@@ -44,7 +44,7 @@ struct Ours {
     nodes: Vec<Raft>,
 }
 
-/// Starts a group of so many members, each with a directory of its own if there is one.
+/// Starts a group of `members` nodes, each with a log below `directory`, or in memory without one.
 pub(crate) fn open(members: u64, directory: Option<&Path>) -> Result<Box<dyn Cluster>, BenchError> {
     let clients = Runtime::new().map_err(ours)?;
     let network = Loopback::direct();

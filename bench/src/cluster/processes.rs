@@ -1,5 +1,5 @@
-//! A group in three processes, which speak TCP: what an application on three machines has, but for
-//! the machines. The clients are in the process that leads.
+//! A group in three processes that speak TCP, like an application on three machines. The clients
+//! run in the process of the leader.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -17,17 +17,17 @@ use super::ours::{Count, ours};
 use crate::clock::now;
 use crate::error::BenchError;
 use crate::implementation::{ClientLoad, Cluster};
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::statistics::Slice;
 
-/// One node of such a group, started by the first one.
+/// The arguments of one node of the group. The first node starts the others.
 #[derive(Debug, Args)]
 pub(crate) struct Node {
-    /// Its number.
+    /// The id of this node.
     id: u64,
-    /// Where it writes.
+    /// The directory for the logs.
     directory: PathBuf,
-    /// Where all of them listen, in their order.
+    /// The addresses of all nodes, in the order of their ids.
     addresses: Vec<SocketAddr>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn open(directory: &Path) -> Result<Box<dyn Cluster>, BenchError> {
         let mut command = Command::new(&own);
         command.arg("node").arg(id.to_string()).arg(directory);
         command.args(addresses.iter().map(ToString::to_string));
-        followers.push(Process::start(command, say).map_err(BenchError::server("start"))?);
+        followers.push(Process::start(command, log_progress).map_err(BenchError::server("start"))?);
     }
     let clients = Runtime::new().map_err(ours)?;
     let leader = Node { id: FIRST, directory: directory.to_owned(), addresses }.start()?;

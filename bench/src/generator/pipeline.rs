@@ -1,7 +1,7 @@
-//! One connection with many calls under way.
+//! One HTTP/2 connection with many calls in flight.
 //!
-//! Calls wait here for room in the window that the server grants; they are sent together when the
-//! connection has been read, and their answers come in any order.
+//! Calls wait here until they fit into the server's flow-control window. They are sent together
+//! after each read, and their responses arrive in any order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,23 +19,23 @@ use super::request::{Request, Template, random_key};
 use crate::clock::now;
 use crate::wire::{
     DATA, END_STREAM, GO_AWAY, HEAD_BYTES, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE,
-    frame, greeting, status,
+    frame, preface, status,
 };
 
-pub(super) struct Line {
+pub(super) struct Pipeline {
     stream: TcpStream,
     input: Vec<u8>,
-    /// How much of the input was read and not understood yet.
+    /// Bytes of `input` that were read but not parsed yet.
     filled: usize,
     output: Vec<u8>,
-    /// Calls under way, in the order of their streams; the next one is `next_stream`.
+    /// Calls in flight, in the order of their streams; the next one gets `next_stream`.
     calls: VecDeque<Call>,
     next_stream: u32,
-    /// Calls to be sent: since when, and with which key.
+    /// Calls to be sent, each with its due time and key.
     waiting: VecDeque<(Instant, u32)>,
-    /// Bytes of data that the server takes now.
+    /// Bytes of data that the server's flow-control window still allows.
     window: i64,
-    /// Bytes of data that came since the server was granted more.
+    /// Bytes of data received since this client last extended the server's window.
     taken: u32,
     random: u64,
 }
@@ -51,16 +51,16 @@ pub(super) struct Share {
     /// Clients that call again as soon as they are answered.
     pub(super) clients: usize,
     pub(super) begins: Instant,
-    /// When they do so for the last time.
+    /// After this time the clients make no new calls.
     pub(super) ends: Instant,
-    /// Calls that are due whatever happens, with their keys.
+    /// Due times and keys of the calls that do not wait for earlier responses.
     pub(super) due: UnboundedReceiver<(Instant, u32)>,
-    /// What is answered later does not count as done in time.
+    /// Responses after this time do not count for the rate.
     pub(super) over: Instant,
 }
 
-/// At most so many calls under way. Servers refuse some when there are thousands; a call that waits
-/// here has its time counted.
+/// The limit of calls in flight, because servers reject some when there are thousands. The time
+/// that a call waits here counts in its latency.
 const CALLS_MAX: usize = 256;
 
 /// Four times the default maximum frame size.
@@ -69,15 +69,15 @@ const INPUT_BYTES: usize = 1 << 16;
 /// The initial window of RFC 9113.
 const WINDOW_BYTES: i64 = 65_535;
 
-/// What this client grants, and after how much of it is used it does so again.
-const ROOM_BYTES: u32 = 1 << 30;
+/// The flow-control window that this client grants. It is refilled when half of it is used.
+const GRANT_BYTES: u32 = 1 << 30;
 
-impl Line {
+impl Pipeline {
     pub(super) async fn connect(server: SocketAddr, seed: u64) -> io::Result<Self> {
         let mut stream = TcpStream::connect(server).await?;
         stream.set_nodelay(true)?;
-        let room = frame(WINDOW_UPDATE, 0, 0, &ROOM_BYTES.to_be_bytes());
-        stream.write_all(&[greeting(), room].concat()).await?;
+        let grant = frame(WINDOW_UPDATE, 0, 0, &GRANT_BYTES.to_be_bytes());
+        stream.write_all(&[preface(), grant].concat()).await?;
         Ok(Self {
             stream,
             input: vec![0; INPUT_BYTES],
@@ -101,7 +101,7 @@ impl Line {
     ) -> io::Result<()> {
         let template = request.template();
         sleep_until(share.begins.into()).await;
-        self.ask(share.clients, now());
+        self.enqueue(share.clients, now());
         let mut is_all_due = false;
         loop {
             self.send(&template);
@@ -128,21 +128,21 @@ impl Line {
                 }
             }
             let now = now();
-            let answered = self.understand(now, share.over, tally)?;
+            let answered = self.handle_frames(now, share.over, tally)?;
             if now < share.ends {
-                self.ask(answered, now);
+                self.enqueue(answered, now);
             }
         }
     }
 
-    /// So many clients call again.
-    fn ask(&mut self, clients: usize, now: Instant) {
+    /// Queues one call with a random key for each of `clients`.
+    fn enqueue(&mut self, clients: usize, now: Instant) {
         for _ in 0..clients {
             self.waiting.push_back((now, random_key(&mut self.random)));
         }
     }
 
-    /// Writes the calls that there is room for.
+    /// Encodes the waiting calls that fit into the window.
     fn send(&mut self, template: &Template) {
         while self.window >= template.data_bytes() && self.calls.len() < CALLS_MAX {
             let Some((due, key)) = self.waiting.pop_front() else { return };
@@ -153,8 +153,8 @@ impl Line {
         }
     }
 
-    /// Takes all frames that are complete; gives the number of calls that were answered.
-    fn understand(
+    /// Handles all complete frames and returns the number of calls that ended.
+    fn handle_frames(
         &mut self,
         now: Instant,
         over: Instant,
@@ -173,11 +173,11 @@ impl Line {
                 DATA => self.take_data(stream, payload.len()),
                 HEADERS if flags & END_STREAM != 0 => {
                     let is_in_time = now < over;
-                    let ended = self.end(stream, status(payload), (now, is_in_time), &mut tally);
+                    let ended = self.end(stream, status(payload), now, is_in_time, &mut tally);
                     answered += usize::from(ended);
                 }
                 RST_STREAM => {
-                    let ended = self.end(stream, RESET, (now, false), &mut tally);
+                    let ended = self.end(stream, RESET, now, false, &mut tally);
                     answered += usize::from(ended);
                 }
                 SETTINGS | PING if flags & END_STREAM == 0 => {
@@ -198,10 +198,10 @@ impl Line {
         Ok(answered)
     }
 
-    /// Data of an answer; the window is extended in time.
+    /// Counts the data of a response, and extends the server's window before it runs out.
     fn take_data(&mut self, stream: u32, len: usize) {
         self.taken += u32::try_from(len).expect("frames are small");
-        if self.taken > ROOM_BYTES / 2 {
+        if self.taken > GRANT_BYTES / 2 {
             self.output.extend(frame(WINDOW_UPDATE, 0, 0, &self.taken.to_be_bytes()));
             self.taken = 0;
         }
@@ -210,20 +210,21 @@ impl Line {
         }
     }
 
-    /// A call that is under way.
+    /// Finds the call in flight that has this stream id.
     fn call(&mut self, stream: u32) -> Option<&mut Call> {
         let behind = self.next_stream.checked_sub(stream)? as usize / 2;
         let place = self.calls.len().checked_sub(behind)?;
         self.calls.get_mut(place)
     }
 
-    /// Ends a call; returns false if it was over before. One with a message is a success, if it has
-    /// no other status.
+    /// Ends a call; returns false if it had already ended. A call succeeds if it got a message and
+    /// the status 0.
     fn end(
         &mut self,
         stream: u32,
         status: u32,
-        (now, is_in_time): (Instant, bool),
+        now: Instant,
+        is_in_time: bool,
         tally: &mut Tally,
     ) -> bool {
         let under_way = self.call(stream).filter(|call| !call.is_answered);
@@ -243,5 +244,5 @@ impl Line {
     }
 }
 
-/// No status of gRPC: the server gave a call up.
+/// A pseudo status, unknown to gRPC, for a stream that the server reset.
 const RESET: u32 = 998;

@@ -1,4 +1,4 @@
-//! What is asked: calls that are put together once, and copied.
+//! The requests of the generator: calls that are encoded once and then copied.
 
 use clap::ValueEnum;
 
@@ -18,11 +18,11 @@ pub(crate) enum Request {
     Put,
     /// Reads a key, linearizably.
     Get,
-    /// Reads what the member has.
+    /// Reads a key from the member's local state.
     Stale,
 }
 
-/// The bytes of a call, with places for what changes.
+/// The bytes of a call, with the offsets of the parts that change.
 pub(super) struct Template {
     bytes: Vec<u8>,
     data_at: usize,
@@ -58,7 +58,7 @@ impl Request {
     }
 }
 
-/// Of a key.
+/// The number of digits in a key.
 const DIGITS: usize = 4;
 
 impl Template {
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::wire::bytes_of;
 
-    /// The key and the stream are where they belong, and nothing else changes.
+    /// The key and the stream id are written at their offsets.
     #[test]
     fn a_call_is_written_for_its_stream_and_key() {
         for request in [Request::Put, Request::Get, Request::Stale] {

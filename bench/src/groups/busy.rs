@@ -50,7 +50,7 @@ pub(super) fn addresses(ports: &Ports) -> Vec<SocketAddr> {
     (0..3).map(|place| SocketAddr::from((Ipv4Addr::LOCALHOST, ports.peer(place)))).collect()
 }
 
-/// Starts so many groups, and waits until each has a leader.
+/// Starts `groups` groups, and waits until each has a leader.
 pub(super) fn open(groups: u64, directory: &Path) -> Result<Box<dyn Cluster>, BenchError> {
     let clients = Runtime::new().map_err(ours)?;
     let ports = Ports::lease();

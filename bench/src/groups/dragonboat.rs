@@ -13,12 +13,12 @@ use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::implementation::{ClientLoad, Cluster};
 use crate::process::target_directory;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::statistics::Slice;
 
-/// Builds the program, if it is not as new as its sources.
+/// Builds the program unless it is up to date.
 pub(super) fn build() -> Result<PathBuf, BenchError> {
-    say("building dragonboat, unless it is");
+    log_progress("building dragonboat, unless it is");
     let program = target_directory()?.join("dragonboat");
     let mut go = Command::new("go");
     go.args(["build", "-o"]).arg(&program).arg(".");
@@ -37,12 +37,12 @@ pub(super) struct Dragonboat {
     child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
-    /// What it writes to standard error.
+    /// The file that receives its standard error.
     log: PathBuf,
     _ports: Ports,
 }
 
-/// Starts so many groups, and waits until each has a leader.
+/// Starts `groups` groups, and waits until each has a leader.
 pub(super) fn open(
     program: &Path,
     groups: u64,

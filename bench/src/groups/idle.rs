@@ -15,25 +15,26 @@ use crate::clock::now;
 use crate::cpu_time::used_by;
 use crate::error::BenchError;
 use crate::process::resident_bytes;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Row, Target};
 
-/// One of the processes.
+/// The arguments of one of the three processes.
 #[derive(Debug, Args)]
 pub(crate) struct Node {
-    /// Its number.
+    /// The id of this node.
     id: u64,
-    /// Where it writes.
+    /// The directory for the logs.
     directory: PathBuf,
     /// The number of groups.
     groups: u64,
-    /// Where all of them listen, in their order.
+    /// The addresses of all nodes, in the order of their ids.
     addresses: Vec<SocketAddr>,
 }
 
 impl Node {
-    /// Prints the memory in use before the groups start and "ready" after. Answers each line of its
-    /// input: `stop`, or the number of a node, with the number of groups led by others than that.
+    /// Prints the resident memory before the groups start, and "ready" after. An input line with a
+    /// node id is answered with the number of groups that another node leads; any other line stops
+    /// the node.
     #[expect(clippy::print_stdout, reason = "its parent reads this")]
     pub(crate) fn run(&self) -> Result<(), BenchError> {
         let host = host(self.id, &self.directory, &self.addresses)?;
@@ -91,7 +92,7 @@ impl Process {
         writeln!(self.input, "{question}").map_err(BenchError::server("listen"))
     }
 
-    /// The number of groups that a node other than this leads.
+    /// Returns the number of groups whose leader is known and is not the node `lost`.
     fn led_without(&mut self, lost: u64) -> Result<u64, BenchError> {
         self.ask(&lost.to_string())?;
         self.number()
@@ -117,9 +118,9 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     let ports = Ports::lease();
     let mut rows = Vec::new();
     let mut row = |what: &str, unit, figure, target| {
-        rows.push(Row::alone((format!("{groups} idle groups, {what}"), unit), figure, target));
+        rows.push(Row::alone(format!("{groups} idle groups, {what}"), unit, figure, target));
     };
-    say(&format!("creating {groups} idle groups"));
+    log_progress(&format!("creating {groups} idle groups"));
     let began = now();
     let started = (1..=3).map(|id| Process::start(id, groups, directory, &ports));
     let mut nodes = started.collect::<Result<Vec<_>, _>>()?;
@@ -130,7 +131,7 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     wait_for_leaders(&mut nodes[..1], groups, 0)?;
     row("memory of a group", "byte", nodes[0].bytes_per_group(groups), Target::AtMost(4096.0));
 
-    say("letting them rest");
+    log_progress("letting them rest");
     rest(SETTLING);
     let pids: Vec<u32> = nodes.iter().map(|node| node.child.id()).collect();
     let before = used_by(&pids);
@@ -138,7 +139,7 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     let used = used_by(&pids).saturating_sub(before).as_secs_f64() / 3.0;
     row("a node's share of a core", "%", 100.0 * used / WATCHED.as_secs_f64(), Target::AtMost(3.0));
 
-    say("restarting a node");
+    log_progress("restarting a node");
     nodes[2].ask("stop")?;
     let began = now();
     nodes[2].line()?;
@@ -149,7 +150,7 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     row("start after a clean stop", "ms", millis(began.elapsed()), Target::AtMost(5000.0));
     wait_for_leaders(&mut nodes, groups, 0)?;
 
-    say("killing a node");
+    log_progress("killing a node");
     rest(SETTLING);
     let lost = 1;
     drop(nodes.remove(0));
@@ -158,7 +159,7 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     Ok(rows)
 }
 
-/// Time in which what was begun at the start ends.
+/// The time that nodes get to finish their start-up work before a measurement.
 const SETTLING: Duration = Duration::from_secs(15);
 
 /// Time over which the idle nodes are watched.

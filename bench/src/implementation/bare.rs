@@ -1,14 +1,15 @@
-//! The floor: `pwrite` and `fdatasync` on a file of zeros, page after page, round and round.
+//! The baseline log: `pwrite` and `fdatasync` on a zero-filled file that is overwritten in a
+//! circle.
 //!
-//! No checksum, no index, no header, no second file: no log on this disk can be faster that writes
-//! its entries once and does not write an acknowledged page again. The fastest possible log, for
-//! libraries that come without one.
+//! It has no checksum, index, header or second file. No log that writes its entries once and never
+//! rewrites an acknowledged page can be faster on the same disk. Libraries that come without a log
+//! get this one.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::Contestant;
+use super::MeasuredLog;
 use crate::error::BenchError;
 use crate::payloads::Sample;
 
@@ -21,14 +22,14 @@ pub struct BareFile {
     buffer: Vec<u8>,
 }
 
-/// As long as a segment of ours.
+/// The size of the file, which equals that of one of our segments.
 const FILE_BYTES: u64 = 64 << 20;
 
 /// Writes begin at multiples of this.
 const PAGE_BYTES: usize = 4096;
 
 impl BareFile {
-    /// Fills a file with zeros, and makes the directory it is in.
+    /// Creates the file and its directory, and fills the file with zeros.
     ///
     /// # Errors
     ///
@@ -40,7 +41,7 @@ impl BareFile {
         }
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.map_err(io)?;
-        // In the steps of our own log: their size decides what later syncs cost.
+        // Our own log fills its files in writes of this size, which decides what later syncs cost.
         let zeros = vec![0; 64 << 10];
         for at in (0..FILE_BYTES).step_by(zeros.len()) {
             file.write_all_at(&zeros, at).map_err(io)?;
@@ -81,7 +82,7 @@ impl Bare {
     }
 }
 
-impl Contestant for Bare {
+impl MeasuredLog for Bare {
     fn append(&mut self, payloads: &[Sample]) -> Result<(), BenchError> {
         for payload in payloads {
             self.0.buffer().extend_from_slice(&payload.bytes);
@@ -93,7 +94,7 @@ impl Contestant for Bare {
         Ok(())
     }
 
-    /// Holds bytes, not entries.
+    /// Returns zero, because the file has no entry boundaries and cannot be read back.
     fn read_all(&mut self) -> Result<u64, BenchError> {
         Ok(0)
     }

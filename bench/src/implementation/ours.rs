@@ -13,7 +13,7 @@ use raft_core::{
 };
 use raft_storage::{FileStorage, Storage, write};
 
-use super::{Contestant, Crowd, CrowdLoad};
+use super::{ConcurrentLoad, ConcurrentLog, MeasuredLog};
 use crate::clock::now;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
@@ -27,31 +27,31 @@ pub(crate) struct Ours {
     last: Index,
 }
 
-/// As much as a node loads at once.
+/// The limit of one read, which equals what a node loads at once.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 impl Ours {
-    /// Opens it and restores the group: from here on a node could vote.
+    /// Opens the log and restores the group, which is all that a node needs before it can vote.
     pub(crate) fn open(directory: &Path) -> Result<Self, BenchError> {
         let mut storage = open(directory)?;
         let last = storage.restore(GroupId::ZERO)?.last.index;
         Ok(Self { storage, last })
     }
 
-    /// Bytes of the index in memory, as it counts itself: the capacity of its vectors.
+    /// Returns the memory of the log's index: the capacity of its vectors.
     pub(crate) fn index_bytes(&self) -> u64 {
         self.storage.index_bytes()
     }
 }
 
-impl Contestant for Ours {
+impl MeasuredLog for Ours {
     fn append(&mut self, payloads: &[Sample]) -> Result<(), BenchError> {
         let job = append(&mut self.last, payloads);
         drop(write(&mut self.storage, vec![(GroupId::ZERO, job)])?);
         Ok(())
     }
 
-    /// What the disk thread does after it handed out its receipts.
+    /// Does what the disk thread does after it has handed out its receipts.
     fn rest(&mut self) -> Result<(), BenchError> {
         self.storage.idle()?;
         Ok(())
@@ -77,21 +77,21 @@ impl Contestant for Ours {
 }
 
 /// A group for each appender, and one thread that writes for them all.
-pub(crate) struct OursCrowd {
+pub(crate) struct OursConcurrent {
     storage: FileStorage,
     lasts: BTreeMap<GroupId, Index>,
 }
 
-impl OursCrowd {
+impl OursConcurrent {
     pub(crate) fn open(directory: &Path, appenders: u64) -> Result<Self, BenchError> {
         let lasts = (1..=appenders).map(|group| (GroupId::new(group), Index::ZERO)).collect();
         Ok(Self { storage: open(directory)?, lasts })
     }
 }
 
-impl Crowd for OursCrowd {
-    /// As the disk thread of `raft-runtime`: whatever waits is one batch, one write, one sync.
-    fn run(&mut self, load: &CrowdLoad) -> Result<Slice, BenchError> {
+impl ConcurrentLog for OursConcurrent {
+    /// Writes all waiting jobs as one batch with one sync, like the disk thread of `raft-runtime`.
+    fn run(&mut self, load: &ConcurrentLoad) -> Result<Slice, BenchError> {
         let job_queue = JobQueue::new(self.lasts.len());
         let start = Barrier::new(self.lasts.len() + 1);
         let storage = &mut self.storage;
@@ -148,7 +148,7 @@ fn open(directory: &Path) -> Result<FileStorage, BenchError> {
     Ok(storage)
 }
 
-/// What a leader of term one asks for: entries, and a commit hint that follows them.
+/// Builds the write of a leader in term 1: new entries, and the previous ones as committed.
 fn append(last: &mut Index, payloads: &[Sample]) -> Persist {
     let state = hard_state(*last);
     let entries = payloads.iter().map(|payload| {
@@ -159,7 +159,7 @@ fn append(last: &mut Index, payloads: &[Sample]) -> Persist {
     Persist::unnumbered(state, None, entries.collect())
 }
 
-/// A snapshot covers all, and the log begins at its last entry.
+/// Builds the write after a snapshot of all entries, which leaves only the last one in the log.
 fn compaction(last: Index) -> Persist {
     let covered = EntryId::new(Term::new(1), last);
     let upto = EntryId::new(Term::new(1), last.prev());

@@ -5,7 +5,7 @@ use core::fmt;
 
 use serde_json::Value;
 
-/// Results with what stands above them.
+/// Results with their headings.
 pub(super) struct Markdown<'a>(pub(super) &'a [Value]);
 
 impl fmt::Display for Markdown<'_> {
@@ -53,8 +53,8 @@ fn line(f: &mut fmt::Formatter<'_>, row: &Value, is_compared: bool) -> fmt::Resu
     if has_ratio {
         let count = |name: &str| row[name].as_u64().unwrap_or_default();
         let (pairs, dropped) = (count("pairs"), count("pairs_dropped"));
-        let is_shaky = count("pairs_disturbed") > dropped;
-        let mark = if is_shaky { ", disturbed ones too" } else { "" };
+        let has_disturbed = count("pairs_disturbed") > dropped;
+        let mark = if has_disturbed { ", disturbed ones too" } else { "" };
         write!(f, " {pairs} of {}{mark} |", pairs + dropped)?;
     } else if is_compared {
         f.write_str("  |")?;
@@ -70,14 +70,14 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Text that neither ends a cell nor is markup.
+/// Escapes text so that it neither ends a cell nor is read as markup.
 fn cell(text: &str) -> String {
     let escaped = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&#39;")];
     let marks = escaped.into_iter().chain([('|', "\\|"), ('\n', " ")]);
     marks.fold(text.into(), |text: String, (mark, shown)| text.replace(mark, shown))
 }
 
-/// Three digits, and `k` or `M` where they save more.
+/// Formats a number with three digits, and with `k` or `M` if it is large.
 fn short(number: f64) -> String {
     let digits = |number: f64| {
         let places = match number.abs() {
@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// Whatever is missing, each line has as many cells as the head.
+    /// Each line has as many cells as the header, even if a row lacks figures.
     #[test]
     fn lines_have_as_many_cells_as_the_head() {
         let alone = json!({ "name": "index", "unit": "B", "ours": 8.0, "target": null });
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(counts, [10; 4], "{text}");
     }
 
-    /// Numbers are short.
+    /// Numbers have three digits and a suffix.
     #[test]
     fn numbers_are_short() {
         let cases = [(0.0, "0"), (1.5, "1.5"), (12.34, "12.3"), (9984.0, "9984")];

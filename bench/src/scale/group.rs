@@ -5,7 +5,7 @@ use crate::cluster::open;
 use crate::error::BenchError;
 use crate::implementation::{ClientLoad, Cluster};
 use crate::paired_run::with_cpu;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::Target;
 use crate::statistics::{Slice, median};
 
@@ -13,7 +13,7 @@ const MEMBERS: [u64; 4] = [1, 3, 5, 7];
 
 const PAYLOADS: [usize; 5] = [16, 256, 4 << 10, 64 << 10, 1 << 20];
 
-/// The description of a load: name, unit and command.
+/// A figure of a slice: its name, its unit, and the function that computes it.
 type Figure = (&'static str, &'static str, fn(&Slice) -> f64);
 
 const FIGURES: [Figure; 4] = [
@@ -68,13 +68,14 @@ impl Stage<'_> {
         load: &ClientLoad,
         name: &str,
     ) -> Result<(), BenchError> {
-        say(name);
+        log_progress(name);
         group.run(&ClientLoad { length: load.length / 2, ..load.clone() })?;
         let slices = (0..self.slices).map(|_| with_cpu(&mut || group.run(load)));
         let slices = slices.collect::<Result<Vec<_>, _>>()?;
         for (what, unit, figure) in FIGURES {
             self.row(
-                (format!("{name}, {what}"), unit),
+                format!("{name}, {what}"),
+                unit,
                 median(slices.iter().map(figure)),
                 Target::None,
             );

@@ -1,4 +1,4 @@
-//! The key-value store with more and more keys: what each takes, and what a snapshot of all takes.
+//! The memory per key of the key-value store and the cost of its snapshot, as the store grows.
 //!
 //! Snapshots that go to the disk while clients write are what `raft-bench snapshot` measures.
 
@@ -10,7 +10,7 @@ use crate::clock::now;
 use crate::error::BenchError;
 use crate::payloads::random;
 use crate::process::own_resident_bytes;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::Target;
 
 const KEYS: [u32; 3] = [10_000, 100_000, 1_000_000];
@@ -21,10 +21,10 @@ pub(super) fn measure(stage: &mut Stage<'_>) -> Result<(), BenchError> {
     let mut store = KvStore::new();
     let (before, mut filled, mut seed) = (own_resident_bytes(), 0, 0x5eed);
     for keys in KEYS {
-        say(&format!("{keys} keys with values of {VALUE_BYTES} bytes"));
+        log_progress(&format!("{keys} keys with values of {VALUE_BYTES} bytes"));
         let (began, first) = (now(), filled);
         while filled < keys {
-            // As keys come, in no order.
+            // Keys arrive in random order, as they do from real clients.
             put(&mut store, random(&mut seed));
             filled += 1;
         }
@@ -53,12 +53,12 @@ pub(super) fn measure(stage: &mut Stage<'_>) -> Result<(), BenchError> {
         let name = |what: &str| format!("{keys} keys, {what}");
         #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
         let snapshot = bytes as f64 / f64::from(1 << 20);
-        stage.row((name("memory per key"), "B"), per_key, Target::None);
-        stage.row((name("put"), "us"), per_put, Target::None);
-        stage.row((name("to freeze"), "us"), freeze.as_secs_f64() * 1e6, Target::None);
-        stage.row((name("snapshot"), "ms"), read.as_secs_f64() * 1e3, Target::None);
-        stage.row((name("size of the snapshot"), "MiB"), snapshot, Target::None);
-        stage.row((name("to restore"), "ms"), restore.as_secs_f64() * 1e3, Target::None);
+        stage.row(name("memory per key"), "B", per_key, Target::None);
+        stage.row(name("put"), "us", per_put, Target::None);
+        stage.row(name("to freeze"), "us", freeze.as_secs_f64() * 1e6, Target::None);
+        stage.row(name("snapshot"), "ms", read.as_secs_f64() * 1e3, Target::None);
+        stage.row(name("size of the snapshot"), "MiB", snapshot, Target::None);
+        stage.row(name("to restore"), "ms", restore.as_secs_f64() * 1e3, Target::None);
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! A log on disk that grows: what it takes there, and how soon a node that has it may vote.
+//! The size of a growing log on disk, and how soon a node that opens it may vote.
 //!
-//! It is not compacted: a node that takes snapshots has 100,000 entries or less to open. It is
-//! opened as a process leaves it that ended well, and as it is after a crash: then its newest part
-//! has to be looked through. In both cases the files have to come from the disk.
+//! The log is not compacted, although a node that takes snapshots has at most 100,000 entries to
+//! open. It is opened after a clean stop, and after a crash, when its newest part has to be
+//! scanned. In both cases the files are first evicted from the page cache.
 
 use std::fs;
 use std::path::Path;
@@ -11,17 +11,17 @@ use std::time::Duration;
 use super::{BASE, Stage};
 use crate::clock::now;
 use crate::error::BenchError;
-use crate::implementation::{Contestant, Ours};
+use crate::implementation::{MeasuredLog, Ours};
 use crate::payloads::Payloads;
 use crate::process::own_resident_bytes;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::Target;
 use crate::statistics::median;
 use crate::wal::{evict, for_each_file};
 
 const LENGTHS: [u64; 5] = [1_000, 10_000, 100_000, 1_000_000, 10_000_000];
 
-/// The length that has a target, and what it is: a node shall vote within 0.3 s.
+/// The length of log that has a target, and the target in milliseconds until a node may vote.
 const WANTED: (u64, f64) = (1_000_000, 300.0);
 
 /// Entries per append.
@@ -31,13 +31,13 @@ pub(super) fn measure(stage: &mut Stage<'_>) -> Result<(), BenchError> {
     let lengths = if stage.is_quick { &LENGTHS[..4] } else { &LENGTHS };
     let before = own_resident_bytes();
     for entries in lengths {
-        say(&format!("a log of {entries} entries of {} bytes", BASE.payload_bytes));
+        log_progress(&format!("a log of {entries} entries of {} bytes", BASE.payload_bytes));
         let (place, copy) = (stage.directory.join("log"), stage.directory.join("crashed"));
         let mut log = Ours::open(&place)?;
         write(&mut log, *entries)?;
         let mut crashed = Vec::new();
         for _ in 0..stage.slices.min(3) {
-            // What is on the disk while it is open is what a crash would leave.
+            // A copy of the files of an open log is what a crash would leave.
             duplicate(&place, &copy)?;
             crashed.push(open(&copy)?.0);
             remove(&copy)?;
@@ -52,10 +52,10 @@ pub(super) fn measure(stage: &mut Stage<'_>) -> Result<(), BenchError> {
         }
         let name = |what: &str| format!("{entries} entries, {what}");
         let within = if *entries == WANTED.0 { Target::AtMost(WANTED.1) } else { Target::None };
-        stage.row((name("ready to vote"), "ms"), ms(clean), within);
-        stage.row((name("ready to vote after a crash"), "ms"), ms(crashed), within);
-        stage.row((name("on disk"), "MiB"), mebibytes(disk_bytes(&place)?), Target::None);
-        stage.row((name("resident memory"), "MiB"), mebibytes(resident), Target::None);
+        stage.row(name("ready to vote"), "ms", ms(clean), within);
+        stage.row(name("ready to vote after a crash"), "ms", ms(crashed), within);
+        stage.row(name("on disk"), "MiB", mebibytes(disk_bytes(&place)?), Target::None);
+        stage.row(name("resident memory"), "MiB", mebibytes(resident), Target::None);
         remove(&place)?;
     }
     Ok(())
@@ -73,7 +73,7 @@ fn write(log: &mut Ours, entries: u64) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// How long until its node may vote, and what is resident then.
+/// Opens the log from a cold cache; returns the time that took and the resident memory after it.
 fn open(place: &Path) -> Result<(Duration, u64), BenchError> {
     evict(place)?;
     let began = now();
@@ -96,7 +96,7 @@ fn remove(place: &Path) -> Result<(), BenchError> {
     fs::remove_dir_all(place).map_err(BenchError::io("remove", place))
 }
 
-/// With what was prepared for the entries to come.
+/// Returns the size of all files, including those that are preallocated for future entries.
 fn disk_bytes(place: &Path) -> Result<u64, BenchError> {
     let bytes = std::cell::Cell::new(0);
     for_each_file(place, &|path| {

@@ -1,4 +1,4 @@
-//! The comparisons of a stage, and their rows.
+//! The comparisons of `raft-bench server`, and their rows.
 
 use std::path::Path;
 
@@ -9,9 +9,9 @@ use super::system::{Load, System};
 use crate::error::BenchError;
 use crate::generator::{Pace, Request};
 use crate::members::{ETCD, Members, Setup};
-use crate::paired_run::Duel;
+use crate::paired_run::PairedRun;
 use crate::probe::Probe;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Row, Target};
 use crate::statistics::{Slice, median};
 
@@ -19,15 +19,15 @@ use crate::statistics::{Slice, median};
 pub(super) struct Stage {
     pub(super) scale: Scale,
     pub(super) rows: Vec<Row>,
-    pub(super) ring: Ring,
+    pub(super) runner: Runner,
     pub(super) peer_version: Option<String>,
     ours: System,
     peer: Option<System>,
     ceiling: System,
 }
 
-/// Where two systems take turns.
-pub(super) struct Ring {
+/// Runs slices of load against one system, or against two in turn.
+pub(super) struct Runner {
     runtime: Runtime,
     pub(super) probe: Probe,
     pairs: usize,
@@ -36,10 +36,10 @@ pub(super) struct Ring {
 /// Connections that many clients share: three to each member.
 pub(super) const SHARED: usize = 9;
 
-/// Up to so many clients have a connection each.
+/// The limit of connections. Up to this number each client has its own.
 const APART: usize = 100;
 
-/// With so many clients, ours is compared with the ceiling.
+/// The number of clients at which ours is also compared with the ceiling.
 const CEILING_CLIENTS: usize = 256;
 
 impl Stage {
@@ -49,79 +49,80 @@ impl Stage {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
         let start = |name, program: &Path| {
-            say(&format!("{name} starts"));
+            log_progress(&format!("{name} starts"));
             runtime.block_on(Members::start(name, program, dir)).map(System::new)
         };
         let ours = start("raftd", &setup.raftd()?)?;
         let (mut peer, mut peer_version) = (None, None);
-        if let Some(rival) = setup.peer()? {
-            peer = Some(start(rival.name, &rival.program)?);
-            peer_version = rival.version;
+        if let Some(other) = setup.peer()? {
+            peer = Some(start(other.name, &other.program)?);
+            peer_version = other.version;
         }
         let ceiling = setup.program("raft-tests", "ceiling")?;
         let ceiling = Members::start_with("ceiling", &ceiling, dir, 1, |_| Vec::new());
         let ceiling = System::new(runtime.block_on(ceiling)?);
-        let ring = Ring { runtime, probe: Probe::new(dir)?, pairs: scale.pairs };
-        Ok(Self { scale, rows: Vec::new(), ring, peer_version, ours, peer, ceiling })
+        let runner = Runner { runtime, probe: Probe::new(dir)?, pairs: scale.pairs };
+        Ok(Self { scale, rows: Vec::new(), runner, peer_version, ours, peer, ceiling })
     }
 
-    /// Writes every key, and compares what memory is in use after so many puts.
+    /// Writes every key, and compares the resident memory after `scale.puts` puts.
     pub(super) fn fill(&mut self) -> Result<(), BenchError> {
         let calls = self.scale.puts;
         for system in [&mut self.ours].into_iter().chain(&mut self.peer) {
-            say(&format!("{calls} puts for {}", system.members.name));
-            self.ring.runtime.block_on(system.fill(calls))?;
+            log_progress(&format!("{calls} puts for {}", system.members.name));
+            self.runner.runtime.block_on(system.fill(calls))?;
         }
         self.compare_memory(&format!("memory after {calls} puts"));
         Ok(())
     }
 
-    /// Lets clients call again as soon as they are answered; gives the rate of the slower system.
+    /// Measures a closed loop, and returns the rate of the slower system.
     pub(super) fn closed(
         &mut self,
         request: Request,
-        (clients, connections): (usize, usize),
+        clients: usize,
+        connections: usize,
     ) -> Result<f64, BenchError> {
         let (pace, length) = (Pace::Closed { clients }, self.scale.slice);
         let load = Load { request, pace, length, connections };
         let name = format!("{} by {clients} over {connections}", request.name());
-        say(&name);
+        log_progress(&name);
         let slower = self.measure(&name, load, &targets(request, clients))?;
         if clients == CEILING_CLIENTS && request != Request::Stale {
-            let duel = self.ring.duel((&mut self.ours, &mut self.ceiling), load)?;
+            let paired = self.runner.run_paired(&mut self.ours, &mut self.ceiling, load)?;
             let share = Target::AtLeast(if request == Request::Put { 0.6 } else { 0.7 });
-            let what = (format!("{name}, rate"), "1/s");
-            self.rows.push(Row::compare(what, (&duel, "ceiling"), Slice::rate, share));
+            let what = format!("{name}, rate");
+            self.rows.push(Row::compare(what, "1/s", &paired, "ceiling", Slice::rate, share));
         }
         Ok(slower)
     }
 
-    /// Lets calls come at a steady rate.
+    /// Measures an open loop, in which calls are due at a steady rate.
     pub(super) fn open_loop(&mut self, request: Request, rate: u32) -> Result<(), BenchError> {
         let (pace, length) = (Pace::Open { rate }, self.scale.slice);
         let load = Load { request, pace, length, connections: APART };
         let name = format!("{}, {rate} a second over {APART}", request.name());
-        say(&name);
+        log_progress(&name);
         let figures = [P50, (P99.0, P99.1, P99.2, Target::AtMost(0.25)), CPU];
         self.measure(&name, load, &figures).map(drop)
     }
 
-    /// Makes rows of some figures, beside the peer if there is one; gives the slower one's rate.
+    /// Adds a row per figure, beside the peer if there is one. Returns the slower system's rate.
     fn measure(&mut self, name: &str, load: Load, figures: &[Figure]) -> Result<f64, BenchError> {
-        let what = |figure: &str, unit| (format!("{name}, {figure}"), unit);
+        let what = |figure: &str| format!("{name}, {figure}");
         if let Some(peer) = &mut self.peer {
-            let duel = self.ring.duel((&mut self.ours, peer), load)?;
+            let paired = self.runner.run_paired(&mut self.ours, peer, load)?;
             let name = peer.members.name;
-            self.rows.extend(figures.iter().map(|&(figure, unit, of, target)| {
+            self.rows.extend(figures.iter().map(|&(figure, unit, compute, target)| {
                 let target = if name == ETCD { target } else { Target::None };
-                Row::compare(what(figure, unit), (&duel, name), of, target)
+                Row::compare(what(figure), unit, &paired, name, compute, target)
             }));
             let slower = |pair: &crate::paired_run::Pair| pair.ours.rate().min(pair.peer.rate());
-            return Ok(median(duel.judged().into_iter().map(slower)));
+            return Ok(median(paired.counted_pairs().into_iter().map(slower)));
         }
-        let slice = self.ring.alone(&mut self.ours, load)?;
-        self.rows.extend(figures.iter().map(|&(figure, unit, of, _)| {
-            Row::alone(what(figure, unit), of(&slice), Target::None)
+        let slice = self.runner.alone(&mut self.ours, load)?;
+        self.rows.extend(figures.iter().map(|&(figure, unit, compute, _)| {
+            Row::alone(what(figure), unit, compute(&slice), Target::None)
         }));
         Ok(slice.rate())
     }
@@ -133,48 +134,54 @@ impl Stage {
             let name = system.members.name;
             #[expect(clippy::cast_precision_loss, reason = "there are few, if any")]
             let failed = system.failed as f64;
-            let what = (format!("calls that failed, of {name}"), "");
-            self.rows.push(Row::alone(what, failed, Target::AtMost(0.0)));
+            let what = format!("calls that failed, of {name}");
+            self.rows.push(Row::alone(what, "", failed, Target::AtMost(0.0)));
             if system.failed > 0 {
-                say(&format!("{name}: the last error has the status {}", system.last_failure));
+                log_progress(&format!(
+                    "{name}: the last error has the status {}",
+                    system.last_failure
+                ));
             }
         }
     }
 
     fn compare_memory(&mut self, name: &str) {
         let ours = self.ours.resident_mib();
-        let what = (name.to_owned(), "MiB");
+        let what = name.to_owned();
         self.rows.push(match &self.peer {
             Some(peer) => {
-                let theirs = (ours, peer.resident_mib(), peer.members.name);
-                Row::once(what, theirs, Target::AtMost(0.5))
+                let theirs = peer.resident_mib();
+                Row::once(what, "MiB", ours, theirs, peer.members.name, Target::AtMost(0.5))
             }
-            None => Row::alone(what, ours, Target::None),
+            None => Row::alone(what, "MiB", ours, Target::None),
         });
     }
 }
 
-impl Ring {
-    /// Pairs of slices under the same load.
-    fn duel(
+impl Runner {
+    /// Measures pairs of slices under the same load, after a warm-up.
+    fn run_paired(
         &mut self,
-        (ours, peer): (&mut System, &mut System),
+        ours: &mut System,
+        peer: &mut System,
         load: Load,
-    ) -> Result<Duel, BenchError> {
+    ) -> Result<PairedRun, BenchError> {
         self.alone(ours, Load { length: load.length / 2, ..load })?;
         self.alone(peer, Load { length: load.length / 2, ..load })?;
         let servers = [ours.members.process_ids(), peer.members.process_ids()].concat();
-        let mut duel = Duel { servers, ..Duel::default() };
+        let mut paired = PairedRun { servers, ..PairedRun::default() };
         let runtime = &self.runtime;
-        while !duel.is_decided(self.pairs) {
-            duel.round(&mut self.probe, &mut || runtime.block_on(ours.slice(load)), &mut || {
-                runtime.block_on(peer.slice(load))
-            })?;
+        while !paired.is_decided(self.pairs) {
+            paired.round(
+                &mut self.probe,
+                &mut || runtime.block_on(ours.slice(load)),
+                &mut || runtime.block_on(peer.slice(load)),
+            )?;
         }
-        Ok(duel)
+        Ok(paired)
     }
 
-    /// A slice with connections of its own.
+    /// Measures one slice on new connections.
     fn alone(&self, system: &mut System, load: Load) -> Result<Slice, BenchError> {
         self.runtime.block_on(async {
             system.connect(load.connections).await?;
@@ -190,7 +197,7 @@ const P50: Figure = ("p50", "us", Slice::p50_us, Target::None);
 const P99: Figure = ("p99", "us", Slice::p99_us, Target::None);
 const CPU: Figure = ("processors per call", "us", Slice::cpu_us, Target::None);
 
-/// What a closed loop shall come to.
+/// Returns the figures of a closed loop, with their targets.
 fn targets(request: Request, clients: usize) -> [Figure; 4] {
     let is_put = request == Request::Put;
     let at_most = |ratio| if is_put { Target::AtMost(ratio) } else { Target::None };
@@ -214,7 +221,7 @@ fn targets(request: Request, clients: usize) -> [Figure; 4] {
     ]
 }
 
-/// Connections of so many clients: one each, within reason. A single one visits all members.
+/// Returns one connection per client, up to a limit, and at least one per member.
 pub(super) fn connections(clients: usize) -> usize {
     clients.clamp(3, APART)
 }

@@ -1,4 +1,4 @@
-//! Servers with clients: what a slice of a load is.
+//! A measured server together with its clients.
 
 use std::time::Duration;
 
@@ -40,16 +40,16 @@ impl System {
         Ok(())
     }
 
-    /// Makes so many puts, which begin with one of every key.
+    /// Makes `calls` puts, which begin with one of every key.
     pub(super) async fn fill(&mut self, calls: u32) -> Result<(), BenchError> {
         self.connect(FILLING).await?;
         let running = self.clients.begin(Request::Put, Pace::Count { calls }, Duration::ZERO);
         let tally = running.finish(&mut self.clients).await?;
-        self.judge(&tally);
+        self.count_failures(&tally);
         Ok(())
     }
 
-    /// Measures a load. Calls that were begun are waited for, and count for times, not for rates.
+    /// Measures a load. Calls still in flight at its end count for latencies, but not for rates.
     pub(super) async fn slice(&mut self, load: Load) -> Result<Slice, BenchError> {
         let Load { request, pace, length, .. } = load;
         let before = self.members.cpu();
@@ -57,14 +57,14 @@ impl System {
         sleep(length).await;
         let cpu = self.members.cpu().saturating_sub(before);
         let tally = running.finish(&mut self.clients).await?;
-        self.judge(&tally);
+        self.count_failures(&tally);
         if request == Request::Put && self.members.is_cluster() {
             self.members.compact().await?;
         }
         Ok(Slice { entries: tally.answered, took: length, times: tally.times, cpu })
     }
 
-    const fn judge(&mut self, tally: &Tally) {
+    const fn count_failures(&mut self, tally: &Tally) {
         self.failed += tally.failed;
         if tally.failed > 0 {
             self.last_failure = tally.last_failure;

@@ -1,7 +1,7 @@
-//! A node of one with a key-value store, pumped by one thread; its log is in memory.
+//! A single-node group with a key-value store, driven by one thread; its log is in memory.
 //!
-//! What is measured is its state machine. The log and the protocol are there because they alone
-//! make jobs for an applier; their time is not counted.
+//! Only the state machine is measured. The log and the protocol are needed because nothing else can
+//! create jobs for an applier; their time is not counted.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -17,13 +17,13 @@ use raft_core::{
 use raft_kv::{Command, CompactionRequest, KvStore, PutRequest};
 use raft_storage::{Applier, MemoryStorage, SnapshotManager, Storage, write};
 
-use super::Seen;
+use super::Observed;
 use crate::clock::now;
 use crate::error::BenchError;
 
 pub(super) const VALUE_BYTES: usize = 1024;
 
-/// Old revisions are forgotten after so many puts.
+/// The number of puts between two compactions.
 const COMPACTION_PERIOD: u64 = 1000;
 
 const GROUP: GroupId = GroupId::ZERO;
@@ -38,7 +38,7 @@ pub(super) struct Machine {
     puts: u64,
     random: u64,
     queue: RunQueue,
-    /// What was asked for and not built yet.
+    /// The capture job that the node has issued and that is not started yet.
     capture: Option<Capture>,
 }
 
@@ -69,37 +69,41 @@ impl Machine {
         while machine.node.status().leader.is_none() {
             machine.time = machine.time.max(machine.node.deadline().at);
             machine.node.handle_timeout(machine.time);
-            machine.pump(&mut Seen::default())?;
+            machine.run_jobs(&mut Observed::default())?;
         }
         while machine.puts < keys {
-            machine.put(&mut Seen::default())?;
+            machine.put(&mut Observed::default())?;
         }
         Ok(machine)
     }
 
     /// Puts one key: the next while the store is being filled, then any.
-    pub(super) fn put(&mut self, seen: &mut Seen) -> Result<(), BenchError> {
+    pub(super) fn put(&mut self, observed: &mut Observed) -> Result<(), BenchError> {
         let number = if self.puts < self.keys { self.puts } else { self.draw() % self.keys };
         let (key, value) = (format!("/registry/pods/{number:012}"), self.value());
         let (key, value) = (key.as_bytes(), value.as_bytes());
-        self.propose(&Command::Put(PutRequest { key, value, ..PutRequest::default() }), seen)?;
+        self.propose(&Command::Put(PutRequest { key, value, ..PutRequest::default() }), observed)?;
         self.puts += 1;
         if self.puts.is_multiple_of(COMPACTION_PERIOD) {
             let revision = i64::try_from(self.puts).expect("they are counted one by one");
             let request = CompactionRequest { revision, physical: false };
-            self.propose(&Command::Compact(request), seen)?;
+            self.propose(&Command::Compact(request), observed)?;
         }
         Ok(())
     }
 
-    fn propose(&mut self, command: &Command<'_>, seen: &mut Seen) -> Result<(), BenchError> {
+    fn propose(
+        &mut self,
+        command: &Command<'_>,
+        observed: &mut Observed,
+    ) -> Result<(), BenchError> {
         let payload = Payload::command(command.encode());
         let proposed = self.node.propose(self.time, payload, Ticket::new(1));
         proposed.expect("the only node leads, and nothing waits");
-        self.pump(seen)
+        self.run_jobs(observed)
     }
 
-    /// A document as clients store them: words that return, and numbers that do not.
+    /// Generates a JSON-like value with repeated words and random numbers, as clients store them.
     fn value(&mut self) -> String {
         let mut value = String::with_capacity(VALUE_BYTES + 64);
         while value.len() < VALUE_BYTES {
@@ -117,8 +121,8 @@ impl Machine {
         crate::payloads::random(&mut self.random)
     }
 
-    /// Does all jobs; what the applier takes for each is counted.
-    fn pump(&mut self, seen: &mut Seen) -> Result<(), BenchError> {
+    /// Runs all jobs of the node, and records the time of each apply.
+    fn run_jobs(&mut self, observed: &mut Observed) -> Result<(), BenchError> {
         while let Some(persist) = self.node.take_persist() {
             for written in write(&mut self.storage, vec![(GROUP, persist)])? {
                 self.node.handle_persisted(self.time, written.persisted);
@@ -131,8 +135,8 @@ impl Machine {
                     let applied = self.applier.apply(apply);
                     let took = began.elapsed();
                     let queued = self.queue.waited().saturating_sub(queued);
-                    seen.applies.record(took);
-                    seen.longest_own = seen.longest_own.max(took.saturating_sub(queued));
+                    observed.applies.record(took);
+                    observed.longest_own = observed.longest_own.max(took.saturating_sub(queued));
                     let (receipt, _) = applied.expect("the store takes its commands");
                     self.node.handle_applied(self.time, receipt);
                 }
@@ -150,7 +154,7 @@ impl Machine {
         captures: &mut Vec<Duration>,
     ) -> Result<Build, BenchError> {
         assert!(self.node.capture(self.time), "nothing else is being captured");
-        self.pump(&mut Seen::default())?;
+        self.run_jobs(&mut Observed::default())?;
         let capture = self.capture.take().expect("it was asked for");
         let began = now();
         let frozen = self.applier.capture(&capture);
@@ -166,11 +170,11 @@ impl Machine {
         }))
     }
 
-    /// A build is over: the log gets shorter. Gives how long it took.
+    /// Waits for a build, lets the node compact its log, and returns how long the build took.
     pub(super) fn captured(&mut self, build: Build) -> Result<Duration, BenchError> {
         let (captured, took) = build.join().expect("a build does not panic");
         self.node.handle_captured(self.time, captured?);
-        self.pump(&mut Seen::default())?;
+        self.run_jobs(&mut Observed::default())?;
         Ok(took)
     }
 }
@@ -183,7 +187,7 @@ impl RunQueue {
         Self(File::open("/proc/thread-self/schedstat").ok())
     }
 
-    /// How long this thread was ready to run, and others ran. Zero without these statistics: then
+    /// Returns how long this thread has waited for a CPU. Without these statistics it is zero, and
     /// all waiting time is attributed to this process.
     fn waited(&self) -> Duration {
         let mut text = [0; 64];

@@ -23,7 +23,7 @@ pub(crate) struct Fill {
 /// Clients that write at the same time.
 const CLIENTS: u32 = 32;
 
-/// Keys in a transaction; etcd takes 128.
+/// Keys in a transaction; etcd allows 128.
 const KEYS: u32 = 100;
 
 /// Bytes of a value.
@@ -34,7 +34,7 @@ impl Fill {
         Self { count, end: None }
     }
 
-    /// Keys that all end at that time.
+    /// Writes keys that each have a lease which expires at `end`.
     pub(super) const fn leases(count: u32, end: Instant) -> Self {
         Self { count, end: Some(end) }
     }
@@ -53,7 +53,7 @@ impl Fill {
         Ok(())
     }
 
-    /// The share of one client.
+    /// Writes the keys that fall to one client.
     async fn write(self, mut connection: Connection, client: u32) -> io::Result<()> {
         let mut first = client * KEYS;
         while first < self.count {
@@ -74,7 +74,7 @@ impl Fill {
     }
 }
 
-/// A lease that ends at that time, by its seconds.
+/// Grants a lease that expires at `end`, rounded to seconds, and returns its id.
 async fn grant(connection: &mut Connection, key: u32, end: Instant) -> io::Result<u64> {
     let (id, left) = (u64::from(key) + 1, end.saturating_duration_since(now()));
     let seconds = left.as_secs_f64().round().max(1.0);
@@ -107,7 +107,7 @@ pub(super) async fn count_leased(client: &mut Connection) -> io::Result<u64> {
     Ok(number_of(&client.call("/etcdserverpb.KV/Range", &all).await?, 4))
 }
 
-/// Lists the first keys in pages, as Kubernetes does; gives the mean time of a page.
+/// Lists the first keys in pages, as Kubernetes does, and returns the mean time of a page.
 pub(super) async fn pages(client: &mut Connection, keys: u32) -> io::Result<Duration> {
     let (began, mut count) = (now(), 0);
     for first in (0..keys).step_by(PAGE as usize).take(PAGES) {

@@ -30,14 +30,15 @@ struct Stream {
 /// Watches on each connection.
 const WATCHES: u32 = 1000;
 
-/// So many are created before their answers are read: the requests fit into the first window.
+/// Watches that are created before their responses are read. Their requests fit into the initial
+/// flow-control window.
 const STEP: u32 = 400;
 
 /// Events written in a transaction.
 const EVENTS: u32 = 100;
 
 impl Watchers {
-    /// Begins so many watches, each on a key of its own or all on one.
+    /// Creates `count` watches, each on a key of its own, or all on one key if `is_one`.
     pub(super) async fn open(members: &Members, count: u32, is_one: bool) -> io::Result<Self> {
         let mut streams = Vec::new();
         for first in (0..count).step_by(WATCHES as usize) {
@@ -60,7 +61,7 @@ impl Watchers {
         Ok(Self { streams, keys: if is_one { 1 } else { count } })
     }
 
-    /// Puts each watched key once; gives the time until every watch has its event.
+    /// Puts each watched key once, and returns the time until every watch has its event.
     pub(super) async fn round(&mut self, members: &Members) -> io::Result<Duration> {
         let (began, keys) = (now(), self.keys);
         let mut reading = JoinSet::new();
@@ -83,12 +84,12 @@ impl Watchers {
     }
 }
 
-/// Fields of an answer: the watch was created, an event.
+/// The field numbers of `created` and `events` in a `WatchResponse`.
 const CREATED: u64 = 3;
 const EVENT: u64 = 11;
 
 impl Stream {
-    /// Reads until so many answers had this field.
+    /// Reads until `count` responses had the field `wanted`.
     async fn read(&mut self, mut count: usize, wanted: u64) -> io::Result<()> {
         while count > 0 {
             while let Some((head, rest)) = self.input.split_first_chunk::<5>() {

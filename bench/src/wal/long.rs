@@ -9,10 +9,10 @@ use super::Stage;
 use crate::clock::now;
 use crate::error::BenchError;
 use crate::histogram::Histogram;
-use crate::implementation::{Contestant, Ours, Peer};
-use crate::paired_run::Duel;
+use crate::implementation::{MeasuredLog, Ours, Peer};
+use crate::paired_run::PairedRun;
 use crate::payloads::Payloads;
-use crate::progress::say;
+use crate::progress::log_progress;
 use crate::report::{Row, Target};
 use crate::statistics::Slice;
 
@@ -27,25 +27,26 @@ pub(super) fn measure(stage: &mut Stage<'_>) -> Result<(), BenchError> {
         let entries = stage.scale.long;
         let ours = Long { name: "ours", directory: stage.place("ours", batch), entries };
         write(stage, &ours, batch, &mut Ours::open(&ours.directory)?)?;
-        let mut duels = Duels::default();
+        let mut runs = PairedRuns::default();
         if let Some(engine) = stage.peers.raft_engine {
             let peer = Long { name: ENGINE, directory: stage.place(ENGINE, batch), entries };
             write(stage, &peer, batch, (engine.open)(&peer.directory)?.as_mut())?;
-            duels = stand_off(stage, &ours, (&engine, &peer))?;
+            runs = compare_open_and_read(stage, &ours, &engine, &peer)?;
         }
         let name = |what: &str| format!("{entries} entries by {batch}, {what}");
-        let soon = Target::AtMost(1.0);
-        stage.row((name("open, cold"), "ms"), (&duels.cold, ENGINE), Slice::took_ms, soon);
-        stage.row((name("open, warm"), "ms"), (&duels.warm, ENGINE), Slice::took_ms, soon);
-        let fast = Target::AtLeast(1.5);
-        stage.row((name("read, rate"), "1/s"), (&duels.read, ENGINE), Slice::rate, fast);
+        let (soon, fast) = (Target::AtMost(1.0), Target::AtLeast(1.5));
+        stage.rows.extend([
+            Row::compare(name("open, cold"), "ms", &runs.cold, ENGINE, Slice::took_ms, soon),
+            Row::compare(name("open, warm"), "ms", &runs.warm, ENGINE, Slice::took_ms, soon),
+            Row::compare(name("read, rate"), "1/s", &runs.read, ENGINE, Slice::rate, fast),
+        ]);
         let batches = entries.div_ceil(batch as u64);
         #[expect(clippy::cast_precision_loss, reason = "a few megabytes")]
         let bytes = Ours::open(&ours.directory)?.index_bytes() as f64 / batches as f64;
-        let row = Row::alone((name("index per batch"), "B"), bytes, Target::AtMost(12.0));
+        let row = Row::alone(name("index per batch"), "B", bytes, Target::AtMost(12.0));
         stage.rows.push(row);
         for directory in [&ours.directory, &stage.place(ENGINE, batch)] {
-            // What is left over goes with the whole directory.
+            // An error is ignored, because the parent directory is removed at the end.
             let _ = fs::remove_dir_all(directory);
         }
     }
@@ -60,13 +61,13 @@ struct Long {
 }
 
 #[derive(Default)]
-struct Duels {
-    /// To open, with the log on the disk alone, as after a restart of the machine.
-    cold: Duel,
-    /// To open, with the log in the page cache, as after a restart of the process.
-    warm: Duel,
-    /// To read every entry, after it was opened.
-    read: Duel,
+struct PairedRuns {
+    /// Opening with a cold page cache, as after a restart of the machine.
+    cold: PairedRun,
+    /// Opening with a warm page cache, as after a restart of the process.
+    warm: PairedRun,
+    /// Reading every entry of the open log.
+    read: PairedRun,
 }
 
 impl Stage<'_> {
@@ -79,10 +80,10 @@ fn write(
     stage: &Stage<'_>,
     target: &Long,
     batch: usize,
-    log: &mut dyn Contestant,
+    log: &mut dyn MeasuredLog,
 ) -> Result<(), BenchError> {
     let entries = stage.scale.long;
-    say(&format!("writing {entries} entries in batches of {batch}: {}", target.name));
+    log_progress(&format!("writing {entries} entries in batches of {batch}: {}", target.name));
     let mut payloads = Payloads::new();
     let mut left = usize::try_from(entries).unwrap_or(usize::MAX);
     while left > 0 {
@@ -94,42 +95,43 @@ fn write(
     Ok(())
 }
 
-fn stand_off(
+fn compare_open_and_read(
     stage: &mut Stage<'_>,
     ours: &Long,
-    (engine, peer): (&Peer, &Long),
-) -> Result<Duels, BenchError> {
-    say("opening and reading them");
+    engine: &Peer,
+    peer: &Long,
+) -> Result<PairedRuns, BenchError> {
+    log_progress("opening and reading them");
     let wanted = stage.scale.openings;
-    let open_ours = |path: &Path| -> Result<Box<dyn Contestant>, BenchError> {
+    let open_ours = |path: &Path| -> Result<Box<dyn MeasuredLog>, BenchError> {
         Ok(Box::new(Ours::open(path)?))
     };
-    let mut duels = Duels::default();
+    let mut runs = PairedRuns::default();
     let probe = &mut stage.probe;
-    while !duels.cold.is_decided(wanted) {
+    while !runs.cold.is_decided(wanted) {
         let (mut a, mut b) = (|| ours.open(evict, open_ours), || peer.open(evict, engine.open));
-        duels.cold.round(probe, &mut a, &mut b)?;
+        runs.cold.round(probe, &mut a, &mut b)?;
     }
-    while !duels.warm.is_decided(wanted) {
+    while !runs.warm.is_decided(wanted) {
         let (mut a, mut b) = (|| ours.open(touch, open_ours), || peer.open(touch, engine.open));
-        duels.warm.round(probe, &mut a, &mut b)?;
+        runs.warm.round(probe, &mut a, &mut b)?;
     }
     let (mut our_log, mut peer_log) =
         (open_ours(&ours.directory)?, (engine.open)(&peer.directory)?);
-    while !duels.read.is_decided(wanted) {
+    while !runs.read.is_decided(wanted) {
         let mut a = || ours.read(our_log.as_mut());
         let mut b = || peer.read(peer_log.as_mut());
-        duels.read.round(probe, &mut a, &mut b)?;
+        runs.read.round(probe, &mut a, &mut b)?;
     }
-    Ok(duels)
+    Ok(runs)
 }
 
 impl Long {
-    /// Opens it once, after its files were prepared.
+    /// Times one opening of the log, after `prepare` has evicted or cached its files.
     fn open(
         &self,
         prepare: fn(&Path) -> Result<(), BenchError>,
-        open: impl Fn(&Path) -> Result<Box<dyn Contestant>, BenchError>,
+        open: impl Fn(&Path) -> Result<Box<dyn MeasuredLog>, BenchError>,
     ) -> Result<Slice, BenchError> {
         prepare(&self.directory)?;
         let began = now();
@@ -144,8 +146,8 @@ impl Long {
         })
     }
 
-    /// Reads all of it once.
-    fn read(&self, log: &mut dyn Contestant) -> Result<Slice, BenchError> {
+    /// Times one read of all entries.
+    fn read(&self, log: &mut dyn MeasuredLog) -> Result<Slice, BenchError> {
         let began = now();
         let found = log.read_all()?;
         let took = now() - began;
