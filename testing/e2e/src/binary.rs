@@ -2,8 +2,8 @@
 //! sources.
 //!
 //! Cargo sets the paths of programs only for tests of the same package, and `cargo test -p
-//! raft-tests` builds no other. So it is looked for where cargo puts it, and cargo is asked for it
-//! if need be. Read next: `process.rs`, which runs it.
+//! raft-tests` builds no other package. So this module looks in the target directory, and runs
+//! `cargo build` if necessary.
 
 use std::env;
 use std::fs::{self, File};
@@ -34,11 +34,11 @@ pub fn example(name: &str) -> PathBuf {
     find(&format!("examples/{name}"), &["-p", "raft-examples", "--example"])
 }
 
-/// Finds a program below the directory of this profile. Cargo builds what the words name, and the
-/// last part of the path after them.
+/// Finds a program below the directory of this profile, and builds it if it is stale. Cargo gets
+/// `words` as arguments, followed by the last part of `path`.
 fn find(path: &str, words: &[&str]) -> PathBuf {
     let test = env::current_exe().expect("a test knows where it is");
-    // target/debug/deps/stories-0123456789abcdef
+    // target/debug/deps/e2e-0123456789abcdef
     let profile_dir = test.parent().and_then(Path::parent).expect("a test lies in target/*/deps");
     let program = profile_dir.join(format!("{path}{}", env::consts::EXE_SUFFIX));
     if is_fresh(&program) {
@@ -90,8 +90,8 @@ fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
 }
 
-/// Asks cargo for a program. What it needs is there already, or most of it: these tests link the
-/// same crates.
+/// Builds a program. Most of its dependencies are already built, because these tests link the same
+/// crates.
 fn build(profile_dir: &Path, words: &[&str], program: &str) {
     let name = profile_dir.file_name().and_then(|name| name.to_str()).unwrap_or("debug");
     let profile = if name == "debug" { "dev" } else { name };
@@ -99,8 +99,8 @@ fn build(profile_dir: &Path, words: &[&str], program: &str) {
     // The variables that cargo sets for tests would make it rebuild some crates.
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in env::vars_os() {
-        let told = name.to_string_lossy();
-        if told.starts_with("CARGO_PKG_") || told.starts_with("CARGO_MANIFEST_") {
+        let variable = name.to_string_lossy();
+        if variable.starts_with("CARGO_PKG_") || variable.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);
         }
     }

@@ -1,7 +1,6 @@
-//! A browser without a window, spoken to in the protocol of `WebDriver`: JSON over HTTP.
+//! A headless browser, controlled through `WebDriver`: JSON over HTTP.
 //!
-//! It has a profile of its own, which is gone when the browser is. Read next:
-//! `tests/e2e/console.rs`.
+//! It has a temporary profile, which is removed with the browser.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use crate::http::http_with;
-use crate::wait::{PATIENCE, eventually};
+use crate::wait::{TIMEOUT, eventually};
 
 /// A running browser with one page. Dropping it closes it.
 #[derive(Debug)]
@@ -27,8 +26,8 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts one. `None` if `chromium` or `chromedriver` is not on the path; then a line on stderr
-    /// reports the skipped test, even if its output is captured.
+    /// Starts a browser. `None` if `chromium` or `chromedriver` is not on the path; then a line on
+    /// stderr reports the skipped test, even if its output is captured.
     ///
     /// # Panics
     ///
@@ -38,12 +37,12 @@ impl Browser {
             let mut command = Command::new(program);
             command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null());
             if let Err(error) = command.stderr(Stdio::null()).status().await {
-                // Not by `eprintln!`, which a test that passes keeps to itself.
+                // The test harness captures `eprintln!` of a passing test, but not this write.
                 _ = writeln!(io::stderr(), "SKIPPED: no browser, which takes {program}: {error}");
                 return None;
             }
         }
-        let started = timeout(PATIENCE, Self::launch()).await;
+        let started = timeout(TIMEOUT, Self::launch()).await;
         Some(started.expect("the browser starts in time").expect("the browser starts"))
     }
 
@@ -77,12 +76,12 @@ impl Browser {
 
     /// Opens a page and waits until it is loaded.
     pub async fn open(&self, url: &str) {
-        self.tell("url", &json!({ "url": url })).await;
+        self.send("url", &json!({ "url": url })).await;
     }
 
     /// Runs the body of a JavaScript function on the page and returns its result.
     pub async fn run(&self, script: &str) -> Value {
-        self.tell("execute/sync", &json!({ "script": script, "args": [] })).await
+        self.send("execute/sync", &json!({ "script": script, "args": [] })).await
     }
 
     /// The visible text of the first element that matches the selector.
@@ -107,25 +106,25 @@ impl Browser {
     /// Clicks the first element that matches the selector.
     pub async fn click(&self, selector: &str) {
         let element = self.find(selector).await;
-        self.tell(&format!("element/{element}/click"), &json!({})).await;
+        self.send(&format!("element/{element}/click"), &json!({})).await;
     }
 
     /// Types a text into a field.
     pub async fn write(&self, selector: &str, text: &str) {
         let element = self.find(selector).await;
-        self.tell(&format!("element/{element}/value"), &json!({ "text": text })).await;
+        self.send(&format!("element/{element}/value"), &json!({ "text": text })).await;
     }
 
     async fn find(&self, selector: &str) -> String {
         let wanted = json!({ "using": "css selector", "value": selector });
-        let found = self.tell("element", &wanted).await;
+        let found = self.send("element", &wanted).await;
         let id = found.as_object().and_then(|found| found.values().next()?.as_str());
         id.unwrap_or_else(|| panic!("{selector} finds nothing: {found}")).to_owned()
     }
 
-    async fn tell(&self, command: &str, body: &Value) -> Value {
+    async fn send(&self, command: &str, body: &Value) -> Value {
         let path = format!("/session/{}/{command}", self.session);
-        let answer = timeout(PATIENCE, call(self.port, ("POST", &path), body)).await;
+        let answer = timeout(TIMEOUT, call(self.port, ("POST", &path), body)).await;
         let answer = answer.unwrap_or_else(|_| panic!("{command} {body}: no answer"));
         answer.unwrap_or_else(|error| panic!("{command} {body}: {error}"))
     }
@@ -133,7 +132,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // A driver that is killed leaves its browser alone; one that is asked closes it.
+        // Killing the driver would leave the browser running, so the session is deleted first.
         let close = || -> io::Result<()> {
             let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
             stream.set_read_timeout(Some(CLOSE_TIME_MAX))?;
@@ -144,12 +143,12 @@ impl Drop for Browser {
     }
 }
 
-/// Sends one command; gives its value.
+/// Sends one command and returns its value.
 async fn call(port: u16, what: (&str, &str), body: &Value) -> io::Result<Value> {
     let headers = [("content-type", "application/json")];
     let answer = http_with(port, what, &headers, &body.to_string()).await?;
-    let mut told: Value = serde_json::from_str(&answer.body)?;
-    let value = told["value"].take();
+    let mut response: Value = serde_json::from_str(&answer.body)?;
+    let value = response["value"].take();
     if answer.status == 200 {
         Ok(value)
     } else {
@@ -168,5 +167,5 @@ const ARGUMENTS: [&str; 7] = [
     "--disable-sync",
 ];
 
-/// Closing a browser takes a moment; a test that is over does not wait for ever.
+/// The time limit for closing the browser, so that a finished test cannot hang.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);

@@ -36,12 +36,12 @@ use tonic_prost::ProstCodec;
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Channel,
-    /// Shown with each call.
+    /// The token that is sent with each call.
     token: Option<AsciiMetadataValue>,
     needs_leader: bool,
 }
 
-/// Above any time limit of the server: a call that takes longer hangs.
+/// Longer than any timeout of the server, so a call that reaches it hangs.
 pub(crate) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// One method of a service with its messages.
@@ -76,17 +76,17 @@ calls! {
     lease_grant: LeaseClient, pb::LeaseGrantRequest => pb::LeaseGrantResponse;
     /// Ends a lease.
     lease_revoke: LeaseClient, pb::LeaseRevokeRequest => pb::LeaseRevokeResponse;
-    /// Tells what is left of a lease.
+    /// Returns the remaining time of a lease.
     lease_time_to_live: LeaseClient, pb::LeaseTimeToLiveRequest => pb::LeaseTimeToLiveResponse;
     /// Lists the leases.
     lease_leases: LeaseClient, pb::LeaseLeasesRequest => pb::LeaseLeasesResponse;
     /// Waits for a lock.
     lock: LockClient, lock::LockRequest => lock::LockResponse;
-    /// Releases it.
+    /// Releases a lock.
     unlock: LockClient, lock::UnlockRequest => lock::UnlockResponse;
     /// Waits to be elected.
     campaign: ElectionClient, election::CampaignRequest => election::CampaignResponse;
-    /// Announces something else.
+    /// Changes the value of the elected client.
     proclaim: ElectionClient, election::ProclaimRequest => election::ProclaimResponse;
     /// Returns the elected client.
     leader: ElectionClient, election::LeaderRequest => election::LeaderResponse;
@@ -104,7 +104,7 @@ calls! {
     member_update: ClusterClient, pb::MemberUpdateRequest => pb::MemberUpdateResponse;
     /// Makes a learner a voter.
     member_promote: ClusterClient, pb::MemberPromoteRequest => pb::MemberPromoteResponse;
-    /// Asks the member how it is.
+    /// Returns the status of the member.
     status: MaintenanceClient, pb::StatusRequest => pb::StatusResponse;
     /// Lists and changes alarms.
     alarm: MaintenanceClient, pb::AlarmRequest => pb::AlarmResponse;
@@ -116,13 +116,13 @@ calls! {
     authenticate: AuthClient, pb::AuthenticateRequest => pb::AuthenticateResponse;
     /// Turns authentication on.
     auth_enable: AuthClient, pb::AuthEnableRequest => pb::AuthEnableResponse;
-    /// Turns it off.
+    /// Turns authentication off.
     auth_disable: AuthClient, pb::AuthDisableRequest => pb::AuthDisableResponse;
-    /// Tells whether it is on.
+    /// Returns whether authentication is on.
     auth_status: AuthClient, pb::AuthStatusRequest => pb::AuthStatusResponse;
     /// Adds a user.
     user_add: AuthClient, pb::AuthUserAddRequest => pb::AuthUserAddResponse;
-    /// Tells the roles of a user.
+    /// Returns the roles of a user.
     user_get: AuthClient, pb::AuthUserGetRequest => pb::AuthUserGetResponse;
     /// Lists the users.
     user_list: AuthClient, pb::AuthUserListRequest => pb::AuthUserListResponse;
@@ -139,14 +139,14 @@ calls! {
     role_add: AuthClient, pb::AuthRoleAddRequest => pb::AuthRoleAddResponse;
     /// Lists the roles.
     role_list: AuthClient, pb::AuthRoleListRequest => pb::AuthRoleListResponse;
-    /// Tells what a role permits.
+    /// Returns the permissions of a role.
     role_get: AuthClient, pb::AuthRoleGetRequest => pb::AuthRoleGetResponse;
     /// Deletes a role.
     role_delete: AuthClient, pb::AuthRoleDeleteRequest => pb::AuthRoleDeleteResponse;
-    /// Permits something to a role.
+    /// Grants a permission to a role.
     role_grant_permission: AuthClient,
         pb::AuthRoleGrantPermissionRequest => pb::AuthRoleGrantPermissionResponse;
-    /// Takes it back.
+    /// Revokes a permission of a role.
     role_revoke_permission: AuthClient,
         pb::AuthRoleRevokePermissionRequest => pb::AuthRoleRevokePermissionResponse;
     /// Shows the membership.
@@ -161,21 +161,21 @@ calls! {
 /// A watch stream.
 #[derive(Debug)]
 pub struct Watching {
-    asks: Option<UnboundedSender<pb::WatchRequest>>,
+    sender: Option<UnboundedSender<pb::WatchRequest>>,
     answers: Streaming<pb::WatchResponse>,
 }
 
 impl Watching {
     /// Sends a request. If the stream has ended, [`Watching::next`] returns the reason.
-    pub fn ask(&self, request: RequestUnion) {
+    pub fn send(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
-        let asks = self.asks.as_ref().expect("the sending half is open");
-        let _ = asks.send(request);
+        let sender = self.sender.as_ref().expect("the sending half is open");
+        let _ = sender.send(request);
     }
 
     /// Closes the sending half of the stream.
-    pub fn say_no_more(&mut self) {
-        self.asks = None;
+    pub fn close_send(&mut self) {
+        self.sender = None;
     }
 
     /// The next message.
@@ -187,7 +187,7 @@ impl Watching {
 
     /// Creates a watch and returns the first response.
     pub async fn create(&mut self, request: pb::WatchCreateRequest) -> pb::WatchResponse {
-        self.ask(RequestUnion::CreateRequest(request));
+        self.send(RequestUnion::CreateRequest(request));
         self.next().await.expect("a watch is answered")
     }
 }
@@ -200,20 +200,20 @@ impl Client {
         Self { channel, token: None, needs_leader: false }
     }
 
-    /// The same connection with this token.
+    /// Returns a client on the same connection that sends this token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
         let token = token.parse().expect("a test writes right tokens");
         Self { token: Some(token), ..self.clone() }
     }
 
-    /// The same connection, for calls that require a leader.
+    /// Returns a client on the same connection whose calls require a leader.
     #[must_use]
     pub fn needing_leader(&self) -> Self {
         Self { needs_leader: true, ..self.clone() }
     }
 
-    /// The same connection, used by a user.
+    /// Logs in, and returns a client on the same connection that sends the user's token.
     pub async fn as_user(&self, name: &str, password: &str) -> Result<Self, Status> {
         let (name, password) = (name.to_owned(), password.to_owned());
         let answer = self.authenticate(pb::AuthenticateRequest { name, password }).await?;
@@ -277,11 +277,11 @@ impl Client {
 
     /// Opens a watch stream.
     pub async fn watch(&self) -> Result<Watching, Status> {
-        let (asks, requests) = unbounded_channel();
+        let (sender, requests) = unbounded_channel();
         let requests = self.signed(UnboundedReceiverStream::new(requests));
         let mut client =
             WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        Ok(Watching { asks: Some(asks), answers: client.watch(requests).await?.into_inner() })
+        Ok(Watching { sender: Some(sender), answers: client.watch(requests).await?.into_inner() })
     }
 
     /// Starts a backup without reading it.
@@ -318,7 +318,7 @@ impl Client {
         Ok(bytes)
     }
 
-    /// Writes `value` to `key`; gives the revision.
+    /// Writes `value` to `key` and returns the revision.
     pub async fn write(&self, key: &str, value: &str) -> Result<i64, Status> {
         let put = pb::PutRequest {
             key: key.to_owned().into(),

@@ -1,12 +1,10 @@
 //! A cluster of real members: started, killed, stopped and started again as a test wants.
 //!
 //! * Members run with short timeouts, so that an election takes a fraction of a second.
-//! * Ports stay those of the cluster while members are dead; a start that loses a port to a
-//!   stranger is made again with others.
-//! * When a test fails, the last words of every member are shown. A member that panicked fails the
-//!   test, whatever the test saw.
-//!
-//! Read next: `load.rs`.
+//! * The cluster keeps its ports while members are down. If another process takes a port before the
+//!   first start, the cluster starts again with other ports.
+//! * When a test fails, the last log lines of every member are shown. A member that panicked fails
+//!   the test, even if all assertions passed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -24,8 +22,8 @@ use crate::binary;
 use crate::client::Client;
 use crate::process::{Log, ended};
 use crate::proxy::{Network, Route};
-use crate::switch::{Switch, Window};
-use crate::wait::{PATIENCE, eventually};
+use crate::switch::{PortForward, Switch};
+use crate::wait::{TIMEOUT, eventually};
 
 /// The settings of a cluster.
 #[derive(Clone, Debug)]
@@ -48,7 +46,7 @@ pub struct Settings {
     pub certificates: Option<PathBuf>,
     /// Directories in which members keep their data, one each. Default none: below the cluster's.
     pub disks: Vec<PathBuf>,
-    /// Flags beyond these.
+    /// Additional flags for every member.
     pub flags: Vec<String>,
     /// The program that each member runs. Default: the `raftd` of this build.
     pub program: Option<PathBuf>,
@@ -60,7 +58,7 @@ impl Default for Settings {
             members: 3,
             heartbeat_ms: 50,
             election_ms: 400,
-            token: "stories".to_owned(),
+            token: "e2e".to_owned(),
             is_proxied: false,
             switch: None,
             certificates: None,
@@ -78,25 +76,25 @@ pub struct Cluster {
     /// Dropped before the directories, which are removed when no process writes to them.
     supervisor: Supervisor,
     logs: Vec<Log>,
-    /// Programs of their own.
+    /// For each member, the program that replaces the one in the settings.
     programs: Vec<Option<PathBuf>>,
     ports: Ports,
     dir: TempDir,
     network: Option<Network>,
-    /// Through which clients reach members that have networks of their own.
-    windows: Vec<Window>,
+    /// Clients reach members in network namespaces through these forwarded ports.
+    forwards: Vec<PortForward>,
 }
 
 /// Why a cluster did not come up.
 #[derive(Debug)]
 enum NotUp {
-    /// A stranger took a port between the look and the start.
+    /// Another process took a port between its lease and the start.
     PortLost,
     /// Something that another attempt would not change.
     Failed(String),
 }
 
-/// Of a port that this process could not have.
+/// Classifies the error of binding a port in the test process.
 impl From<io::Error> for NotUp {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::AddrInUse {
@@ -107,12 +105,12 @@ impl From<io::Error> for NotUp {
     }
 }
 
-/// Starts with lost ports before something else must be wrong.
+/// The limit of starts that lose a port; more losses than this have another cause.
 const ATTEMPTS_MAX: usize = 5;
 
 impl Cluster {
     /// Starts this many members and waits until all are ready.
-    pub async fn of(members: usize) -> Self {
+    pub async fn with_members(members: usize) -> Self {
         Self::start(Settings { members, ..Settings::default() }).await
     }
 
@@ -138,7 +136,7 @@ impl Cluster {
             ports: Ports::lease(),
             dir: tempfile::tempdir().expect("a directory can be made"),
             network: None,
-            windows: Vec::new(),
+            forwards: Vec::new(),
             settings,
         };
         (0..cluster.settings.members).for_each(|_| cluster.add(true));
@@ -190,8 +188,8 @@ impl Cluster {
         }
         if let Some(switch) = &self.settings.switch {
             for member in 0..self.len() {
-                let window = switch.entrance(member).open_window(self.ports.client(member));
-                self.windows.push(window?);
+                let forward = switch.entrance(member).forward_port(self.ports.client(member));
+                self.forwards.push(forward?);
             }
         }
         (0..self.len()).for_each(|member| self.launch(member));
@@ -228,7 +226,7 @@ impl Cluster {
         self.supervisor.members.len()
     }
 
-    /// Never: a cluster has members.
+    /// Whether the cluster has no members.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -324,7 +322,7 @@ impl Cluster {
             Some(switch) => switch.entrance(member).command(program),
             None => Command::new(program),
         };
-        let started = self.supervisor.start(member, command, self.logs[member].ear());
+        let started = self.supervisor.start(member, command, self.logs[member].collector());
         started.expect("raftd can be started");
     }
 
@@ -334,7 +332,7 @@ impl Cluster {
         self.ready(member).await;
     }
 
-    /// Waits until a member is ready: it has a leader, and all that was committed.
+    /// Waits until a member is ready: it has a leader and has caught up.
     pub async fn ready(&mut self, member: usize) {
         if let Err(why) = self.wait_ready(vec![member]).await {
             panic!("{why:?}");
@@ -344,7 +342,7 @@ impl Cluster {
     async fn wait_ready(&mut self, members: Vec<usize>) -> Result<(), NotUp> {
         let ports = &self.ports;
         let connect = |member| TcpStream::connect(("127.0.0.1", ports.client(member)));
-        let (member, status) = match self.supervisor.ready(members, PATIENCE, connect, |_| {}).await
+        let (member, status) = match self.supervisor.ready(members, TIMEOUT, connect, |_| {}).await
         {
             Ok(()) => return Ok(()),
             Err(NotReady::Ended(member, status)) => (member, status),
@@ -435,7 +433,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for (member, log) in self.supervisor.members.iter().zip(&self.logs) {
             if std::thread::panicking() {
-                eprintln!("--- the last words of {}\n{}", member.name, log.tail());
+                eprintln!("--- the last log lines of {}\n{}", member.name, log.tail());
             } else {
                 let panicked = log.find("panicked at");
                 assert!(panicked.is_none(), "{} panicked:\n{}", member.name, log.tail());

@@ -4,10 +4,10 @@
 //!   [`VolatileDisk::lose_power`] keeps any part of that, drawn from a seed.
 //! * All of it is in the memory of the test. Nothing is left behind: dropping a disk unmounts it
 //!   even if it is in use, and mounts of a killed test are removed by the next one.
-//! * The kernel waits for a file system without end, and a process that asked it cannot even be
-//!   killed. So dropping a disk also ends every call that is under way.
+//! * The kernel waits for a FUSE file system without a time limit, and a process in such a call
+//!   cannot even be killed. So dropping a disk also ends every call that is under way.
 //!
-//! Read next: `tree.rs` for what is durable when.
+//! `tree.rs` and `content.rs` define what is durable when.
 
 mod content;
 mod server;
@@ -26,19 +26,19 @@ use tokio::time::timeout;
 
 use self::server::Server;
 use self::tree::Tree;
-use crate::wait::PATIENCE;
+use crate::wait::TIMEOUT;
 
-/// Where the kernel hands over what processes ask.
+/// The device through which the kernel passes requests to a FUSE file system.
 const DEVICE: &str = "/dev/fuse";
 
-/// What mounts of ours are called, followed by the process that serves them.
+/// The prefix of the names of our mounts; the id of the serving process follows it.
 const NAME: &str = "raft-tests-";
 
 /// A mounted disk.
 #[derive(Debug)]
 pub struct VolatileDisk {
     medium: Arc<Medium>,
-    /// Ends before the directory goes.
+    /// The session must end before the directory is removed.
     session: Option<BackgroundSession>,
     dir: TempDir,
 }
@@ -50,12 +50,12 @@ struct Medium(watch::Sender<State>);
 #[derive(Debug)]
 struct State {
     tree: Tree,
-    /// So many more calls that change or sync something, and the power fails; zero for never.
+    /// The number of calls that change or sync something until the power fails; zero for never.
     calls_left: u64,
     is_off: bool,
     /// The free space that the disk reports; `None` for all of it. Writes succeed anyway.
     free_bytes: Option<u64>,
-    /// The answers to syncs that are held back, while they are.
+    /// The replies to syncs that are held back; `None` unless `hold_syncs` is in effect.
     held_syncs: Option<Vec<ReplyEmpty>>,
 }
 
@@ -74,8 +74,8 @@ impl VolatileDisk {
     ///
     /// # Panics
     ///
-    /// It cannot mount under `CI=true` on a machine that has `/dev/fuse` and does not forbid it:
-    /// there a skipped test would go unnoticed.
+    /// If mounting fails under `CI=true` on a machine that has `/dev/fuse` and permits mounts,
+    /// because a skipped test would go unnoticed there.
     pub fn mount() -> Option<Self> {
         let error = match Self::try_mount() {
             Ok(disk) => return Some(disk),
@@ -85,7 +85,7 @@ impl VolatileDisk {
         let is_ci = env::var_os("CI").is_some_and(|value| value == "true");
         let is_forbidden = error.kind() == io::ErrorKind::PermissionDenied;
         assert!(!is_ci || is_forbidden || !Path::new(DEVICE).exists(), "{why}: {error}");
-        // Not by `eprintln!`, which a test that passes keeps to itself.
+        // The test harness captures `eprintln!` of a passing test, but not this write.
         _ = writeln!(io::stderr(), "SKIPPED: {why}: {error}");
         None
     }
@@ -118,7 +118,7 @@ impl VolatileDisk {
         assert!(call > 0, "the next call is the first");
         self.medium.0.send_modify(|state| state.calls_left = call);
         let mut state = self.medium.0.subscribe();
-        let failed = timeout(PATIENCE, state.wait_for(|state| state.is_off)).await;
+        let failed = timeout(TIMEOUT, state.wait_for(|state| state.is_off)).await;
         let failed = failed.is_ok();
         assert!(failed, "{} of {call} calls are missing", self.medium.0.borrow().calls_left);
     }
@@ -147,8 +147,8 @@ impl VolatileDisk {
         self.medium.0.send_modify(|state| state.is_off = true);
     }
 
-    /// Loses what is pending, but for a part that the seed decides, zero being nothing; then the
-    /// power is back. Every process that used the disk has ended: the power went for them too.
+    /// Drops the pending changes, except for a part that the seed chooses (none for seed zero), and
+    /// restores the power. Every process that used the disk must have ended before.
     pub fn lose_power(&self, seed: u64) -> Loss {
         let mut loss = Loss::default();
         self.medium.0.send_modify(|state| {
@@ -160,25 +160,25 @@ impl VolatileDisk {
 }
 
 impl Medium {
-    /// Answers what changes nothing.
-    fn ask<T>(&self, ask: impl FnOnce(&mut Tree) -> Result<T, Errno>) -> Result<T, Errno> {
-        self.call(|state| state.ask(ask))
+    /// Runs a call that changes nothing.
+    fn query<T>(&self, query: impl FnOnce(&mut Tree) -> Result<T, Errno>) -> Result<T, Errno> {
+        self.call(|state| state.query(query))
     }
 
-    /// Does what a power failure may undo.
+    /// Runs a call whose change a power failure may undo.
     fn change<T>(&self, change: impl FnOnce(&mut Tree) -> Result<T, Errno>) -> Result<T, Errno> {
         self.call(|state| {
-            let changed = state.ask(change)?;
+            let changed = state.query(change)?;
             state.count()?;
             Ok(changed)
         })
     }
 
-    /// Makes something durable, if the power lasts.
+    /// Runs a sync, unless the power fails at this call.
     fn sync(&self, sync: impl FnOnce(&mut Tree) -> Result<(), Errno>) -> Result<(), Errno> {
         self.call(|state| {
             state.count()?;
-            state.ask(sync)
+            state.query(sync)
         })
     }
 
@@ -194,8 +194,8 @@ impl Medium {
 }
 
 impl State {
-    fn ask<T>(&mut self, ask: impl FnOnce(&mut Tree) -> Result<T, Errno>) -> Result<T, Errno> {
-        if self.is_off { Err(Errno::EIO) } else { ask(&mut self.tree) }
+    fn query<T>(&mut self, query: impl FnOnce(&mut Tree) -> Result<T, Errno>) -> Result<T, Errno> {
+        if self.is_off { Err(Errno::EIO) } else { query(&mut self.tree) }
     }
 
     /// Counts a call; the power may fail at it.
@@ -208,8 +208,8 @@ impl State {
 
 impl Drop for VolatileDisk {
     fn drop(&mut self) {
-        // By force, so that calls under way end with an error. Only root may; for others the
-        // session unmounts, and it waits for few seconds at most.
+        // A forced unmount ends the calls under way with an error, but only root may do it. For
+        // other users the session unmounts, and waits for a few seconds at most.
         _ = unmount(self.dir.path(), UnmountFlags::FORCE | UnmountFlags::DETACH);
         drop(self.session.take());
     }
@@ -230,7 +230,7 @@ fn unmount_leftovers() -> io::Result<()> {
     Ok(())
 }
 
-/// Numbers that a seed decides.
+/// A seeded random number generator.
 #[derive(Debug)]
 struct Random {
     seed: u64,
@@ -254,8 +254,8 @@ impl Random {
         usize::try_from(self.next() % end as u64).expect("it is below a usize")
     }
 
-    /// How much survives of what is pending in one place, in percent: nothing, some or everything.
-    /// If each piece decided alone, nothing and everything would never be.
+    /// Draws the percentage of the pending changes of one file or directory that survives: 0, 50 or
+    /// 100. If each change were drawn alone, the two extremes would hardly ever occur.
     fn kept(&mut self) -> usize {
         if self.seed == 0 { 0 } else { [0, 50, 100][self.below(3)] }
     }

@@ -1,4 +1,4 @@
-//! HTTP/1.1 by hand: what a probe or a scraper sends, and every byte of the answer.
+//! A minimal HTTP/1.1 client that sends what a probe or scraper sends, and returns the raw answer.
 
 use std::io;
 
@@ -9,16 +9,16 @@ use tokio::net::TcpStream;
 ///
 /// # Errors
 ///
-/// The connection, or an answer that is not HTTP/1.1.
+/// If the connection fails, or the answer is not HTTP/1.1.
 pub async fn http(port: u16, method: &str, path: &str) -> io::Result<HttpAnswer> {
     http_with(port, (method, path), &[], "").await
 }
 
-/// The same with headers and a body.
+/// Sends one request with headers and a body on a connection of its own.
 ///
 /// # Errors
 ///
-/// The connection, or an answer that is not HTTP/1.1.
+/// If the connection fails, or the answer is not HTTP/1.1.
 pub async fn http_with(
     port: u16,
     what: (&str, &str),

@@ -1,7 +1,7 @@
 //! HTTP/2 frames without a library, for tests that violate RFC 9113.
 
 /// The start of a connection: the preface and empty settings.
-pub fn greeting() -> Vec<u8> {
+pub fn preface() -> Vec<u8> {
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &*frame(Kind::Settings, 0, 0, &[])].concat()
 }
 
@@ -15,7 +15,7 @@ pub enum Kind {
     Headers = 1,
     /// Ends a stream at once.
     Reset = 3,
-    /// How the sender wants to be spoken to.
+    /// The sender's settings.
     Settings = 4,
     /// More headers.
     Continuation = 9,

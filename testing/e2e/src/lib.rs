@@ -1,22 +1,20 @@
 //! Tests with real processes, real files and real networks.
 //!
-//! The tests are in `tests/stories`; this library has their tools:
+//! The tests are in `tests/e2e`; this library has their tools:
 //!
-//! * [`Cluster`]: members as child processes on free ports, killed and started at will, gone when
-//!   the test is, however it ends;
-//! * [`Client`] and [`Load`]: calls to one member; many writers through all members, and the
-//!   verdict about what became of every write;
+//! * [`Cluster`]: members as child processes on free ports, which a test kills and starts, and
+//!   which end with the test;
+//! * [`Client`] and [`Load`]: calls to one member; many writers through all members, and a check of
+//!   what became of every write;
 //! * [`Network`]: a proxy between the members, whose directed connections can be cut and healed;
-//! * [`Switch`], on Linux: a network of its own for each member, and cables that can be pulled;
+//! * [`Switch`], on Linux: a network namespace for each member, with links that can be broken;
 //! * `VolatileDisk`, on Linux: a disk for members that forgets what was not synced;
-//! * [`Browser`]: one without a window, for what people see;
+//! * [`Browser`]: a headless browser, for the console;
 //! * [`Segment`]: the positions of the batches in a log, for tests that damage them;
 //! * [`lost_disks`]: every way to lose some disks of a cluster and start its members again.
 //!
-//! Everything that is waited for is waited for with [`eventually`], and nothing for ever. Helpers
-//! panic with a reason, which fails the test.
-//!
-//! Read next: `cluster.rs`, then `tests/e2e/main.rs`.
+//! Tests wait for a state with [`eventually`], and every wait has a time limit. Helpers panic with
+//! a reason, which fails the test.
 
 #![expect(clippy::missing_panics_doc, reason = "everything here panics: that is how a test fails")]
 
@@ -47,7 +45,7 @@ pub use load::{History, Load};
 pub use process::{Log, ended, run, start};
 pub use proxy::{Network, Route};
 pub use switch::Switch;
-pub use wait::{PATIENCE, eventually};
+pub use wait::{TIMEOUT, eventually};
 pub use wal::{Batch, Segment, newest_segment};
 
 pub use raft_server::judge::Verdict;

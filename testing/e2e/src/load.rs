@@ -1,5 +1,5 @@
-//! A load whose history a test judges: the writers of `raft_server::load`, and a check that fails
-//! the test.
+//! A write load for tests: the writers of `raft_server::load`, and a check of their history that
+//! panics on a violation.
 
 use std::ops::{Deref, DerefMut};
 
@@ -9,7 +9,7 @@ use raft_server::load::{self, Plan};
 use tokio::time::timeout;
 
 use crate::client::{CALL_TIME_MAX, Client};
-use crate::wait::PATIENCE;
+use crate::wait::TIMEOUT;
 
 /// Running writers.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl Load {
         let goal = self.acknowledged() + count;
         let mut progress = self.0.progress();
         let is_reached = |now: &load::Progress| now.acknowledged.iter().sum::<u64>() >= goal;
-        let reached = timeout(PATIENCE, progress.wait_for(is_reached)).await.is_ok();
+        let reached = timeout(TIMEOUT, progress.wait_for(is_reached)).await.is_ok();
         assert!(reached, "{} of {goal} writes acknowledged", self.acknowledged());
     }
 
     /// Lets every writer finish its write, and returns all outcomes.
     pub async fn stop(mut self) -> History {
-        let finished = timeout(PATIENCE, self.0.stop()).await;
+        let finished = timeout(TIMEOUT, self.0.stop()).await;
         let finished = finished.expect("every write is answered in time");
         History(finished.expect("a writer does not panic"))
     }
@@ -79,10 +79,10 @@ impl History {
     /// Checks the answer of a member. An error that is not in etcd's API is a failure, too.
     pub fn check_answer(&self, answer: &RangeResponse) -> Verdict {
         let revision = answer.header.map_or(0, |header| header.revision);
-        let verdict = self.judge(&answer.kvs, revision);
-        let violations: Vec<&String> = verdict.broken().chain(&verdict.strange).collect();
+        let report = self.judge(&answer.kvs, revision);
+        let violations: Vec<&String> = report.broken().chain(&report.strange).collect();
         let first = violations.iter().take(20).collect::<Vec<_>>();
         assert!(violations.is_empty(), "{} promises were broken: {first:#?}", violations.len());
-        verdict
+        report
     }
 }

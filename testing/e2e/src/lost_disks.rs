@@ -9,8 +9,6 @@
 //! 3. They start one by one with unchanged flags. Once a majority runs, the next start waits until
 //!    the running members have served or stayed unavailable, and a member that serves takes writes.
 //! 4. Each intact disk shows its writes: through its member, or else through `raftd recover`.
-//!
-//! Read next: `lost_disks/cases.rs`, then `bin/disks.rs`.
 
 mod cases;
 
@@ -31,7 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 pub use self::cases::{Case, Fate};
 use crate::client::Client;
 use crate::cluster::{Cluster, Settings};
-use crate::wait::{PATIENCE, eventually};
+use crate::wait::{TIMEOUT, eventually};
 
 /// How a case ended. Later outcomes are worse, and a case has the worst that it showed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,8 +79,8 @@ const HEARTBEAT_MS: u32 = 30;
 const ELECTION_MS: u32 = 150;
 const ELECTION: Duration = Duration::from_millis(ELECTION_MS as u64);
 
-/// A majority that stays unavailable for so long is taken to be so for good. Empty members found
-/// after four election timeouts, and their election takes up to two more.
+/// A majority that stays unavailable this long counts as unavailable for good. Empty members
+/// bootstrap after four election timeouts, and their election takes up to two more.
 const UNAVAILABLE_TIME: Duration = ELECTION.saturating_mul(10);
 
 /// A member that has just started needs a moment to meet its peers and raise the alarm.
@@ -101,19 +99,19 @@ type Keys = BTreeSet<String>;
 pub async fn run(case: &Case, program: &Path) -> (Outcome, String) {
     let mut trial = Trial::prepare(case, program).await;
     let original = trial.acknowledged.clone();
-    let (mut worst, mut seen) = (Outcome::AllServe, Vec::new());
+    let (mut worst, mut observed) = (Outcome::AllServe, Vec::new());
     for (member, _) in trial.members.clone().into_iter().skip(case.running) {
         trial.start(member).await;
         if trial.running.len() <= trial.cluster.len() / 2 {
             continue;
         }
         let outcome;
-        (outcome, seen) = trial.observe().await;
+        (outcome, observed) = trial.observe().await;
         let is_last = trial.running.len() == trial.cluster.len();
         if is_last || outcome >= Outcome::Alarm {
             worst = worst.max(outcome);
         }
-        if let Some(serving) = seen.iter().find(|it| it.keys.is_some()).filter(|_| !is_last) {
+        if let Some(serving) = observed.iter().find(|it| it.keys.is_some()).filter(|_| !is_last) {
             trial.try_writes(serving.member).await;
         }
     }
@@ -125,16 +123,16 @@ pub async fn run(case: &Case, program: &Path) -> (Outcome, String) {
     }
     let tail = |member| format!("--- n{}\n{}\n", member + 1, trial.cluster.log(member).tail());
     let tails: String = (0..trial.cluster.len()).map(tail).collect();
-    let told = format!("{:?}\n{seen:#?}\n{tails}", trial.members);
+    let details = format!("{:?}\n{observed:#?}\n{tails}", trial.members);
     trial.cluster.kill_all().await;
     for (member, is_lost) in trial.members.clone() {
-        let is_shown = |it: &Seen| it.member == member && it.has_all(&original);
-        let is_safe = is_lost || seen.iter().any(is_shown);
+        let is_shown = |it: &Observed| it.member == member && it.has_all(&original);
+        let is_safe = is_lost || observed.iter().any(is_shown);
         if !is_safe && !trial.recover(member, program).await.is_superset(&original) {
             worst = Outcome::DataDestroyed;
         }
     }
-    (worst, told)
+    (worst, details)
 }
 
 /// A case under way.
@@ -150,7 +148,7 @@ struct Trial {
 
 /// What a running member answered.
 #[derive(Debug)]
-struct Seen {
+struct Observed {
     member: usize,
     /// The answer to a linearizable read.
     keys: Option<Keys>,
@@ -158,7 +156,7 @@ struct Seen {
     errors: Vec<String>,
 }
 
-impl Seen {
+impl Observed {
     fn has_all(&self, acknowledged: &Keys) -> bool {
         self.keys.as_ref().is_some_and(|keys| keys.is_superset(acknowledged))
     }
@@ -221,49 +219,49 @@ impl Trial {
         self.running.push((member, client));
     }
 
-    /// Asks the running members until their answers allow a verdict.
-    async fn observe(&mut self) -> (Outcome, Vec<Seen>) {
+    /// Polls the running members until their answers decide the outcome.
+    async fn observe(&mut self) -> (Outcome, Vec<Observed>) {
         let (began, mut alarm_due) = (Instant::now(), None);
         let mut pace = interval(ELECTION);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             pace.tick().await;
-            let seen = self.ask().await;
+            let observed = self.poll_members().await;
             // A read without a write needs an alarm, whatever later reads return.
-            self.has_missed |= seen.iter().any(|it| it.lacks_any(&self.acknowledged));
-            let serving = seen.iter().filter(|it| it.keys.is_some()).count();
+            self.has_missed |= observed.iter().any(|it| it.lacks_any(&self.acknowledged));
+            let serving = observed.iter().filter(|it| it.keys.is_some()).count();
             let is_over = began.elapsed() > UNAVAILABLE_TIME;
             let outcome = if !self.has_missed {
-                let is_settled = seen.iter().all(|it| it.keys.is_some() || it.is_refused());
+                let is_settled = observed.iter().all(|it| it.keys.is_some() || it.is_refused());
                 match serving {
                     0 => is_over.then_some(Outcome::Unavailable),
-                    _ if serving == seen.len() => Some(Outcome::AllServe),
+                    _ if serving == observed.len() => Some(Outcome::AllServe),
                     _ => (is_settled || is_over).then_some(Outcome::SomeServe),
                 }
-            } else if self.members[..seen.len()].iter().all(|(_, is_lost)| *is_lost) {
+            } else if self.members[..observed.len()].iter().all(|(_, is_lost)| *is_lost) {
                 Some(Outcome::LateAlarm)
-            } else if seen.iter().any(Seen::has_alarm) {
+            } else if observed.iter().any(Observed::has_alarm) {
                 Some(Outcome::Alarm)
             } else {
                 let due = *alarm_due.get_or_insert_with(|| Instant::now() + ALARM_TIME_MAX);
                 (Instant::now() > due).then_some(Outcome::Silent)
             };
             if let Some(outcome) = outcome {
-                return (outcome, seen);
+                return (outcome, observed);
             }
         }
     }
 
-    async fn ask(&self) -> Vec<Seen> {
-        let mut asked = JoinSet::new();
+    async fn poll_members(&self) -> Vec<Observed> {
+        let mut polls = JoinSet::new();
         for (member, client) in self.running.clone() {
-            asked.spawn(async move {
+            polls.spawn(async move {
                 let keys = timeout(ELECTION, read_keys(&client)).await.ok().and_then(Result::ok);
                 let status = eventually("the member runs", || client.status(StatusRequest {}));
-                Seen { member, keys, errors: status.await.errors }
+                Observed { member, keys, errors: status.await.errors }
             });
         }
-        asked.join_all().await
+        polls.join_all().await
     }
 
     /// Writes a batch through a member that has just served, for as long as it does.
@@ -283,7 +281,7 @@ impl Trial {
         let mut command = Command::new(program);
         command.args(["recover", "--unsafe-forget-lost-members", "--data-dir"]).arg(from);
         let output = command.arg("--to").arg(&to).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = timeout(PATIENCE, output).await.expect("raftd recover ends");
+        let output = timeout(TIMEOUT, output).await.expect("raftd recover ends");
         let output = output.expect("raftd can be started");
         assert!(output.status.success(), "raftd recover on n{}: {output:?}", member + 1);
         self.cluster.set_flags(member, &[format!("--data-dir={}", to.display())]);
@@ -308,8 +306,9 @@ async fn write_everywhere(cluster: &Cluster, name: &str) -> Keys {
     keys
 }
 
-/// Members write the commit index down in the next pause. If all that know of a commit are killed
-/// before that, `docs/internals/DESIGN.md` does not promise an alarm for the write.
+/// Waits until every disk records its log as committed, which a member does in its next pause. If
+/// all members that know of a commit are killed before that, `docs/internals/DESIGN.md` does not
+/// promise an alarm for the write.
 async fn wait_for_commit_on_disks(cluster: &Cluster) {
     for dir in (0..cluster.len()).map(|member| cluster.data_dir(member)) {
         eventually("the disk knows that its log is committed", || async {

@@ -1,6 +1,4 @@
-//! `raftd` as a child process whose every line can be waited for.
-//!
-//! Read next: `cluster.rs`.
+//! `raftd` as a child process whose log lines a test can wait for.
 
 use std::process::{Command, ExitStatus, Output, Stdio};
 
@@ -9,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::binary;
-use crate::wait::PATIENCE;
+use crate::wait::TIMEOUT;
 
 /// Maximum number of lines kept per member; far more than a test causes.
 const LINES_MAX: usize = 100_000;
@@ -49,7 +47,7 @@ impl Log {
         let find =
             |lines: &Vec<String>| lines.iter().skip(from).find(|line| line.contains(text)).cloned();
         let mut lines = self.0.subscribe();
-        let found = timeout(PATIENCE, lines.wait_for(|lines| find(lines).is_some())).await;
+        let found = timeout(TIMEOUT, lines.wait_for(|lines| find(lines).is_some())).await;
         let found = found.ok().and_then(Result::ok).and_then(|lines| find(&lines));
         found.unwrap_or_else(|| panic!("no line has {text:?}, but:\n{}", self.tail()))
     }
@@ -60,8 +58,8 @@ impl Log {
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
-    /// What hears a process and writes down each line.
-    pub(crate) fn ear(&self) -> impl FnMut(&str) + Send + use<> {
+    /// Returns a callback that appends each output line of a process to this log.
+    pub(crate) fn collector(&self) -> impl FnMut(&str) + Send + use<> {
         let log = self.0.clone();
         move |line| {
             log.send_modify(|lines| {
@@ -82,13 +80,13 @@ impl Default for Log {
 pub fn start(arguments: &[String], log: &Log) -> Process {
     let mut command = Command::new(binary::raftd());
     command.args(arguments);
-    Process::start(command, log.ear()).expect("raftd can be started")
+    Process::start(command, log.collector()).expect("raftd can be started")
 }
 
 /// Waits until a process has exited.
 pub async fn ended(process: &mut Process) -> ExitStatus {
-    let ended = timeout(PATIENCE, process.ended()).await;
-    ended.unwrap_or_else(|_| panic!("raftd does not end within {PATIENCE:?}"))
+    let ended = timeout(TIMEOUT, process.ended()).await;
+    ended.unwrap_or_else(|_| panic!("raftd does not end within {TIMEOUT:?}"))
 }
 
 /// Runs `raftd` until it exits, with these variables in its environment.
@@ -102,7 +100,7 @@ pub async fn run(arguments: &[String], variables: &[(&str, &str)]) -> Output {
         }
     }
     command.envs(variables.iter().copied());
-    let output = timeout(PATIENCE, command.output()).await;
+    let output = timeout(TIMEOUT, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("raftd {arguments:?} does not end"));
     output.expect("raftd can be started")
 }

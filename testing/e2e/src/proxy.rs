@@ -2,13 +2,10 @@
 //!
 //! * Each member advertises the address of its proxy and listens at another one. So everything that
 //!   peers send passes here.
-//! * The first frame of a connection has the id of the dialing member
-//!   (`docs/internals/WIRE_FORMAT.md`:
-//!   Hello).
+//! * The first frame of a connection has the id of the dialing member (Hello in
+//!   `docs/internals/WIRE_FORMAT.md`).
 //! * A cut loses nothing and closes nothing: bytes are delayed, as on a network without a route,
 //!   and delivered when it is healed, if the connection still exists.
-//!
-//! Read next: `cluster.rs`, which puts it between its members.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -66,7 +63,7 @@ impl Network {
         Ok(Self { cuts, severed, members, _proxies: proxies })
     }
 
-    /// Drops everything that one member sends to another. The other direction is not affected.
+    /// Holds back everything that one member sends to another. The other direction is not affected.
     pub fn cut(&self, from: usize, to: usize) {
         self.cuts.send_modify(|cuts| _ = cuts.insert((from, to)));
     }
@@ -103,9 +100,9 @@ struct Proxy {
 /// Position of the id in the first bytes of a connection: after preface (8), frame header (10), two
 /// versions and the cluster id (16).
 const ID_AT: usize = 36;
-/// What is read to know the id, which is a varint; all of it is there in any Hello.
+/// The bytes that are read to find the id, a varint of up to ten bytes. Every Hello is that long.
 const HELLO_BYTES: usize = ID_AT + 10;
-/// What is read at once.
+/// The size of one read.
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl Proxy {
@@ -115,7 +112,7 @@ impl Proxy {
         while let Ok((stream, _)) = listener.accept().await {
             let proxy = self.clone();
             connections.spawn(async move {
-                // Whatever ends a connection, both ends notice.
+                // The error is ignored, because both members notice that the connection ended.
                 drop(proxy.connect(stream).await);
             });
         }
@@ -140,7 +137,7 @@ impl Proxy {
         }
     }
 
-    /// Carries what follows the beginning of a Hello, and that first.
+    /// Connects to the member, sends it the bytes in `hello`, and then forwards both directions.
     async fn pass(
         &self,
         from: usize,
@@ -148,7 +145,7 @@ impl Proxy {
         mut hello: Vec<u8>,
         gate: &Gate<'_>,
     ) -> io::Result<()> {
-        // A connection begun during a cut comes about only if the dialer still waits for it.
+        // A connection that is dialed during a cut is made only if the dialer still waits.
         loop {
             tokio::select! {
                 () = gate.open(from, self.to) => break,
@@ -186,14 +183,14 @@ async fn carry(
     }
 }
 
-/// What bytes of one connection wait for.
+/// Holds back the bytes of one connection while its direction is cut.
 struct Gate<'a> {
     cuts: &'a watch::Sender<Cuts>,
     is_severed: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Gate<'_> {
-    /// Waits until bytes may pass; without end if the connection was severed.
+    /// Waits until bytes may pass; never returns if the connection was severed.
     async fn open(&self, from: usize, to: usize) {
         let mut cuts = self.cuts.subscribe();
         // The network ends after its connections.

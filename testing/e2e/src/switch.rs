@@ -1,14 +1,11 @@
-//! A switch with a cable to each member: networks of the kernel's own, which tests can break.
+//! A virtual switch with a link to each member: kernel networks that tests can break.
 //!
-//! * Each member runs in a network namespace: it has a loopback and a card, `eth0`, and sees
-//!   nothing of this machine. The cards hang on a bridge in a namespace in the middle.
-//! * What is cut, is lost frame by frame, below TCP: connections stay open, and the kernel
-//!   retransmits.
-//! * Clients come in through the loopback of a member, so they reach it however its cable is.
-//! * Nothing has a name outside, so tests cannot meet, and nothing is left behind, even by a test
-//!   that is killed: a namespace ends with the last process in it.
-//!
-//! Read next: `switch/namespace.rs`.
+//! * Each member runs in a network namespace with a loopback and one interface, `eth0`, and sees
+//!   nothing of this machine. The interfaces are connected by a bridge in a further namespace.
+//! * A cut drops frames below TCP: connections stay open, and the kernel retransmits.
+//! * Clients connect through the loopback of a member, so faults do not affect them.
+//! * The namespaces have no names, so tests cannot collide, and even a killed test leaves nothing
+//!   behind: a namespace ends with the last process in it.
 
 mod namespace;
 
@@ -16,7 +13,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
 use self::namespace::Namespace;
-pub(crate) use self::namespace::{Entrance, Window};
+pub(crate) use self::namespace::{Entrance, PortForward};
 
 /// A virtual switch and the members connected to it.
 #[derive(Debug)]
@@ -25,13 +22,13 @@ pub struct Switch {
     places: Vec<Namespace>,
 }
 
-/// The largest packet that a healthy cable carries.
+/// The MTU of a healthy link.
 const MTU: u32 = 1500;
 
-/// What a narrow cable carries: the smallest that every host of IPv4 takes. Heartbeats pass.
+/// The MTU of a narrow link: the size that every IPv4 host must accept. Heartbeats fit into it.
 const MTU_NARROW: u32 = 576;
 
-/// The smallest that every way has to carry (RFC 8200 §5).
+/// The smallest MTU that IPv6 allows (RFC 8200 §5).
 const MTU_TUNNEL: u32 = 1280;
 
 impl Switch {
@@ -47,7 +44,7 @@ impl Switch {
             Ok(switch) => switch,
             Err(error) => {
                 let why = "no networks can be made, which takes root, unshare, nsenter and ip";
-                // Not by `eprintln!`, which a test that passes keeps to itself.
+                // The test harness captures `eprintln!` of a passing test, but not this write.
                 _ = writeln!(io::stderr(), "SKIPPED: {why}: {error}");
                 return None;
             }
@@ -65,7 +62,7 @@ impl Switch {
         Some(switch)
     }
 
-    /// Namespaces and cables, as far as a machine may refuse them.
+    /// Creates the namespaces and links, which are the steps that a machine may forbid.
     fn make(members: usize) -> io::Result<Self> {
         let middle = Namespace::new()?;
         let places: Vec<_> = (0..members).map(|_| Namespace::new()).collect::<Result<_, _>>()?;
@@ -88,7 +85,7 @@ impl Switch {
         format!("192.0.2.{}", member + 1)
     }
 
-    /// How a process of this member gets where it belongs.
+    /// Returns the way into the namespace of a member.
     pub(crate) fn entrance(&self, member: usize) -> Entrance {
         self.places[member].entrance()
     }
@@ -115,7 +112,7 @@ impl Switch {
         self.middle.ip(&format!("link set dev {} mtu {MTU_NARROW}\n", port(member)));
     }
 
-    /// Does the same for all members, with packets that still pass any tunnel.
+    /// Lowers the MTU of all links to that of a tunnel, again without ICMP messages.
     pub fn narrow_all_a_little(&self) {
         let members = 0..self.places.len();
         let lines =
@@ -138,7 +135,7 @@ impl Switch {
         self.middle.ip(&lines);
     }
 
-    /// Tells a member which card another has. It never sends requests.
+    /// Sets a permanent neighbour entry for `to` at `from`, so that `from` sends no ARP requests.
     fn send_to(&self, from: usize, to: usize, card: &str) {
         let address = Self::address(to);
         let line = format!("neighbour replace {address} lladdr {card} nud permanent dev eth0\n");
@@ -146,7 +143,7 @@ impl Switch {
     }
 }
 
-/// Where the cable of a member is in the switch.
+/// The name of the bridge port of a member.
 fn port(member: usize) -> String {
     format!("port{}", member + 1)
 }

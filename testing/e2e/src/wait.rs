@@ -9,16 +9,16 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Time limit of a wait. It is long enough for a busy machine, so a test that reaches it has
 /// failed.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How often is asked: seldom enough not to disturb, often enough not to be noticed.
+/// The polling interval: long enough not to load the members, short enough not to slow tests.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Asks `probe` until it gives a value.
+/// Calls `probe` until it succeeds, and returns its value.
 ///
 /// # Panics
 ///
-/// It gave none within [`PATIENCE`]. The message has `what` and the last answer.
+/// If it does not succeed within [`TIMEOUT`]. The message has `what` and the last error.
 pub async fn eventually<T, E, F>(what: &str, mut probe: impl FnMut() -> F) -> T
 where
     E: Display,
@@ -27,7 +27,7 @@ where
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = "nothing was answered".to_owned();
-    let found = timeout(PATIENCE, async {
+    let found = timeout(TIMEOUT, async {
         loop {
             pace.tick().await;
             match probe().await {
@@ -37,5 +37,5 @@ where
         }
     })
     .await;
-    found.unwrap_or_else(|_| panic!("{what}: not within {PATIENCE:?}; last: {last}"))
+    found.unwrap_or_else(|_| panic!("{what}: not within {TIMEOUT:?}; last: {last}"))
 }

@@ -1,5 +1,5 @@
-//! Where the batches of a segment lie, read as `docs/internals/WAL_FORMAT.md` draws them, so that a
-//! test can damage one on purpose.
+//! Finds the batches of a segment, as `docs/internals/WAL_FORMAT.md` describes them, so that a test
+//! can damage one on purpose.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
 //! The store of a server in the simulator: puts, deletions, ranges, transactions and compactions on
-//! a few keys, in the worlds in which the protocol is judged.
+//! a few keys, under the same faults as the protocol.
 //!
-//! * Judged by the simulator: equal digests at equal indexes, snapshots that restore to the same
-//!   state over any content, every answer in the order of the log.
-//! * Judged here: every answer is that of the naive store of `raft-kv`'s own tests, which goes
-//!   through the same restarts and restores, and shares no code with the store.
+//! * The simulator checks equal digests at equal indexes, snapshots that restore to the same state
+//!   over any content, and every answer in the order of the log.
+//! * This file checks that every answer is that of the naive store of `raft-kv`'s own tests, which
+//!   goes through the same restarts and restores, and shares no code with the store.
 
 #![cfg(test)]
 
@@ -88,7 +88,7 @@ fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.try_into().expect("so many were read")
 }
 
-/// How many commands so far, each behind its length; then the store.
+/// A snapshot: the number of commands, each command after its length, and then the store.
 struct Frozen {
     commands: Option<Vec<Bytes>>,
     store: Box<dyn SnapshotSource>,
@@ -97,7 +97,7 @@ struct Frozen {
 impl SnapshotSource for Frozen {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         let Some(commands) = self.commands.take() else { return self.store.next_chunk() };
-        let count = u32::try_from(commands.len()).expect("a world has few commands");
+        let count = u32::try_from(commands.len()).expect("a simulation has few commands");
         let mut head = count.to_le_bytes().to_vec();
         for command in commands {
             let len = u16::try_from(command.len()).expect("commands are short");
@@ -108,26 +108,26 @@ impl SnapshotSource for Frozen {
     }
 }
 
-/// What clients of a server ask, on keys that are neighbours and prefixes of each other.
+/// A mix of client requests, on keys that are neighbours and prefixes of each other.
 struct Mixture;
 
 const KEYS: [&[u8]; 4] = [b"a", b"aa", b"ab", b"b"];
 /// One key, those with a prefix, all from one on.
 const ENDS: [&[u8]; 4] = [b"", b"b", b"ab", b"\0"];
 
-/// Draws what is asked next.
+/// Draws the parts of the next request.
 struct Draw<'a> {
     choices: &'a Choices,
-    /// About as many revisions there are.
+    /// An estimate of the current revision.
     revisions: i64,
 }
 
 impl Draw<'_> {
-    fn of<T: Copy>(&self, things: &[T]) -> T {
+    fn pick<T: Copy>(&self, things: &[T]) -> T {
         *self.choices.pick(Site::Workload, things)
     }
 
-    fn is(&self) -> bool {
+    fn coin(&self) -> bool {
         self.choices.chance(Site::Workload, 500_000)
     }
 
@@ -140,27 +140,27 @@ impl Draw<'_> {
         let ignore_value = self.below(8) == 1;
         let value = if ignore_value { b"" } else { value };
         PutRequest {
-            key: self.of(&KEYS),
+            key: self.pick(&KEYS),
             value,
-            prev_kv: self.is(),
+            prev_kv: self.coin(),
             ignore_value,
             ..PutRequest::default()
         }
     }
 
     fn delete(&self) -> DeleteRangeRequest<'static> {
-        let (key, range_end) = (self.of(&KEYS), self.of(&ENDS));
-        DeleteRangeRequest { key, range_end, prev_kv: self.is() }
+        let (key, range_end) = (self.pick(&KEYS), self.pick(&ENDS));
+        DeleteRangeRequest { key, range_end, prev_kv: self.coin() }
     }
 
     fn range(&self) -> RangeRequest<'static> {
         RangeRequest {
-            key: self.of(&KEYS),
-            range_end: self.of(&ENDS),
+            key: self.pick(&KEYS),
+            range_end: self.pick(&ENDS),
             limit: self.below(4),
-            revision: if self.is() { self.below(self.revisions + 2) } else { 0 },
-            sort_order: self.of(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]),
-            sort_target: self.of(&[SortTarget::Key, SortTarget::Mod, SortTarget::Version]),
+            revision: if self.coin() { self.below(self.revisions + 2) } else { 0 },
+            sort_order: self.pick(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]),
+            sort_target: self.pick(&[SortTarget::Key, SortTarget::Mod, SortTarget::Version]),
             count_only: self.below(6) == 1,
             ..RangeRequest::default()
         }
@@ -174,10 +174,10 @@ impl Draw<'_> {
             CompareTarget::Value(value),
         ];
         Compare {
-            key: self.of(&KEYS),
-            range_end: self.of(&[b"", b"", b"b"]),
-            result: self.of(&[CompareResult::Equal, CompareResult::Greater, CompareResult::Less]),
-            target: self.of(&targets),
+            key: self.pick(&KEYS),
+            range_end: self.pick(&[b"", b"", b"b"]),
+            result: self.pick(&[CompareResult::Equal, CompareResult::Greater, CompareResult::Less]),
+            target: self.pick(&targets),
         }
     }
 
@@ -216,7 +216,7 @@ impl Workload for Mixture {
             9..=13 => Command::Txn(draw.txn(&value, 0)),
             14 => {
                 let revision = draw.below(draw.revisions + 2);
-                Command::Compact(CompactionRequest { revision, physical: draw.is() })
+                Command::Compact(CompactionRequest { revision, physical: draw.coin() })
             }
             15 => return Request::Read(Query::Txn(draw.read_txn()).encode().into()),
             _ => return Request::Read(Query::Range(draw.range()).encode().into()),
@@ -230,17 +230,17 @@ fn simulate(seeds: u64, forgets: bool) -> Summary {
     check(&Config::from_env_or(seeds), &Plan::new(make, Mixture).events(4_000))
 }
 
-/// Thirty worlds of crashes, cuts and damaged disks, and the store is where it should be in each.
+/// The store agrees with the naive one in thirty simulations with crashes, cuts and damaged disks.
 #[test]
 fn the_store_survives_thirty_worlds() {
     let summary = simulate(30, false);
     assert!(summary.committed > 30 * summary.seeds, "too little happened: {summary}");
 }
 
-/// The comparison is not asleep: a naive store that forgets a command is at odds with the store.
+/// The comparison can fail: it notices a naive store that forgets a command.
 #[test]
 fn a_store_that_is_one_command_ahead_is_noticed() {
-    let story = panic::catch_unwind(|| simulate(4, true)).expect_err("it is noticed");
-    let story = story.downcast::<String>().expect("a story is a text");
-    assert!(story.contains("✗ panic · seed ") && story.contains("simulated_kv.rs"), "{story}");
+    let report = panic::catch_unwind(|| simulate(4, true)).expect_err("it is noticed");
+    let report = report.downcast::<String>().expect("a report is a text");
+    assert!(report.contains("✗ panic · seed ") && report.contains("simulated_kv.rs"), "{report}");
 }

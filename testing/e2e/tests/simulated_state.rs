@@ -21,7 +21,7 @@ struct Jobs<const MISTAKE: u8> {
     open: BTreeMap<u64, Option<u32>>,
     added: u64,
     finished: u64,
-    /// The same number, which snapshots forget.
+    /// A copy of `finished` that snapshots forget.
     #[serde(skip)]
     unsaved: u64,
 }
@@ -31,7 +31,7 @@ const SOUND: u8 = 0;
 const FORGETS: u8 = 1;
 /// The third job that is finished does not count, on any node.
 const LOSES: u8 = 2;
-/// The same, and no answer shows it.
+/// Like `LOSES`, but no answer shows it.
 const LOSES_UNSEEN: u8 = 3;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -163,7 +163,7 @@ fn report<const MISTAKE: u8>(config: &Config, plan: &Plan<Machine<MISTAKE>>) -> 
 
 /// The report has these texts in this order.
 #[track_caller]
-fn says(report: &str, texts: &[&str]) {
+fn assert_contains(report: &str, texts: &[&str]) {
     let mut rest = report;
     for text in texts {
         let at = rest.find(text).unwrap_or_else(|| panic!("{text:?} is missing in\n{report}"));
@@ -171,7 +171,7 @@ fn says(report: &str, texts: &[&str]) {
     }
 }
 
-/// A client hears the typed answer to its last command, and the model agrees with a sound state.
+/// A client gets the typed answer to its last command, and the model agrees with a sound state.
 #[test]
 fn a_client_finishes_the_job_that_it_took() {
     let workers = Workers::default();
@@ -188,7 +188,7 @@ fn a_field_that_snapshots_forget_is_reported_with_both_states() {
     let dir = tempfile::tempdir().unwrap();
     let html = dir.path().join("report.html");
     let report = report(&Config { html: Some(html.clone()), ..config() }, &plan::<FORGETS>());
-    says(
+    assert_contains(
         &report,
         &[
             "\ncommands\n",
@@ -208,7 +208,7 @@ fn a_field_that_snapshots_forget_is_reported_with_both_states() {
     );
     assert!(!report.contains("known bugs"), "{report}");
     let page = fs::read_to_string(html).unwrap();
-    says(&page, &["Commands", " Finish { worker: ", "States", "Jobs { open: {"]);
+    assert_contains(&page, &["Commands", " Finish { worker: ", "States", "Jobs { open: {"]);
 }
 
 /// Nodes that make the same mistake agree, so only a model finds it.
@@ -216,7 +216,7 @@ fn a_field_that_snapshots_forget_is_reported_with_both_states() {
 fn an_update_that_every_node_loses_is_found_by_a_model() {
     check(&config(), &plan::<LOSES>());
     let report = report(&config(), &plan::<LOSES>().typed_model(Expected));
-    says(
+    assert_contains(
         &report,
         &[
             "✗ model · seed ",
@@ -234,5 +234,8 @@ fn an_update_that_every_node_loses_is_found_by_a_model() {
 #[test]
 fn a_state_that_no_answer_shows_is_compared_with_the_model() {
     let report = report(&config(), &plan::<LOSES_UNSEEN>().typed_model(Expected));
-    says(&report, &["✗ model · seed ", "the state is Jobs { ", ", which the model (", ") forbids"]);
+    assert_contains(
+        &report,
+        &["✗ model · seed ", "the state is Jobs { ", ", which the model (", ") forbids"],
+    );
 }

@@ -1,13 +1,13 @@
-//! Answers puts and reads at once, with `hyper` and `tonic`: what a server in Rust can do that has
-//! nothing to do.
+//! Answers puts and reads at once, with `hyper` and `tonic`: the speed of a Rust server that does
+//! no work.
 //!
 //! ```text
 //! ceiling --listen-client-urls=http://ADDRESS
 //! ```
 //!
-//! Other flags of a member mean nothing to it.
-//! Started by `raft-bench server`, which measures `raftd` beside it. `raftd` has another
-//! implementation of HTTP/2 (`docs/internals/DESIGN.md`), and a cluster behind it.
+//! It ignores the other flags of a member. `raft-bench server` starts it and measures `raftd`
+//! beside it. `raftd` has another implementation of HTTP/2 (`docs/internals/DESIGN.md`), and a
+//! cluster behind it.
 
 use std::error::Error;
 
@@ -21,7 +21,7 @@ use raft_api::tonic::codegen::{Service as _, tokio_stream};
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use tokio::net::TcpListener;
 
-/// As `raftd` has them.
+/// The flow-control windows, which equal those of `raftd`.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
@@ -49,10 +49,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// A store that holds nothing, and has what is asked for.
+/// A store that keeps nothing, and answers every read with a fixed value.
 struct Empty;
 
-/// What a header of a cluster of three looks like.
+/// A header with numbers as large as those of a real cluster.
 const HEADER: pb::ResponseHeader = pb::ResponseHeader {
     cluster_id: u64::MAX / 3,
     member_id: u64::MAX / 5,

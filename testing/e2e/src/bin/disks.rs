@@ -40,21 +40,21 @@ async fn main() -> ExitCode {
         let free = CASES_MAX.min(cores * CASES_PER_CORE) - running.len();
         for case in waiting.by_ref().take(free) {
             let (program, copy) = (program.clone(), case.clone());
-            // A task of its own keeps the name of a case that panics.
+            // The case runs in a task of its own, so that a panic can be reported with its name.
             let result = tokio::spawn(async move { run(&copy, &program).await });
             running.spawn(async move { (case, result.await) });
         }
         let Some(ended) = running.join_next().await else { break };
         match ended.expect("waiting for a task does not panic") {
-            (case, Ok((outcome, told))) => {
+            (case, Ok((outcome, details))) => {
                 if outcome.is_failure() {
-                    println!("{case}: {outcome}\n{told}");
+                    println!("{case}: {outcome}\n{details}");
                     failures += 1;
                 }
                 *counts.entry((case.state, case.fate, outcome)).or_insert(0) += 1;
             }
             (case, Err(error)) => {
-                println!("{case}: FAILURE: the case did not reach a verdict: {error}");
+                println!("{case}: FAILURE: the case did not reach an outcome: {error}");
                 failures += 1;
             }
         }

@@ -1,13 +1,13 @@
-//! Makes one trouble for one member of a new cluster, and prints what the others noticed.
+//! Injects one network fault at one member of a new cluster, and prints what the others noticed.
 //!
 //! ```text
 //! trouble follower|leader nothing|unplugged|deaf|mute|loose|black-hole|still SECONDS DIRECTORY
 //! ```
 //!
-//! Started by `raft-bench network`, which makes rows of it. Members are `raftd` with its default
-//! timeouts, each in a network of its own. Clients put through the two members that are well, at a
-//! steady rate, and a put takes as long as from when it was due to its answer: a pause counts for
-//! all that should have been sent in it.
+//! `raft-bench network` starts it and turns its output into rows. Members are `raftd` with its
+//! default timeouts, each in a network of its own. Clients put through the two healthy members at a
+//! steady rate. The latency of a put counts from its due time, so a pause counts for all puts that
+//! should have been sent during it.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
@@ -24,10 +24,10 @@ use tokio::time::{Instant, interval, interval_at};
 /// The number of writers, half of them through each of two members.
 const WRITERS: u32 = 16;
 
-/// How often each of them does: 400 puts a second together, far from what the members can do.
+/// The time between two puts of a writer: 400 a second in all, far below the members' limit.
 const PACE: Duration = Duration::from_millis(40);
 
-/// For how long a loose contact is open, and then closed.
+/// With the fault `loose`, the link is alternately down and up for this long.
 const FLAP: Duration = Duration::from_millis(300);
 
 /// Enough that a put does not fit into a small packet.
@@ -36,8 +36,8 @@ const VALUE_BYTES: usize = 1000;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [victim, trouble, seconds, directory] = &arguments[..] else {
-        return Err("VICTIM TROUBLE SECONDS DIRECTORY are needed".into());
+    let [victim, fault, seconds, directory] = &arguments[..] else {
+        return Err("VICTIM FAULT SECONDS DIRECTORY are needed".into());
     };
     let length = Duration::from_secs(seconds.parse()?);
     let switch = Arc::new(Switch::with_places(3).ok_or("there is no network to break")?);
@@ -50,34 +50,34 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let mut cluster = Cluster::start(settings).await;
     let leader = cluster.leader().await;
-    let troubled = if victim == "leader" { leader } else { (leader + 1) % 3 };
-    let others = [(troubled + 1) % 3, (troubled + 2) % 3];
+    let faulty = if victim == "leader" { leader } else { (leader + 1) % 3 };
+    let others = [(faulty + 1) % 3, (faulty + 2) % 3];
     let clients = others.map(|member| cluster.client(member));
-    // Connections are made, and files are there.
-    stretch(&clients, Duration::from_secs(1)).await;
-    let before = stretch(&clients, length).await;
+    // The warm-up opens the connections and creates the files.
+    measure_puts(&clients, Duration::from_secs(1)).await;
+    let before = measure_puts(&clients, length).await;
 
     let begun = Instant::now();
-    match trouble.as_str() {
+    match fault.as_str() {
         "nothing" => {}
-        "unplugged" => switch.unplug(troubled),
-        "deaf" => others.iter().for_each(|other| switch.cut(*other, troubled)),
-        "mute" => others.iter().for_each(|other| switch.cut(troubled, *other)),
-        "loose" => drop(tokio::spawn(flap(Arc::clone(&switch), troubled))),
-        "black-hole" => switch.narrow(troubled),
-        "still" => cluster.process(troubled).pause(),
+        "unplugged" => switch.unplug(faulty),
+        "deaf" => others.iter().for_each(|other| switch.cut(*other, faulty)),
+        "mute" => others.iter().for_each(|other| switch.cut(faulty, *other)),
+        "loose" => drop(tokio::spawn(flap(Arc::clone(&switch), faulty))),
+        "black-hole" => switch.narrow(faulty),
+        "still" => cluster.process(faulty).pause(),
         other => return Err(format!("unknown fault {other}").into()),
     }
     for client in &clients {
         while client.write("gap", &value()).await.is_err() {}
     }
     let gap_us = begun.elapsed().as_micros();
-    let during = stretch(&clients, length).await;
+    let during = measure_puts(&clients, length).await;
     println!("{}", json!({ "before_us": before, "during_us": during, "gap_us": gap_us }));
     Ok(())
 }
 
-/// Pulls a cable and puts it in again, until the program ends.
+/// Takes the link of a member down and up again, until the program ends.
 async fn flap(switch: Arc<Switch>, member: usize) {
     let mut pace = interval(FLAP);
     loop {
@@ -88,8 +88,8 @@ async fn flap(switch: Arc<Switch>, member: usize) {
     }
 }
 
-/// Puts at a steady rate; gives what each took, whatever became of it.
-async fn stretch(clients: &[Client; 2], length: Duration) -> Vec<u128> {
+/// Puts at a steady rate, and returns the latency of each put, successful or not.
+async fn measure_puts(clients: &[Client; 2], length: Duration) -> Vec<u128> {
     let begun = Instant::now();
     let mut writers = JoinSet::new();
     for (number, client) in (0..WRITERS).zip(clients.iter().cycle()) {

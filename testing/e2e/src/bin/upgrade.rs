@@ -6,8 +6,8 @@
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
 //! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster does
-//! what `docs/server/UPGRADING.md` says about `--allow-downgrade`. At each stage writes make
-//! progress, and all members hold the same data. It ends with a panic if one of that is not so.
+//! what `docs/server/UPGRADING.md` says about `--allow-downgrade`. At each stage writes must make
+//! progress and all members must hold the same data; otherwise the program panics.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
@@ -186,8 +186,8 @@ impl Run {
     async fn finish(self) {
         let history = self.load.stop().await;
         for member in 0..self.cluster.len() {
-            let verdict = history.check(&self.cluster.client(member)).await;
-            println!("n{}: {} acknowledged writes, all there", member + 1, verdict.acknowledged);
+            let report = history.check(&self.cluster.client(member)).await;
+            println!("n{}: {} acknowledged writes, all there", member + 1, report.acknowledged);
         }
     }
 }
@@ -205,10 +205,10 @@ async fn is_refused(why: &str, cluster: &mut Cluster, member: usize, old: Versio
     cluster.launch(member);
     let status = ended(cluster.process(member)).await;
     cluster.forget_ended();
-    let said = cluster.log(member).lines().split_off(from);
-    assert!(status.code().is_some_and(|code| code != 0), "{why}: {status}: {said:?}");
-    assert!(!said.iter().any(|line| line.contains("ready to serve")), "{why}: {said:?}");
-    println!("{why}: the old version does not start: {}", said.join(" "));
+    let printed = cluster.log(member).lines().split_off(from);
+    assert!(status.code().is_some_and(|code| code != 0), "{why}: {status}: {printed:?}");
+    assert!(!printed.iter().any(|line| line.contains("ready to serve")), "{why}: {printed:?}");
+    println!("{why}: the old version does not start: {}", printed.join(" "));
 }
 
 /// Makes a member the leader.
@@ -250,7 +250,7 @@ async fn change_everything(client: &Client, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Waits until all members have the same keys, history, users and roles; gives the revision.
+/// Waits until all members have the same keys, history, users and roles; returns the revision.
 async fn compare(cluster: &Cluster) -> i64 {
     eventually("all members hold the same data", || async {
         let revision = cluster.client(0).write("compared", "").await?;

@@ -1,9 +1,10 @@
 //! The bytes of one file: what reads see, what is durable, and what was written in between.
 //!
-//! * A power failure keeps or loses sectors of 512 bytes, what every disk writes whole. Each is
-//!   then as it was durable, or as any write since had left it, whatever became of its neighbours.
+//! * A power failure keeps or loses whole sectors of 512 bytes, the unit that every disk writes
+//!   atomically. Independently of its neighbours, each sector has its durable content or that of
+//!   any later write.
 //! * The length is the durable one, or any that the file had since.
-//! * That a file was made shorter is kept before anything that was written to it later.
+//! * A write after a truncation survives only if the truncation does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,7 +16,7 @@ use super::Random;
 /// The smallest piece that a power failure keeps or loses.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// What is shared between the durable bytes and those that reads see.
+/// The unit in which the durable and the current content share memory.
 const PAGE_BYTES: usize = 4096;
 
 /// The content of a file.
@@ -70,7 +71,7 @@ impl Content {
         self.durable.len = self.now.len;
     }
 
-    /// Loses what is pending, or a part of it; gives how many sectors read otherwise than before.
+    /// Loses all or some pending changes, and returns the number of sectors that changed.
     pub(super) fn lose_power(&mut self, random: &mut Random) -> usize {
         let kept = random.kept();
         let mut after = self.durable.clone();
@@ -109,11 +110,11 @@ impl Content {
     }
 }
 
-/// Bytes in pages. Behind the end everything is zero.
+/// Bytes in pages. Everything after the end is zero.
 #[derive(Clone, Debug, Default)]
 struct Bytes {
     len: usize,
-    /// Pages that are not there are zeros: files that are filled ahead of need take no room.
+    /// A missing page holds zeros, so that preallocated files take no memory.
     pages: BTreeMap<usize, Arc<[u8; PAGE_BYTES]>>,
 }
 
@@ -170,7 +171,7 @@ impl Bytes {
     }
 }
 
-/// The blocks of `size` bytes from `start` to `end`: the number of each, and what is meant of it.
+/// Splits `start..end` into blocks of `size` bytes: the number of each, and the range within it.
 fn blocks(start: usize, end: usize, size: usize) -> impl Iterator<Item = (usize, Range<usize>)> {
     (start / size..end.div_ceil(size)).map(move |block| {
         let first = block * size;

@@ -1,9 +1,9 @@
-//! The disk as the kernel sees it: answers to the calls that a server of ours makes.
+//! The FUSE side of the disk: replies to the file system calls that members make.
 //!
-//! * Nothing is kept in the kernel: files are opened for direct I/O, names and lengths are asked
-//!   for each time. What a power failure takes is gone for every reader at once.
-//! * Locks of whole files are the kernel's own business: they end with the process that has them.
-//! * Owners, modes and times are not stored, and what no member calls does not exist.
+//! * The kernel caches nothing: files are opened for direct I/O, and names and lengths are looked
+//!   up each time. So every reader sees the effect of a power failure at once.
+//! * The kernel handles file locks itself, and releases them when their process ends.
+//! * Owners, modes and times are not stored. Calls that no member makes are not implemented.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::Medium;
 use super::content::Content;
 use super::tree::{Names, Node, Tree};
 
-/// How long the kernel may believe an answer.
+/// How long the kernel may cache a reply.
 const NO_TIME: Duration = Duration::ZERO;
 
 /// The size of the disk: 64 GiB.
@@ -67,14 +67,14 @@ fn answer(reply: ReplyEmpty, result: Result<(), Errno>) {
     }
 }
 
-/// A place in a file; no test has files that a machine cannot address.
+/// Converts a file offset, which fits because the files are in memory.
 fn place(number: u64) -> usize {
     usize::try_from(number).expect("files fit into memory")
 }
 
 impl Filesystem for Server {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let found = self.0.ask(|tree| {
+        let found = self.0.query(|tree| {
             let number = tree.look_up(parent.0, name)?;
             attributes(tree, number)
         });
@@ -82,7 +82,7 @@ impl Filesystem for Server {
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.0.ask(|tree| attributes(tree, ino.0)) {
+        match self.0.query(|tree| attributes(tree, ino.0)) {
             Ok(attributes) => reply.attr(&NO_TIME, &attributes),
             Err(error) => reply.error(error),
         }
@@ -205,7 +205,7 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        match self.0.ask(|tree| Ok(tree.file(ino.0)?.read(place(offset), size as usize))) {
+        match self.0.query(|tree| Ok(tree.file(ino.0)?.read(place(offset), size as usize))) {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error),
         }
@@ -233,7 +233,7 @@ impl Filesystem for Server {
         }
     }
 
-    /// On close. Nothing happens: to close a file makes nothing durable.
+    /// Does nothing, because closing a file makes nothing durable.
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
         reply.ok();
     }
@@ -265,7 +265,7 @@ impl Filesystem for Server {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let found = self.0.ask(|tree| {
+        let found = self.0.query(|tree| {
             let names = tree.list(ino.0)?;
             let kind = |number| attributes(tree, number).map(|attributes| attributes.kind);
             names.into_iter().map(|(name, number)| Ok((number, kind(number)?, name))).collect()

@@ -1,12 +1,10 @@
 //! The files and directories of a disk, and what becomes of them when the power fails.
 //!
-//! * A name is durable when the directory it is in was synced, and by nothing else: to sync the
-//!   file does not help, although it does on ext4. Programs cannot rely on less.
+//! * A name is durable only when its directory was synced. Syncing the file does not help, although
+//!   it does on ext4, so a program that passes here relies on no such favour.
 //! * Of names that changed since, any survive, in any order. To rename inside a directory is one
 //!   change; to another directory it is two, so a file may be in both or in neither.
-//! * Numbers of files are given once, so that nothing the kernel remembers comes back as another.
-//!
-//! Read next: `content.rs`, the content of files; `server.rs`, the requests of the kernel.
+//! * Inode numbers are never reused, so that the kernel cannot confuse two files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -27,7 +25,7 @@ pub(super) struct Tree {
     last: u64,
 }
 
-/// What has a number.
+/// An inode.
 #[derive(Debug)]
 pub(super) enum Node {
     File(Content),
@@ -140,7 +138,7 @@ impl Tree {
         loss
     }
 
-    /// Lets go of what no name leads to any more. No process has it open, because the power was
+    /// Removes the inodes that no name leads to. No process has them open, because the power was
     /// off.
     fn forget_nameless(&mut self) {
         let (mut reached, mut ahead) = (BTreeSet::new(), vec![ROOT]);
@@ -187,7 +185,7 @@ impl Change {
                 names.remove(name);
             }
             Self::Rename(from, to, number) => {
-                // Where the file never got its first name, that may be another's by now.
+                // If the link to `from` was lost, that name may belong to another file by now.
                 if names.get(from) == Some(number) {
                     names.remove(from);
                 }

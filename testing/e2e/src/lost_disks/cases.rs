@@ -26,7 +26,7 @@ pub struct Case {
     /// What happens to the lost disks.
     pub fate: Fate,
     pub(super) order: Vec<Part>,
-    /// So many members at the beginning of the order are never stopped.
+    /// The number of members at the beginning of the order that are never stopped.
     pub(super) running: usize,
 }
 

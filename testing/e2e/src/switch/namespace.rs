@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 /// A namespace, which exists until it is dropped and all its processes have exited.
 #[derive(Debug)]
 pub(super) struct Namespace {
-    /// It reads until this process closes its stdin, if only by ending.
+    /// A `cat` that runs until its stdin is closed, at the latest when this process ends.
     holder: Child,
 }
 
@@ -24,18 +24,18 @@ pub(super) struct Namespace {
 pub(crate) struct Entrance(PathBuf);
 
 impl Namespace {
-    /// Makes one.
+    /// Creates a namespace.
     pub(super) fn new() -> io::Result<Self> {
         let mut command = Command::new("unshare");
         command.args(["--net", "cat"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut namespace = Self { holder: command.spawn()? };
         let Child { stdin, stdout, stderr, .. } = &mut namespace.holder;
-        // What comes back was read inside. If nothing can, writing or reading fails.
+        // An echo proves that `cat` runs inside the namespace. Without it, `unshare` has failed.
         let mut echo = [0];
         let sent = stdin.as_mut().expect("it is piped").write_all(b"?");
-        let heard = stdout.as_mut().expect("it is piped").read_exact(&mut echo);
-        if sent.and(heard).is_err() {
+        let received = stdout.as_mut().expect("it is piped").read_exact(&mut echo);
+        if sent.and(received).is_err() {
             let mut why = String::new();
             stderr.as_mut().expect("it is piped").read_to_string(&mut why)?;
             return Err(io::Error::other(why.trim().to_owned()));
@@ -59,7 +59,7 @@ impl Namespace {
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
         let mut stdin = child.stdin.take().expect("it is piped");
-        // If it cannot be written, the error has the reason.
+        // If the write fails, `ip` has exited, and its error output has the reason.
         let sent = stdin.write_all(lines.as_bytes());
         drop(stdin);
         let output = child.wait_with_output()?;
@@ -70,7 +70,7 @@ impl Namespace {
         Err(io::Error::other(why))
     }
 
-    /// As [`try_ip`](Self::try_ip), for what cannot fail on a machine that has come so far.
+    /// Like [`try_ip`](Self::try_ip), but panics on an error.
     pub(super) fn ip(&self, lines: &str) {
         self.try_ip(lines).unwrap_or_else(|error| panic!("ip: {error}:\n{lines}"));
     }
@@ -97,14 +97,14 @@ impl Entrance {
     /// # Errors
     ///
     /// The port is taken.
-    pub(crate) fn open_window(&self, port: u16) -> io::Result<Window> {
+    pub(crate) fn forward_port(&self, port: u16) -> io::Result<PortForward> {
         let listener = TcpListener::bind(("127.0.0.1", port))?;
         listener.set_nonblocking(true)?;
         let namespace = File::open(&self.0)?;
         let (open, closed) = oneshot::channel();
-        // A thread is where its sockets are made. This one never comes back.
+        // A socket belongs to the namespace of its thread, so a new thread enters it for good.
         thread::spawn(move || {
-            enter(&namespace).expect("who made a namespace may enter it");
+            enter(&namespace).expect("the process that made a namespace may enter it");
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a thread can have a runtime").block_on(async {
                 tokio::select! {
@@ -113,17 +113,17 @@ impl Entrance {
                 }
             });
         });
-        Ok(Window { _open: open })
+        Ok(PortForward { _open: open })
     }
 }
 
 /// A port of this machine that leads into a namespace, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub(crate) struct PortForward {
     _open: oneshot::Sender<()>,
 }
 
-/// Carries connections, each to one made on this thread.
+/// Forwards each accepted connection to `port` in the namespace of this thread.
 async fn pass(listener: TcpListener, port: u16) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("it does not block");
     let mut connections = JoinSet::new();
@@ -133,7 +133,7 @@ async fn pass(listener: TcpListener, port: u16) {
             let mut member = TcpStream::connect(("127.0.0.1", port)).await?;
             client.set_nodelay(true)?;
             member.set_nodelay(true)?;
-            // Whatever ends a connection, both ends notice.
+            // Client and member both notice when the connection ends.
             copy_bidirectional(&mut client, &mut member).await
         });
         while connections.try_join_next().is_some() {}

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use raft_runtime::{Keyring, Socket, Tls, Trust};
 use raft_server::tls::found;
 use raft_tests::http2::{self, END_HEADERS, END_STREAM, Kind, frame, head};
-use raft_tests::{Client, Cluster, PATIENCE, Settings, eventually, http};
+use raft_tests::{Client, Cluster, Settings, TIMEOUT, eventually, http};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -14,7 +14,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_tungstenite::client_async;
 
-/// A client that writes all the time, and is refused nothing.
+/// A client that writes continuously, and panics if a write fails.
 struct Honest {
     stop: watch::Sender<bool>,
     writes: watch::Receiver<u64>,
@@ -33,11 +33,11 @@ impl Honest {
         Self { stop, writes, writing }
     }
 
-    /// Waits for writes that began after this was asked.
+    /// Waits for a write that began after this call.
     async fn is_served(&mut self) {
         let before = *self.writes.borrow();
         let served = self.writes.wait_for(|writes| *writes > before + 1);
-        timeout(PATIENCE, served).await.expect("writes go on").expect("no write failed");
+        timeout(TIMEOUT, served).await.expect("writes go on").expect("no write failed");
     }
 
     async fn end(self) {
@@ -52,14 +52,14 @@ async fn connect(cluster: &Cluster) -> TcpStream {
 
 /// Waits until the member has ended this connection.
 async fn ended(mut stream: impl AsyncRead + Unpin) {
-    let mut said = Vec::new();
-    let end = timeout(PATIENCE, stream.read_to_end(&mut said)).await;
+    let mut bytes = Vec::new();
+    let end = timeout(TIMEOUT, stream.read_to_end(&mut bytes)).await;
     // An error is an end, too: the member did not read all that it was sent.
     _ = end.expect("the member ends the connection");
 }
 
-/// Sends something, then something else again and again until the member ends the connection; an
-/// error if it listens for ever.
+/// Sends `first`, then `more` repeatedly until the member ends the connection. Returns an error if
+/// the member keeps reading.
 async fn flood(stream: TcpStream, first: &[u8], more: &[u8]) -> Result<(), Elapsed> {
     let (reads, mut writes) = split(stream);
     let flooding = async {
@@ -68,7 +68,7 @@ async fn flood(stream: TcpStream, first: &[u8], more: &[u8]) -> Result<(), Elaps
             sent = writes.write_all(more).await;
         }
     };
-    tokio::join!(timeout(PATIENCE, flooding), ended(reads)).0
+    tokio::join!(timeout(TIMEOUT, flooding), ended(reads)).0
 }
 
 /// The value of a metric of the first member, summed over its labels.
@@ -81,24 +81,28 @@ async fn metric(cluster: &Cluster, name: &str) -> f64 {
 /// Headers without end, frames of 16 MB, and bytes that are not HTTP only end their own connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_sends_without_end_is_disconnected() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let mut honest = Honest::start(cluster.client(0));
-    let greeted = |frames: &[u8]| [&http2::greeting(), frames].concat();
+    let after_preface = |frames: &[u8]| [&http2::preface(), frames].concat();
     let call = http2::call("/etcdserverpb.KV/Put");
     let header = b"\x00\x01x\x7e".iter().copied().chain([b'y'; 126]).collect::<Vec<_>>();
     let floods = [
         ("headers of HTTP/1.1", b"GET /health HTTP/1.1\r\n".to_vec(), b"x: y\r\n".repeat(100)),
         (
             "headers of HTTP/2",
-            greeted(&frame(Kind::Headers, 0, 1, &call)),
+            after_preface(&frame(Kind::Headers, 0, 1, &call)),
             frame(Kind::Continuation, 0, 1, &header.repeat(8)),
         ),
         (
             "empty headers of HTTP/2",
-            greeted(&frame(Kind::Headers, 0, 1, &call)),
+            after_preface(&frame(Kind::Headers, 0, 1, &call)),
             frame(Kind::Continuation, 0, 1, &[]),
         ),
-        ("a frame of 16 MB", greeted(&head(Kind::Data, 0, 1, (1 << 24) - 1)), vec![0; 1 << 14]),
+        (
+            "a frame of 16 MB",
+            after_preface(&head(Kind::Data, 0, 1, (1 << 24) - 1)),
+            vec![0; 1 << 14],
+        ),
         ("no HTTP", b"\x00\x01\x02".to_vec(), vec![0; 1 << 10]),
     ];
     for (what, first, more) in floods {
@@ -111,38 +115,38 @@ async fn a_client_that_sends_without_end_is_disconnected() {
 /// Calls that are reset as soon as they were made leave nothing behind, however many there are.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_are_reset_at_once_leave_nothing_behind() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let mut honest = Honest::start(cluster.client(0));
     let (mut reads, mut writes) = split(connect(&cluster).await);
     let answers = tokio::spawn(async move { reads.read_to_end(&mut Vec::new()).await });
-    writes.write_all(&http2::greeting()).await.unwrap();
+    writes.write_all(&http2::preface()).await.unwrap();
     let call = http2::call("/etcdserverpb.KV/Put");
     for number in 0..50_000 {
         let stream = 2 * number + 1;
         let made = frame(Kind::Headers, END_HEADERS, stream, &call);
         let reset = frame(Kind::Reset, 0, stream, &8_u32.to_be_bytes());
         if writes.write_all(&[made, reset].concat()).await.is_err() {
-            // The member had enough, which is right as well.
+            // The member has closed the connection, which is also correct.
             break;
         }
     }
     honest.is_served().await;
     nothing_is_held(&cluster).await;
-    // A member that did not have enough of it waits for more.
+    // A member that kept the connection open waits for more, until it is shut down.
     _ = writes.shutdown().await;
     _ = answers.await.unwrap();
     honest.end().await;
 }
 
-/// A client that begins calls and never ends one is refused when it holds as much as is left for
-/// all others; they are not. When it leaves, all of it is free again.
+/// A client that opens calls and never ends them is refused once it holds half of the memory for
+/// requests, and the other clients are still served. When it leaves, its memory is free again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_with_too_many_calls_is_refused_alone() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let mut honest = Honest::start(cluster.client(0));
     let (mut reads, mut writes) = split(connect(&cluster).await);
     let answers = tokio::spawn(async move { reads.read_to_end(&mut Vec::new()).await });
-    writes.write_all(&http2::greeting()).await.unwrap();
+    writes.write_all(&http2::preface()).await.unwrap();
     let call = http2::call("/etcdserverpb.KV/Put");
     for number in 0..20_000 {
         let begun = frame(Kind::Headers, END_HEADERS, 2 * number + 1, &call);
@@ -169,16 +173,16 @@ async fn a_client_with_too_many_calls_is_refused_alone() {
 /// memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_no_answers_is_disconnected() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let mut honest = Honest::start(cluster.client(0));
-    // Answers wait in buffers of the system first: this one is small.
+    // Answers fill the socket buffers first, so this one is made small.
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], cluster.ports().client(0)));
     let mut stream = socket.connect(address).await.unwrap();
     let call = http2::call("/x/y");
     let asking = async {
-        let mut sent = stream.write_all(&http2::greeting()).await;
+        let mut sent = stream.write_all(&http2::preface()).await;
         for first in (1..).step_by(200) {
             if sent.is_err() {
                 break;
@@ -188,16 +192,17 @@ async fn a_client_that_reads_no_answers_is_disconnected() {
             sent = stream.write_all(&calls.collect::<Vec<_>>()).await;
         }
     };
-    timeout(PATIENCE, asking).await.expect("the client ends");
+    timeout(TIMEOUT, asking).await.expect("the client ends");
     honest.is_served().await;
     nothing_is_held(&cluster).await;
     honest.end().await;
 }
 
-/// Answers for which a client leaves no room, or one byte, count until it is gone.
+/// Answers that wait for a flow-control window of zero or one byte count against the memory limit
+/// until the client is gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_wait_for_a_window_count() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let call = http2::call("/grpc.health.v1.Health/Check");
     for window in [0, 1] {
         let mut stream = connect(&cluster).await;
@@ -207,8 +212,8 @@ async fn answers_that_wait_for_a_window_count() {
             let message = frame(Kind::Data, END_STREAM, stream, &[0; 5]);
             [frame(Kind::Headers, END_HEADERS, stream, &call), message].concat()
         });
-        let said = [http2::greeting(), settings, calls.collect()].concat();
-        stream.write_all(&said).await.unwrap();
+        let bytes = [http2::preface(), settings, calls.collect()].concat();
+        stream.write_all(&bytes).await.unwrap();
         eventually("all of them were answered", async || {
             let name = "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Check\"";
             let answers = metric(&cluster, name).await;
@@ -222,7 +227,7 @@ async fn answers_that_wait_for_a_window_count() {
     }
 }
 
-/// Waits until nothing is in flight but the question for it and an honest write.
+/// Waits until nothing is in flight but the request for the metrics and an honest write.
 async fn nothing_is_held(cluster: &Cluster) {
     eventually("what it held is free", async || {
         let bytes = metric(cluster, "raftd_client_inflight_bytes ").await;
@@ -231,8 +236,8 @@ async fn nothing_is_held(cluster: &Cluster) {
     .await;
 }
 
-/// Connections on which nothing comes, or half of a greeting, in plaintext and with TLS, are ended
-/// by the member. An honest client that only connected is not.
+/// The member closes connections that send nothing or half of a preface, in plaintext and with TLS.
+/// It keeps that of a client that sent its preface and no request yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn handshakes_that_never_end_are_ended() {
     let dir = tempfile::tempdir().unwrap();
@@ -242,22 +247,22 @@ async fn handshakes_that_never_end_are_ended() {
         Cluster::start(Settings { members: 1, certificates, ..Settings::default() }).await;
     let mut honest = Honest::start(cluster.client(0));
     let mut early = connect(&cluster).await;
-    early.write_all(&http2::greeting()).await.unwrap();
+    early.write_all(&http2::preface()).await.unwrap();
 
     let keyring = Keyring::open(Tls::believing(Trust::Anybody)).unwrap();
     let tls = cluster.tls_url(0).replace("https://", "");
     let mut stuck = Vec::new();
     for _ in 0..10 {
-        let half = &http2::greeting()[..20];
-        for said in [&b""[..], half] {
-            stuck.push(said_only(connect(&cluster).await, said).await);
+        let half = &http2::preface()[..20];
+        for bytes in [&b""[..], half] {
+            stuck.push(send_and_stall(connect(&cluster).await, bytes).await);
             let stream = TcpStream::connect(&tls).await.unwrap();
-            let socket: Socket = keyring.dial(&tls, stream, PATIENCE).await.unwrap();
-            stuck.push(said_only(socket, said).await);
+            let socket: Socket = keyring.dial(&tls, stream, TIMEOUT).await.unwrap();
+            stuck.push(send_and_stall(socket, bytes).await);
         }
         let stream = TcpStream::connect(&tls).await.unwrap();
-        // A record of a handshake of which two bytes of 512 come.
-        stuck.push(said_only(stream, b"\x16\x03\x01\x02\x00\x01\x00").await);
+        // A TLS handshake record that announces 512 bytes, of which only two are sent.
+        stuck.push(send_and_stall(stream, b"\x16\x03\x01\x02\x00\x01\x00").await);
     }
     honest.is_served().await;
     for ended in stuck {
@@ -275,16 +280,16 @@ async fn handshakes_that_never_end_are_ended() {
             early.read_exact(&mut vec![0; len as usize]).await.unwrap();
         }
     };
-    timeout(PATIENCE, answered).await.expect("a late first request is answered");
+    timeout(TIMEOUT, answered).await.expect("a late first request is answered");
     honest.end().await;
 }
 
-/// Says something and then nothing, until the member ends the connection.
-async fn said_only<S>(mut stream: S, said: &[u8]) -> JoinHandle<()>
+/// Sends `bytes` and nothing more. The returned task ends when the member closes the connection.
+async fn send_and_stall<S>(mut stream: S, bytes: &[u8]) -> JoinHandle<()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    stream.write_all(said).await.unwrap();
+    stream.write_all(bytes).await.unwrap();
     stream.flush().await.unwrap();
     tokio::spawn(ended(stream))
 }
@@ -296,7 +301,7 @@ where
 async fn without_free_descriptors_clients_wait() {
     use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let pid = cluster.process(0).pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     // The member raised its limit as far as this process could.
     let maximum = getrlimit(Resource::Nofile).maximum;
@@ -313,19 +318,19 @@ async fn without_free_descriptors_clients_wait() {
     honest.is_served().await;
     limit(usual);
     late.await.unwrap().unwrap();
-    let told = cluster.log(0).lines();
-    let told = told.iter().filter(|line| line.contains("Too many open files")).count();
+    let logged = cluster.log(0).lines();
+    let logged = logged.iter().filter(|line| line.contains("Too many open files")).count();
     let failed = metric(&cluster, "raftd_client_refusals_total{reason=\"accept\"}").await;
-    // One in ten seconds is logged, of up to 200.
-    let told = f64::from(u32::try_from(told).unwrap());
-    assert!(told <= 1.0 + failed / 20.0, "{told} lines for {failed} refusals");
+    // At most one failure in ten seconds is logged, of up to 200.
+    let logged = f64::from(u32::try_from(logged).unwrap());
+    assert!(logged <= 1.0 + failed / 20.0, "{logged} lines for {failed} refusals");
     honest.end().await;
 }
 
 /// Web sockets with unfinished messages are closed when the memory for requests is used up.
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let address = format!("127.0.0.1:{}", cluster.ports().client(0));
     // A masked text frame of 3 MB, of which the last byte is missing.
     let mut frame = [&[0x81, 0xff][..], &3_000_000_u64.to_be_bytes(), &[0; 4]].concat();
@@ -351,7 +356,7 @@ async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
 /// A long answer in JSON is built whole, so it counts until its client has taken it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_answer_in_json_counts_against_the_limit() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     for number in 0..16 {
         cluster.client(0).write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
     }
@@ -370,7 +375,7 @@ async fn pings_over_a_web_socket_that_are_answered_hold_no_memory() {
     use futures_util::{SinkExt as _, StreamExt as _};
     use tokio_tungstenite::tungstenite::Message;
 
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let url = format!("ws://127.0.0.1:{}/v3/watch", cluster.ports().client(0));
     let (mut socket, _) = client_async(url, connect(&cluster).await).await.unwrap();
     for _ in 0..2000 {

@@ -9,7 +9,7 @@ use raft_api::membership::{Readmit, ShowRequest, change::Kind};
 use raft_api::tonic::{Code, Status};
 use raft_api::v3electionpb::LeaderRequest;
 use raft_server::auth::{ACCESS, Access, access_of};
-use raft_tests::{Client, Cluster, PATIENCE, Settings, Watching, eventually, http, http_with};
+use raft_tests::{Client, Cluster, Settings, TIMEOUT, Watching, eventually, http, http_with};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -28,13 +28,14 @@ enum State {
     Refused,
     /// It was down when authentication was turned on, and reaches no other member at first.
     Behind,
-    /// The same, and it catches up by restoring a snapshot of the leader.
+    /// Like `Behind`, but it catches up by restoring a snapshot of the leader.
     Restoring,
     /// It was down when authentication was turned on and when it was removed.
     Removed,
 }
 
-/// What a member without a quorum answers from the data that it had while that was open to all.
+/// The methods that a member without a quorum answers from the data that it had before
+/// authentication was turned on.
 const OLD_DATA: [&str; 12] = [
     "/Range",
     "/RangeStream",
@@ -53,7 +54,7 @@ const OLD_DATA: [&str; 12] = [
 /// Clients without credentials and with a forged token call everything at a member in each state,
 /// which then catches up while their calls are open.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_method_and_no_way_in_serves_a_stranger_in_any_state_of_a_member() {
+async fn no_method_and_no_way_in_serves_an_unknown_client_in_any_state_of_a_member() {
     use State::{Behind, Current, Empty, Refused, Removed, Restoring};
     for state in [Current, Empty, Refused, Behind, Restoring, Removed] {
         let (mut cluster, root, member) = prepare(state).await;
@@ -69,7 +70,7 @@ async fn no_method_and_no_way_in_serves_a_stranger_in_any_state_of_a_member() {
         let before = root.read_all("secret", false).await.unwrap().kvs;
         catch_up(&mut cluster, &root, member, state).await;
         eventually("a new secret is stored", || root.write("root/secret", "secret")).await;
-        calls.extend(timeout(PATIENCE, open.join_all()).await.expect("forbidden streams end"));
+        calls.extend(timeout(TIMEOUT, open.join_all()).await.expect("forbidden streams end"));
 
         let called: BTreeSet<&str> = calls.iter().map(|call| &*call.path).collect();
         assert!(ACCESS.iter().all(|(path, _)| called.contains(path)));
@@ -162,7 +163,7 @@ async fn catch_up(cluster: &mut Cluster, root: &Client, member: usize, state: St
 /// Neither a wait nor a restart makes a member with an empty directory answer from its store.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_never_caught_up_answers_no_data() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("precious", "data").await.unwrap();
     let new = cluster.add_place();
     for _ in 0..2 {
@@ -178,7 +179,7 @@ async fn a_member_that_never_caught_up_answers_no_data() {
     }
 }
 
-/// The disk of a member records only with the next entry that one is committed.
+/// A member's disk records that an entry is committed only together with the next entry.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_restarts_alone_knows_that_authentication_was_turned_on_last() {
     let mut cluster = users::cluster(2).await;
@@ -226,7 +227,7 @@ async fn an_open_call_ends_when_its_permission_does() {
     let ended = watching.next().await.unwrap();
     assert!(ended.canceled && ended.events.is_empty(), "{ended:?}");
     assert!(ended.cancel_reason.ends_with(EtcdError::PermissionDenied.text()));
-    let ended = timeout(PATIENCE, observing.message()).await.unwrap().unwrap_err();
+    let ended = timeout(TIMEOUT, observing.message()).await.unwrap().unwrap_err();
     assert_eq!(ended.message(), EtcdError::PermissionDenied.text());
 
     users::grant_role(&root, "ann", "half").await.unwrap();
@@ -261,7 +262,7 @@ async fn a_backup_under_way_ends_when_authentication_is_turned_on() {
 /// socket obeys `--cors`, although a browser does not ask before it opens one.
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_other_sites_get_neither_the_console_nor_a_web_socket() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let port = cluster.ports().client(0);
     let other = ("origin", "http://other.example");
     let state = http_with(port, ("GET", "/console/state"), &[other], "").await.unwrap();

@@ -18,14 +18,14 @@ pub(crate) async fn save(cluster: &Cluster, member: usize, name: &str) -> (Strin
     (path.display().to_string(), header)
 }
 
-/// Restores a file for a member with the flags that it will be started with; gives what it said.
+/// Restores a file for a member with the flags that it will be started with; returns the output.
 pub(crate) async fn restore(cluster: &Cluster, member: usize, file: &str) -> String {
     let words = [&["restore".to_owned(), file.to_owned()], &cluster.arguments(member)[..]].concat();
     let output = run(&words, &[]).await;
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8(said).unwrap();
-    assert!(output.status.success(), "{said}");
-    said
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8(printed).unwrap();
+    assert!(output.status.success(), "{printed}");
+    printed
 }
 
 /// Reads a backup that is a database of etcd.
@@ -35,7 +35,7 @@ fn read_database(bytes: &[u8]) -> (Status, Contents) {
     (status(&mut database).unwrap(), Contents::read(&mut database).unwrap())
 }
 
-/// The history as a store at this revision knows it: what was acknowledged later is not there.
+/// Returns the history as a store at `revision` knows it: later writes count as refused.
 fn until(history: &History, revision: i64) -> History {
     let mut past = history.clone();
     for write in &mut past.writes {
@@ -52,7 +52,7 @@ fn until(history: &History, revision: i64) -> History {
 /// members.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_serves_a_prefix_with_all_that_was_acknowledged() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let before = Load::start("before/", &cluster.urls(), 4, 500);
     before.progress(150).await;
     let before = before.stop().await;
@@ -74,8 +74,11 @@ async fn a_restored_cluster_serves_a_prefix_with_all_that_was_acknowledged() {
     for member in 0..3 {
         let directory = cluster.dir().join(format!("restored-{member}"));
         cluster.set_flags(member, &[format!("--data-dir={}", directory.display())]);
-        let said = restore(&cluster, member, &file).await;
-        assert!(said.contains(&format!("{} keys at revision {revision}", status.keys)), "{said}");
+        let printed = restore(&cluster, member, &file).await;
+        assert!(
+            printed.contains(&format!("{} keys at revision {revision}", status.keys)),
+            "{printed}"
+        );
     }
     for member in 0..3 {
         cluster.launch(member);
@@ -121,7 +124,7 @@ enum Directory {
 /// A member of the old cluster, with its old directory and the very flags of the new one, is
 /// refused by the restored members without harm. With a new directory, it belongs to them.
 async fn third_member_comes_late(third: Directory) {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     for number in 0..20 {
         cluster.client(number % 3).write(&format!("k{number}"), "old").await.unwrap();
     }
@@ -142,10 +145,10 @@ async fn third_member_comes_late(third: Directory) {
     cluster.ready(0).await;
     cluster.ready(1).await;
 
-    let (said, heard) = (cluster.log(2).len(), cluster.log(0).len());
+    let (old_from, new_from) = (cluster.log(2).len(), cluster.log(0).len());
     cluster.launch(2);
-    cluster.log(2).wait_for(said, "belongs to cluster").await;
-    cluster.log(0).wait_for(heard, "belongs to cluster").await;
+    cluster.log(2).wait_for(old_from, "belongs to cluster").await;
+    cluster.log(0).wait_for(new_from, "belongs to cluster").await;
     for member in [0, 1] {
         let client = cluster.client(member);
         client.write("k0", "new").await.unwrap();
@@ -175,7 +178,7 @@ async fn third_member_comes_late(third: Directory) {
 /// continue, and when a client disconnects another backup is possible.
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_under_way_are_bounded() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let client = cluster.client(0);
     // More than what connections and queues hold between the two ends.
     for number in 0..16 {
@@ -194,7 +197,7 @@ async fn backups_under_way_are_bounded() {
     assert_eq!(verify(&bytes[..]).unwrap().0.keys, 17);
 }
 
-/// A damaged file, and a directory that is in use, are refused with a sentence, and the directory
+/// A damaged file, and a directory that is in use, are refused with a message, and the directory
 /// stays as it is.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_restored_is_refused() {
@@ -208,26 +211,26 @@ async fn what_cannot_be_restored_is_refused() {
         assert_eq!(output.status.code(), Some(1));
         String::from_utf8(output.stderr).unwrap()
     };
-    let said = refused(cluster.arguments(0)).await;
-    assert!(said.contains("is not empty"), "{said}");
+    let printed = refused(cluster.arguments(0)).await;
+    assert!(printed.contains("is not empty"), "{printed}");
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[300] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let other = cluster.dir().join("other");
     let flag = format!("--data-dir={}", other.display());
-    let said = refused([cluster.arguments(0), vec![flag]].concat()).await;
-    assert!(said.contains("damaged at byte"), "{said}");
+    let printed = refused([cluster.arguments(0), vec![flag]].concat()).await;
+    assert!(printed.contains("damaged at byte"), "{printed}");
     assert!(!other.exists());
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }
 
-/// The survivor of three members gives what it has, also after a restart, and `raftctl` warns.
+/// The survivor of three members serves a backup, also after a restart, and `raftctl` warns.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_quorum_gives_a_backup() {
-    // Cargo may have to build the program, which must not use up the patience below.
+    // Cargo may have to build the program, which must not count against the timeout below.
     let raftctl = raft_tests::raftctl();
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let revision = cluster.client(0).write("k", "v").await.unwrap();
     cluster.client(0).write("later", "v").await.unwrap();
     cluster.kill(1).await;
@@ -238,11 +241,11 @@ async fn a_member_without_a_quorum_gives_a_backup() {
             let mut save = tokio::process::Command::new(&raftctl);
             save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]).arg(&file);
             let output = save.output().await.unwrap();
-            let said = String::from_utf8(output.stderr).unwrap();
-            if output.status.success() && said.contains("has no quorum") {
+            let printed = String::from_utf8(output.stderr).unwrap();
+            if output.status.success() && printed.contains("has no quorum") {
                 Ok(())
             } else {
-                Err(said)
+                Err(printed)
             }
         })
         .await;

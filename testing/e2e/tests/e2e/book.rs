@@ -1,7 +1,7 @@
 //! The guide is true: what a newcomer types from it compiles, runs, and finds the bug it promises.
 //!
-//! Stories start in the order of their names, and this one takes the longest: among the last, it
-//! would be waited for.
+//! Tests start in the order of their names. This one takes the longest, so its file has a name that
+//! sorts early.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,8 +41,8 @@ fn follow(chapter: &str, dir: &Path) {
     }
 }
 
-/// Where the crate is built: apart from the workspace, which has other features and profiles, and
-/// kept for the next time.
+/// Returns the target directory of the guide's crate. It is separate from that of the workspace,
+/// which has other features and profiles, and is kept for the next run.
 fn target_dir() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     test.ancestors().nth(3).unwrap().join("guide")

@@ -22,7 +22,7 @@ fn roles(state: &Value) -> (usize, usize, usize) {
 /// load anything from other hosts.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_shows_the_whole_cluster() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     for member in 0..3 {
         let state = state(&cluster, member).await;
         assert_eq!(roles(&state), (1, 2, 0), "{state}");
@@ -127,7 +127,7 @@ async fn with_authentication_the_console_requires_a_user() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_election_appears_on_the_page() {
     let Some(browser) = Browser::start().await else { return };
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let leader = cluster.leader().await;
     let witness = (leader + 1) % 3;
     let name = |member: usize| format!("n{}", member + 1);
@@ -152,8 +152,8 @@ async fn an_election_appears_on_the_page() {
     browser.shows("#lost", &format!("{} does not answer", name(witness))).await;
     cluster.restart(witness).await;
     eventually("the page goes on", || async {
-        let said = browser.text("#lost").await;
-        if said.is_empty() { Ok(()) } else { Err(said) }
+        let printed = browser.text("#lost").await;
+        if printed.is_empty() { Ok(()) } else { Err(printed) }
     })
     .await;
 }

@@ -57,7 +57,7 @@ silent_but_for_hashes! {
     downgrade: DowngradeRequest => DowngradeResponse;
 }
 
-/// Starts one for a member; gives its URL.
+/// Starts a `Liar` for a member, and returns its URL.
 async fn lie(cluster_id: u64, member_id: u64) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -37,8 +37,8 @@ impl Dev {
     }
 }
 
-/// One command gives a cluster of three: a table of its members and the word that it is ready.
-/// Ctrl-C stops it in order, a second start has all data, and a start beside it is refused.
+/// One command starts a cluster of three, and prints a table of its members and a ready message.
+/// Ctrl-C stops it cleanly, a second start has all data, and a concurrent start is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn dev_runs_a_cluster_and_keeps_its_data() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
@@ -58,10 +58,10 @@ async fn dev_runs_a_cluster_and_keeps_its_data() {
 
     let beside = ["dev".to_owned(), format!("--data-dir={}", dir.path().display())];
     let output = run(&beside, &[]).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("a cluster already runs on"), "{said}");
-    assert!(said.contains(&dir.path().display().to_string()), "{said}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("a cluster already runs on"), "{printed}");
+    assert!(printed.contains(&dir.path().display().to_string()), "{printed}");
 
     dev.stop().await;
     clients[0].read("k").await.unwrap_err();
@@ -72,14 +72,14 @@ async fn dev_runs_a_cluster_and_keeps_its_data() {
     dev.stop().await;
 }
 
-/// Runs the demo in a directory of its own; gives its exit status, its verdict and what it said.
+/// Runs the demo in a directory of its own; returns its exit status, its JSON result and stderr.
 async fn demo(dir: &Path, arguments: &[&str]) -> (Option<i32>, Value, String) {
     let data_dir = format!("--data-dir={}", dir.display());
     let arguments = [&["demo", "--json", &data_dir][..], arguments].concat();
     let output = run(&arguments.iter().map(ToString::to_string).collect::<Vec<_>>(), &[]).await;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let verdict = serde_json::from_slice(&output.stdout);
-    (output.status.code(), verdict.unwrap_or_else(|error| panic!("{error}: {said}")), said)
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    let result = serde_json::from_slice(&output.stdout);
+    (output.status.code(), result.unwrap_or_else(|error| panic!("{error}: {printed}")), printed)
 }
 
 /// The demo kills leaders under load, or changes the membership: three become five, one is lost and
@@ -89,18 +89,18 @@ async fn the_demo_finds_nothing_lost() {
     for (arguments, kills, changes) in [(&["--kills=2"][..], 2, 0), (&["--grow"][..], 0, 5)] {
         let dir = tempfile::tempdir().unwrap();
         let arguments = [&["--writes=2000"][..], arguments].concat();
-        let (status, verdict, said) = demo(&dir.path().join("demo"), &arguments).await;
-        assert_eq!(status, Some(0), "{verdict}\n{said}");
+        let (status, result, printed) = demo(&dir.path().join("demo"), &arguments).await;
+        assert_eq!(status, Some(0), "{result}\n{printed}");
         let expected =
             [("lost", 0), ("phantom", 0), ("disorder", 0), ("kills", kills), ("nodes", 3)];
         for (field, expected) in expected {
-            assert_eq!(verdict[field], expected, "{field} in {verdict}");
+            assert_eq!(result[field], expected, "{field} in {result}");
         }
-        assert!(verdict["acked"].as_u64().unwrap() >= 2000, "{verdict}");
-        assert_eq!(verdict["changes"].as_array().unwrap().len(), changes, "{verdict}");
-        assert_eq!(verdict["keys_read"].as_array().unwrap().len(), 3, "{verdict}");
-        let failovers = verdict["failover_ms"].as_array().unwrap();
-        assert!(failovers.iter().all(|took| took.as_f64().unwrap() > 0.0), "{verdict}");
+        assert!(result["acked"].as_u64().unwrap() >= 2000, "{result}");
+        assert_eq!(result["changes"].as_array().unwrap().len(), changes, "{result}");
+        assert_eq!(result["keys_read"].as_array().unwrap().len(), 3, "{result}");
+        let failovers = result["failover_ms"].as_array().unwrap();
+        assert!(failovers.iter().all(|took| took.as_f64().unwrap() > 0.0), "{result}");
     }
 }
 
@@ -118,10 +118,10 @@ async fn a_server_that_forgets_is_caught() {
     fs::set_permissions(&forgetful, Permissions::from_mode(0o755)).unwrap();
     let program = format!("--program={}", forgetful.display());
     let arguments = ["--nodes=1", "--writes=100", "--kills=1", "--clients=4", &program];
-    let (status, verdict, said) = demo(&dir.path().join("cluster"), &arguments).await;
-    assert_eq!(status, Some(1), "{verdict}");
-    assert!(verdict["lost"].as_u64().unwrap() > 0, "{verdict}");
-    assert_eq!(verdict["ok"], false);
-    assert!(said.contains("data and logs of all members are kept in"), "{said}");
+    let (status, result, printed) = demo(&dir.path().join("cluster"), &arguments).await;
+    assert_eq!(status, Some(1), "{result}");
+    assert!(result["lost"].as_u64().unwrap() > 0, "{result}");
+    assert_eq!(result["ok"], false);
+    assert!(printed.contains("data and logs of all members are kept in"), "{printed}");
     assert!(dir.path().join("cluster/n1/log").exists());
 }

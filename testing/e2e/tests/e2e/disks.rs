@@ -33,7 +33,7 @@ async fn logs_in_reads_and_saves(client: &Client) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_full_disks_root_logs_in_reads_saves_and_frees_room() {
+async fn with_full_disks_root_logs_in_reads_saves_and_frees_space() {
     let Some((disks, cluster)) = start().await else { return };
     let follower = (cluster.leader().await + 1) % 3;
     let client = cluster.client(follower);
@@ -53,9 +53,9 @@ async fn with_full_disks_root_logs_in_reads_saves_and_frees_room() {
     let root = logs_in_reads_and_saves(&client).await;
     root.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
     let revision = root.delete_range(delete("garbage")).await.unwrap().header.unwrap().revision;
-    let said = cluster.log(follower).len();
+    let from = cluster.log(follower).len();
     root.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
-    cluster.log(follower).wait_for(said, "snapshot taken").await;
+    cluster.log(follower).wait_for(from, "snapshot taken").await;
 
     for disk in &disks {
         disk.set_free_bytes(0);
@@ -64,7 +64,8 @@ async fn with_full_disks_root_logs_in_reads_saves_and_frees_room() {
     logs_in_reads_and_saves(&client).await;
 }
 
-/// The follower still hears its leader, and never applies the entry that turns authentication on.
+/// The follower still receives from its leader, but never applies the entry that turns
+/// authentication on.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_whose_disk_hangs_stops_answering_under_its_old_users() {
     let Some((disks, cluster)) = start().await else { return };

@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 /// The lease that the calls name.
 pub(crate) const LEASE: i64 = 77;
 
-/// What a call brought.
+/// The result of one call.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) way: &'static str,
@@ -83,7 +83,7 @@ fn request() -> Value {
 }
 
 impl Call {
-    /// Records a message; returns whether more may follow that matter.
+    /// Records a message, and returns whether to wait for further messages.
     fn record(&mut self, message: &str) -> bool {
         if message.contains("\"error\":") || message.contains("\"canceled\":true") {
             return false;

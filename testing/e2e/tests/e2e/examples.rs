@@ -14,7 +14,7 @@ fn start(name: &str, arguments: &[String], dir: &Path) -> Program {
     Program::start(&example(name), arguments, dir)
 }
 
-/// Those that run to their end print what they found.
+/// The examples that exit by themselves print the expected results.
 #[tokio::test]
 async fn examples_in_one_process_run_to_their_end() {
     let dir = TempDir::new().unwrap();
@@ -117,8 +117,8 @@ async fn the_http_service_answers_at_every_node() {
     assert_eq!(http(ports[1], "GET", "/nothing").await.unwrap().status, 404);
 }
 
-/// Writes `key-0`, `key-1` and so on at one node, until so many were acknowledged or the node is
-/// dead. Gives the keys, and the last answer.
+/// Writes `key-0`, `key-1` and so on at one node, until `wanted` are acknowledged or the node is
+/// dead. Returns the keys and the last answer.
 async fn write(node: &mut Program, key: &str, wanted: usize) -> (Vec<String>, String) {
     let (mut keys, mut last) = (Vec::new(), String::new());
     for number in 0.. {
@@ -147,8 +147,8 @@ async fn the_store_loses_nothing_when_its_leader_is_killed() {
         start("kv", &arguments, dir.path())
     };
     let mut nodes = [1, 2, 3].map(|id| Some(start_node(id)));
-    let (mut acknowledged, said) = write(nodes[0].as_mut().unwrap(), "first", 20).await;
-    let leader = [1, 2, 3].into_iter().find(|id| said.ends_with(&format!(" n{id} leads")));
+    let (mut acknowledged, printed) = write(nodes[0].as_mut().unwrap(), "first", 20).await;
+    let leader = [1, 2, 3].into_iter().find(|id| printed.ends_with(&format!(" n{id} leads")));
     let leader = leader.expect("it says who leads");
 
     let pid = nodes[leader - 1].as_ref().and_then(|node| node.child.id()).expect("it runs");

@@ -1,8 +1,8 @@
 //! What a member finds on its disk when it starts: a record that was being written when it died, a
 //! record that was whole and is not any more, another process.
 //!
-//! The first is expected and dropped without a word to clients; the second is refused, because
-//! going on would lose what was acknowledged; and a refusal changes nothing.
+//! The first is expected, and the member drops it. The second makes it refuse to start, because
+//! continuing would lose acknowledged writes. A refusal changes nothing on the disk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -45,19 +45,19 @@ fn truncate(path: &Path, len: u64) {
     File::options().write(true).open(path).unwrap().set_len(len).unwrap();
 }
 
-/// Changes one byte, as a disk does that rots.
+/// Inverts one byte, to simulate bit rot.
 fn flip(path: &Path, offset: u64) {
     let byte = read_at(path, offset, 1)[0];
     write_at(path, offset, &[!byte]);
 }
 
-/// Starts a member that must refuse; gives what it said.
+/// Starts a member that must refuse to start and change no file; returns its stderr.
 async fn refusal(cluster: &Cluster, member: usize) -> String {
     let before = contents(&cluster.data_dir(member));
     let output = run(&cluster.arguments(member), &[]).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(!said.contains("panicked"), "{said}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(!printed.contains("panicked"), "{printed}");
     let after = contents(&cluster.data_dir(member));
     let changed: Vec<&PathBuf> = before
         .iter()
@@ -65,10 +65,10 @@ async fn refusal(cluster: &Cluster, member: usize) -> String {
         .map(|(p, _)| p)
         .collect();
     assert!(changed.is_empty() && before.len() == after.len(), "changed: {changed:?}");
-    said
+    printed
 }
 
-/// A way to change the end of a log, and how a failed test calls it.
+/// A way to damage the end of a log, with its name for failure messages.
 type Tear = (&'static str, fn(&Segment));
 
 /// What may be there of the last record if its write did not finish.
@@ -108,12 +108,12 @@ const REMAINS: [Tear; 4] = [
 /// of the record, the member starts, without it and with every write it acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_record_is_dropped_and_nothing_else() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let client = cluster.client(0);
     for (number, (what, tear)) in UNFINISHED.into_iter().enumerate() {
         client.write(&format!("k{number}"), what).await.unwrap();
-        // Its answer is taken as never given: the record below it is torn. The member may have
-        // written something of its own behind it.
+        // Tearing the record of this write simulates a write that was never acknowledged. The loop
+        // repeats if the member wrote a record of its own after it.
         loop {
             client.write("unfinished", what).await.unwrap();
             cluster.kill(0).await;
@@ -136,7 +136,7 @@ async fn an_unfinished_record_is_dropped_and_nothing_else() {
 /// write it acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn remains_behind_the_last_record_do_no_harm() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let client = cluster.client(0);
     for (number, (what, tear)) in REMAINS.into_iter().enumerate() {
         client.write(&format!("k{number}"), what).await.unwrap();
@@ -186,7 +186,7 @@ async fn an_unfinished_record_comes_back_from_the_leader() {
 /// everything is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_rots_is_refused_and_left_alone() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let load = Load::start("w", &cluster.urls(), 4, 100);
     load.progress(50).await;
     let history = load.stop().await;
@@ -201,9 +201,9 @@ async fn a_record_that_rots_is_refused_and_left_alone() {
         ("its last byte", middle.offset + middle.bytes - 1),
     ] {
         flip(&segment.path, offset);
-        let said = refusal(&cluster, 0).await;
-        assert!(said.contains(segment.path.to_str().unwrap()), "{place}: {said}");
-        assert!(said.contains(&format!("at byte {}", middle.offset)), "{place}: {said}");
+        let printed = refusal(&cluster, 0).await;
+        assert!(printed.contains(segment.path.to_str().unwrap()), "{place}: {printed}");
+        assert!(printed.contains(&format!("at byte {}", middle.offset)), "{place}: {printed}");
         flip(&segment.path, offset);
     }
     cluster.restart(0).await;
@@ -215,7 +215,7 @@ async fn a_record_that_rots_is_refused_and_left_alone() {
 /// another member is down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_rots_comes_back_from_another_member() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 4, 100);
     load.progress(100).await;
     let history = load.stop().await;
@@ -227,9 +227,9 @@ async fn a_command_that_rots_comes_back_from_another_member() {
     cluster.restart(victim).await;
     history.check(&cluster.client(victim)).await;
     let log = cluster.log(victim);
-    let said = log.find("copies are fetched from the other members").unwrap();
-    assert!(said.contains(segment.path.to_str().unwrap()), "{said}");
-    assert!(said.contains(&format!("at byte {}", middle.offset)), "{said}");
+    let printed = log.find("copies are fetched from the other members").unwrap();
+    assert!(printed.contains(segment.path.to_str().unwrap()), "{printed}");
+    assert!(printed.contains(&format!("at byte {}", middle.offset)), "{printed}");
     assert!(log.find("a damaged entry came back from another member").is_some());
     cluster.kill(victim).await;
     cluster.restart(victim).await;
@@ -241,19 +241,19 @@ async fn a_command_that_rots_comes_back_from_another_member() {
     history.check(&cluster.client(victim)).await;
 }
 
-/// A member that was stopped in order noted how far its log went. If the end is missing then, that
-/// was no unfinished write: it is refused.
+/// A member that stops cleanly records the end of its log. If that end is missing later, it was no
+/// unfinished write, and the member refuses to start.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_end_that_was_surely_written_is_missed() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     assert_eq!(cluster.stop(0).await.code(), Some(0));
     let segment = newest_segment(&cluster.data_dir(0));
     let bytes = fs::read(&segment.path).unwrap();
     truncate(&segment.path, segment.last().offset + 10);
-    let said = refusal(&cluster, 0).await;
-    assert!(said.contains(segment.path.to_str().unwrap()), "{said}");
-    assert!(said.contains("SUPER records that it was durable"), "{said}");
+    let printed = refusal(&cluster, 0).await;
+    assert!(printed.contains(segment.path.to_str().unwrap()), "{printed}");
+    assert!(printed.contains("SUPER records that it was durable"), "{printed}");
     fs::write(&segment.path, bytes).unwrap();
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
@@ -263,7 +263,7 @@ async fn an_end_that_was_surely_written_is_missed() {
 /// directory and the other process, and the first is not affected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_on_a_data_directory_is_refused() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let pid = cluster.process(0).pid().unwrap();
     let other = Cluster::prepare(Settings::default());
@@ -274,11 +274,11 @@ async fn a_second_process_on_a_data_directory_is_refused() {
     arguments.push(format!("--listen-client-urls={client}"));
     arguments.push(format!("--listen-peer-urls={peer}"));
     let output = run(&arguments, &[]).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains(&cluster.data_dir(0).display().to_string()), "{said}");
-    assert!(said.contains("another process uses this data directory"), "{said}");
-    assert!(said.contains(&format!("process {pid}")), "{said}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(printed.contains(&cluster.data_dir(0).display().to_string()), "{printed}");
+    assert!(printed.contains("another process uses this data directory"), "{printed}");
+    assert!(printed.contains(&format!("process {pid}")), "{printed}");
     cluster.client(0).write("k", "w").await.unwrap();
     cluster.kill(0).await;
     cluster.restart(0).await;
@@ -289,7 +289,7 @@ async fn a_second_process_on_a_data_directory_is_refused() {
 /// empty directory that a script made.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_start_leaves_a_file_that_stops_etcd() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let member = cluster.data_dir(0).join("member");
     for has_directory in [false, true] {
@@ -308,16 +308,16 @@ async fn every_start_leaves_a_file_that_stops_etcd() {
 /// etcd has served in a directory of version 0.1, so each of the two may have writes of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_etcd_beside_that_of_raftd_is_refused_until_it_is_moved() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     cluster.kill(0).await;
     let member = cluster.data_dir(0).join("member");
     fs::remove_file(&member).unwrap();
     for name in ["snap", "wal"] {
         fs::create_dir_all(member.join(name)).unwrap();
-        let said = refusal(&cluster, 0).await;
-        assert!(said.contains("data of both raftd and etcd"), "{said}");
-        assert!(said.contains(&format!("move {} out of", member.display())), "{said}");
+        let printed = refusal(&cluster, 0).await;
+        assert!(printed.contains("data of both raftd and etcd"), "{printed}");
+        assert!(printed.contains(&format!("move {} out of", member.display())), "{printed}");
         fs::rename(&member, cluster.dir().join(name)).unwrap();
     }
     cluster.restart(0).await;

@@ -1,4 +1,4 @@
-//! Invalid flags of `raftd`: exit status 1, and a sentence on stderr with the problem and a
+//! Invalid flags of `raftd`: exit status 1, and a message on stderr with the problem and a
 //! correction.
 
 use std::net::{TcpListener, TcpStream};
@@ -12,18 +12,18 @@ async fn raftd(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
     run(&arguments, variables).await
 }
 
-/// Checks that this start is refused with this sentence, and nothing else is said.
+/// Checks that this start is refused with this message and no other output.
 async fn check(arguments: &[&str], variables: &[(&str, &str)], expected: &str) {
     let output = raftd(arguments, variables).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {said}");
-    assert_eq!(said, format!("raftd: {expected}\n"), "{arguments:?}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {printed}");
+    assert_eq!(printed, format!("raftd: {expected}\n"), "{arguments:?}");
     assert!(output.stdout.is_empty(), "{arguments:?}");
 }
 
-/// Each mistake has its sentence.
+/// Each mistake has its own message.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_mistake_in_the_settings_has_its_sentence() {
+async fn every_mistake_in_the_settings_has_its_message() {
     check(&["--nmae=n1"], &[], "--nmae is not known; did you mean --name?").await;
     check(&["--xyzzy=1"], &[], "--xyzzy is not known; --help lists all flags").await;
     check(&["dmeo"], &[], "\"dmeo\" is not a command; did you mean raftd demo?").await;
@@ -114,10 +114,10 @@ async fn all_mistakes_are_answered_at_once() {
         "--peer-cert-file=p.crt",
     ];
     let output = raftd(&arguments, &[("ETCD_MAX_TXN_OPS", "0")]).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert_eq!(said.lines().count(), 4, "{said}");
-    assert!(said.lines().all(|line| line.starts_with("raftd: --")), "{said}");
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert_eq!(printed.lines().count(), 4, "{printed}");
+    assert!(printed.lines().all(|line| line.starts_with("raftd: --")), "{printed}");
     assert!(!data_dir.exists());
 }
 
@@ -128,11 +128,11 @@ async fn a_port_in_use_is_named() {
     for port in [cluster.ports().client(0), cluster.ports().peer(0)] {
         let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let output = run(&cluster.arguments(0), &[]).await;
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains(&format!("127.0.0.1:{port}")), "{port} is not named: {said}");
-        assert!(said.contains("Address already in use"), "{said}");
-        assert!(!said.contains("panicked"), "{said}");
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(printed.contains(&format!("127.0.0.1:{port}")), "{port} is not named: {printed}");
+        assert!(printed.contains("Address already in use"), "{printed}");
+        assert!(!printed.contains("panicked"), "{printed}");
     }
 }
 
@@ -157,7 +157,7 @@ fn dead_and_live_url(cluster: &Cluster, member: usize) -> [String; 2] {
     [dead, format!("http://localhost:{}", ports.peer(member))]
 }
 
-/// The flags of a member of a cluster of two, each with such URLs.
+/// The flags of a member of a cluster of two, in which each member has a dead and a live URL.
 fn flags_with_dead_urls(cluster: &Cluster, member: usize) -> Vec<String> {
     let listed = (0..2).flat_map(|member| {
         dead_and_live_url(cluster, member).map(|url| format!("{}={url}", cluster.name(member)))
@@ -182,7 +182,7 @@ async fn members_are_reached_at_their_second_peer_url() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_added_member_is_reached_at_its_second_peer_url() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let new = cluster.add_place();
     let peer_urls = dead_and_live_url(&cluster, new).to_vec();
     cluster.client(0).member_add(MemberAddRequest { peer_urls, is_learner: false }).await.unwrap();
@@ -193,7 +193,7 @@ async fn an_added_member_is_reached_at_its_second_peer_url() {
 /// Its token is wrong, so it can learn its id only from the member that dials it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joining_member_learns_its_id_at_any_peer_url() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let new = cluster.add_place();
     let url = format!("http://localhost:{}", cluster.ports().peer(new));
     cluster.client(0).add_member(&url, false).await.unwrap();

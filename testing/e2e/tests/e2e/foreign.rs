@@ -7,26 +7,26 @@ use raft_tests::{Cluster, Load, Settings, eventually, run};
 /// and both are named.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_disk_of_another_member_is_refused() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     cluster.kill(0).await;
     cluster.kill(1).await;
 
     let disk = format!("--data-dir={}", cluster.data_dir(0).display());
-    for token in ["stories", "another"] {
+    for token in ["e2e", "another"] {
         let flags = [disk.clone(), format!("--initial-cluster-token={token}")];
         let arguments = [&cluster.arguments(1)[..], &flags].concat();
         let config = raft_server::config::Config::parse(&arguments, &[]).unwrap();
         let output = run(&arguments, &[]).await;
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains("this disk belongs to"), "{said}");
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(printed.contains("this disk belongs to"), "{printed}");
         for id in [cluster.cluster_id(0), config.cluster_id()] {
-            assert!(said.contains(&format!("{id:x}")), "{id:x} is not named: {said}");
+            assert!(printed.contains(&format!("{id:x}")), "{id:x} is not named: {printed}");
         }
         for id in [cluster.member_id(0), config.member_id().get()] {
-            let named = said.contains(&format!("{id:x}")) || said.contains(&format!("{id}"));
-            assert!(named, "member {id:x} is not named: {said}");
+            let named = printed.contains(&format!("{id:x}")) || printed.contains(&format!("{id}"));
+            assert!(named, "member {id:x} is not named: {printed}");
         }
     }
     cluster.restart(0).await;
@@ -36,7 +36,7 @@ async fn the_disk_of_another_member_is_refused() {
 /// The `--initial-…` flags count only for an empty directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_keeps_its_ids_and_data_under_another_token() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let before = (cluster.cluster_id(0), cluster.member_id(0));
     assert_eq!(cluster.stop(0).await.code(), Some(0));
@@ -55,19 +55,19 @@ async fn a_disk_keeps_its_ids_and_data_under_another_token() {
 async fn a_member_of_another_cluster_is_refused_by_its_peers() {
     let mut ours = Cluster::prepare(Settings::default());
     // Alone in its cluster, with the address that members of ours dial for their third.
-    let stranger = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let foreign = Cluster::prepare(Settings { members: 1, ..Settings::default() });
     let peer = ours.peer_url(2);
-    let mut arguments = stranger.arguments(0);
+    let mut arguments = foreign.arguments(0);
     arguments.extend([
         format!("--listen-peer-urls={peer}"),
         format!("--initial-advertise-peer-urls={peer}"),
         format!("--initial-cluster=n1={peer}"),
-        "--initial-cluster-token=strangers".to_owned(),
+        "--initial-cluster-token=foreign".to_owned(),
     ]);
     let log = raft_tests::Log::new();
     let _process = raft_tests::start(&arguments, &log);
-    let theirs = stranger.client(0);
-    eventually("the stranger serves", || theirs.write("theirs", "1")).await;
+    let theirs = foreign.client(0);
+    eventually("the foreign member serves", || theirs.write("theirs", "1")).await;
     ours.launch(0);
     ours.launch(1);
     ours.ready(0).await;
@@ -79,8 +79,7 @@ async fn a_member_of_another_cluster_is_refused_by_its_peers() {
     let their_id = config.cluster_id();
     assert_ne!(our_id, their_id);
     let refused = log.wait_for(0, "refused").await;
-    for (who, line) in
-        [("stranger", refused), ("ours", ours.log(0).wait_for(0, "it refused").await)]
+    for (who, line) in [("foreign", refused), ("ours", ours.log(0).wait_for(0, "it refused").await)]
     {
         assert!(line.contains("belongs to cluster"), "{who}: {line}");
         for id in [our_id, their_id] {
@@ -100,27 +99,27 @@ async fn a_member_of_another_cluster_is_refused_by_its_peers() {
 /// A member with data finds members of other clusters where its peers should be. Its disk may have
 /// the only copy, so the log advises to correct the addresses, and not to empty the directory.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_among_strangers_logs_to_correct_addresses() {
-    let mut cluster = Cluster::of(3).await;
+async fn a_member_among_foreign_members_logs_to_correct_addresses() {
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     cluster.kill_all().await;
-    let strangers = [1, 2].map(|member| {
-        let (stranger, url) = (Cluster::prepare(Settings::default()), cluster.peer_url(member));
-        let mut arguments = stranger.arguments(0);
+    let foreign_members = [1, 2].map(|member| {
+        let (foreign, url) = (Cluster::prepare(Settings::default()), cluster.peer_url(member));
+        let mut arguments = foreign.arguments(0);
         arguments.extend([
             format!("--listen-peer-urls={url}"),
             format!("--initial-advertise-peer-urls={url}"),
             format!("--initial-cluster=n1={url}"),
-            format!("--initial-cluster-token=strangers-{member}"),
+            format!("--initial-cluster-token=foreign-{member}"),
         ]);
         let log = raft_tests::Log::new();
-        (raft_tests::start(&arguments, &log), log, stranger)
+        (raft_tests::start(&arguments, &log), log, foreign)
     });
-    for (_, log, _) in &strangers {
+    for (_, log, _) in &foreign_members {
         log.wait_for(0, "ready to serve").await;
     }
     let from = cluster.log(0).len();
     cluster.launch(0);
-    let said = cluster.log(0).wait_for(from, "members of another cluster").await;
-    assert!(said.contains("correct the addresses") && !said.contains("empty"), "{said}");
+    let printed = cluster.log(0).wait_for(from, "members of another cluster").await;
+    assert!(printed.contains("correct the addresses") && !printed.contains("empty"), "{printed}");
 }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::backups::{restore, save};
 use crate::membership::{votes, wait_for};
-use crate::recovery::go_on;
+use crate::recovery::recover_member;
 
 /// Members report a trouble after some election timeouts, so these are short.
 const ELECTION_MS: u32 = 250;
@@ -58,9 +58,9 @@ async fn reports(cluster: &Cluster, member: usize, kind: &str, words: &[&str]) {
     let client = cluster.client(member);
     eventually(&format!("{} reports {kind}", cluster.name(member)), || async {
         let status = client.status(pb::StatusRequest {}).await.map_err(|it| it.to_string())?;
-        let is_told = status.errors.iter().any(|it| words.iter().all(|word| it.contains(word)));
+        let is_reported = status.errors.iter().any(|it| words.iter().all(|word| it.contains(word)));
         let gauge = gauge(cluster, member, kind).await;
-        let is_shown = is_told && gauge.as_deref() == Some("1");
+        let is_shown = is_reported && gauge.as_deref() == Some("1");
         if is_shown { Ok(()) } else { Err(format!("{:?}, gauge {gauge:?}", status.errors)) }
     })
     .await;
@@ -112,7 +112,7 @@ async fn readmit_empty(cluster: &mut Cluster, member: usize, through: usize) {
 /// directories and their usual flags.
 async fn recover_and_grow(cluster: &mut Cluster, survivor: usize) {
     cluster.kill_all().await;
-    go_on(cluster, survivor, &[]).await;
+    recover_member(cluster, survivor, &[]).await;
     cluster.restart(survivor).await;
     let client = cluster.client(survivor);
     for member in (0..cluster.len()).filter(|member| *member != survivor) {
@@ -142,8 +142,8 @@ async fn with_two_empty_disks() -> Cluster {
     cluster
 }
 
-/// The empty members found nothing, and all three name the one with the data. When the disks turn
-/// up again, no write is lost.
+/// The empty members do not bootstrap a new cluster, and all three name the one with the data. When
+/// the disks turn up again, no write is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_empty_members_serve_nothing_until_their_disks_are_back() {
     let mut cluster = with_two_empty_disks().await;
@@ -176,8 +176,9 @@ async fn the_survivor_of_a_majority_of_empty_disks_is_recovered_with_all_writes(
     all_is_well(&cluster).await;
 }
 
-/// Two empty members found the cluster again while the third is down, and get ahead of it by terms,
-/// entries and a snapshot. The third takes none of that, and both sides report two histories.
+/// Two empty members bootstrap the cluster again while the third is down, and get ahead of it by
+/// terms, entries and a snapshot. The third takes none of that, and both sides report two
+/// histories.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_history_does_not_overwrite_the_last_copy_of_the_first() {
     let flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"];
@@ -212,7 +213,7 @@ async fn a_second_history_does_not_overwrite_the_last_copy_of_the_first() {
 /// The leader keeps running, so it notices what the disk lacks. No operator is needed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_whose_disk_went_back_catches_up_and_votes_again() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     cluster.copy_data_dir(follower);
@@ -309,8 +310,8 @@ async fn a_new_member_does_not_take_an_old_membership_for_its_removal() {
     cluster.process(0).pause();
     // A removed member ends after three of the longest election timeouts. No event says that this
     // one never will, so it gets more than twice as long.
-    let patience = 16 * Duration::from_millis(ELECTION_MS.into());
-    let end = timeout(patience, cluster.process(new).ended()).await;
+    let limit = 16 * Duration::from_millis(ELECTION_MS.into());
+    let end = timeout(limit, cluster.process(new).ended()).await;
     assert!(end.is_err(), "it ended with {end:?}");
     assert_eq!(gauge(&cluster, new, "removed").await.as_deref(), Some("0"));
     cluster.process(0).resume();
@@ -339,7 +340,7 @@ async fn a_removed_member_that_restarts_at_once_says_so_and_ends() {
 async fn a_restored_directory_starts_with_the_flags_from_before() {
     // Cargo may have to build the program.
     let raftctl = raftctl();
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let (file, _) = save(&cluster, 0, "backup").await;
     let url = cluster.peer_url(0);
@@ -361,7 +362,7 @@ async fn a_restored_directory_starts_with_the_flags_from_before() {
     }
 }
 
-/// The two that run are a majority, which would found the cluster with `new`.
+/// The two that run are a majority, which would bootstrap the cluster with `new`.
 #[tokio::test(flavor = "multi_thread")]
 async fn auto_waits_for_a_silent_initial_member_and_names_it() {
     let mut cluster = Cluster::prepare(settings("auto", &[]));
@@ -388,7 +389,7 @@ async fn auto_waits_for_a_silent_initial_member_and_names_it() {
 async fn members_restored_from_different_backups_refuse_each_other() {
     let mut files = Vec::new();
     for value in ["one", "two"] {
-        let source = Cluster::of(1).await;
+        let source = Cluster::with_members(1).await;
         source.client(0).write("k", value).await.unwrap();
         files.push((save(&source, 0, "backup").await.0, source));
     }
@@ -407,16 +408,16 @@ async fn members_restored_from_different_backups_refuse_each_other() {
     assert!(read.is_err() && written.is_err(), "{read:?}");
 
     cluster.kill_all().await;
-    go_on(&mut cluster, 2, &[]).await;
+    recover_member(&mut cluster, 2, &[]).await;
     cluster.restart(2).await;
     assert_eq!(stray.read("k").await.unwrap().as_deref(), Some("two"));
     assert_eq!(count(&stray, "later").await, 0);
 }
 
-/// The other members show the words of the empty one, and so does its own page.
+/// The other members show the message of the empty one, and so does its own page.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_console_shows_the_trouble_of_a_member_that_serves_nothing() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     // The others need its client URL.
     wait_for(&cluster.client(0), "all are announced", |shown| {
         shown.members.iter().all(|member| !member.client_urls.is_empty())
@@ -457,7 +458,7 @@ async fn no_order_of_starting_loses_a_write_without_an_alarm() {
         ("new/wiped/FFl", &[Outcome::LateAlarm, Outcome::Alarm, Outcome::Unavailable]),
         ("auto/set-back/FLf", &[Outcome::LateAlarm, Outcome::Alarm, Outcome::AllServe]),
     ] {
-        let (outcome, told) = lost_disks::run(&case.parse().unwrap(), raftd()).await;
-        assert!(expected.contains(&outcome), "{case}: {outcome}\n{told}");
+        let (outcome, details) = lost_disks::run(&case.parse().unwrap(), raftd()).await;
+        assert!(expected.contains(&outcome), "{case}: {outcome}\n{details}");
     }
 }

@@ -9,7 +9,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use crate::users;
 
-async fn ask(port: u16, path: &str, token: &str, body: &Value) -> (u16, Value) {
+async fn post(port: u16, path: &str, token: &str, body: &Value) -> (u16, Value) {
     let headers = [("authorization", token)];
     let headers = if token.is_empty() { &[][..] } else { &headers };
     let path = format!("/v3/{path}");
@@ -22,25 +22,25 @@ async fn ask(port: u16, path: &str, token: &str, body: &Value) -> (u16, Value) {
 /// goes with them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_is_written_and_read_in_json() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let port = cluster.ports().client(0);
     let pair = json!({ "key": "Zm9v", "value": "YmFy" });
-    let (status, answer) = ask(port, "kv/put", "", &pair).await;
+    let (status, answer) = post(port, "kv/put", "", &pair).await;
     assert_eq!((status, &answer["header"]["revision"]), (200, &json!("2")), "64 bits are text");
     let txn = json!({
         "compare": [{ "key": "Zm9v", "target": "VALUE", "value": "YmFy" }],
         "success": [{ "requestRange": { "key": "Zm9v" } }],
     });
-    let (_, answer) = ask(port, "kv/txn", "", &txn).await;
+    let (_, answer) = post(port, "kv/txn", "", &txn).await;
     let found = &answer["responses"][0]["response_range"]["kvs"][0];
     assert_eq!((&answer["succeeded"], &found["value"]), (&json!(true), &pair["value"]));
     assert_eq!(cluster.client(0).read("foo").await.unwrap().as_deref(), Some("bar"));
 
-    let (status, answer) = ask(port, "lease/revoke", "", &json!({ "ID": 7 })).await;
+    let (status, answer) = post(port, "lease/revoke", "", &json!({ "ID": 7 })).await;
     let message = "etcdserver: requested lease not found";
     let error = json!({ "error": message, "code": 5, "message": message });
     assert_eq!((status, &answer), (404, &error));
-    assert_eq!(ask(port, "kv/range", "", &json!([])).await.0, 400);
+    assert_eq!(post(port, "kv/range", "", &json!([])).await.0, 400);
     let looked = http_with(port, ("GET", "/v3/kv/range"), &[], "").await.unwrap();
     assert_eq!((looked.status, looked.header("allow")), (405, Some("POST")));
 }
@@ -52,20 +52,20 @@ async fn json_asks_for_a_name_as_well() {
     users::lock(&cluster.client(0)).await;
     let port = cluster.ports().client(0);
     let wanted = json!({ "key": "ci8x" });
-    assert_eq!(ask(port, "kv/range", "", &wanted).await.0, 400);
+    assert_eq!(post(port, "kv/range", "", &wanted).await.0, 400);
     let who = json!({ "name": "ann", "password": "a secret" });
-    let (_, answer) = ask(port, "auth/authenticate", "", &who).await;
+    let (_, answer) = post(port, "auth/authenticate", "", &who).await;
     let token = answer["token"].as_str().unwrap();
-    assert_eq!(ask(port, "kv/range", token, &wanted).await.0, 200);
-    assert_eq!(ask(port, "kv/range", token, &json!({ "key": "dy8x" })).await.0, 403);
+    assert_eq!(post(port, "kv/range", token, &wanted).await.0, 200);
+    assert_eq!(post(port, "kv/range", token, &json!({ "key": "dy8x" })).await.0, 403);
 }
 
 /// A streamed answer has one line for each message.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_are_answered_line_by_line() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let port = cluster.ports().client(0);
-    ask(port, "lease/grant", "", &json!({ "ID": 7, "TTL": 30 })).await;
+    post(port, "lease/grant", "", &json!({ "ID": 7, "TTL": 30 })).await;
     let twice = r#"{"ID": 7} {"ID": 8}"#;
     let answer = http_with(port, ("POST", "/v3/lease/keepalive"), &[], twice).await.unwrap();
     let lines: Vec<&str> = answer.body.lines().filter(|line| line.starts_with('{')).collect();
@@ -77,7 +77,7 @@ async fn renewals_are_answered_line_by_line() {
 /// message for each request, and one for each answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_watches_over_a_web_socket() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let port = cluster.ports().client(0);
     let asked = http_with(port, ("OPTIONS", "/v3/watch"), &[("origin", "http://ui")], "").await;
     let asked = asked.unwrap();
@@ -94,8 +94,8 @@ async fn a_browser_watches_over_a_web_socket() {
     };
     assert_eq!(result(socket.next().await.unwrap().unwrap())["created"], true);
     cluster.client(0).write("key", "v").await.unwrap();
-    let told = result(socket.next().await.unwrap().unwrap());
-    assert_eq!(told["events"][0]["kv"]["value"], "dg==");
+    let notification = result(socket.next().await.unwrap().unwrap());
+    assert_eq!(notification["events"][0]["kv"]["value"], "dg==");
 }
 
 /// The gateway can be disabled.

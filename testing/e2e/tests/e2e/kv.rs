@@ -70,8 +70,8 @@ async fn headers_tell_cluster_member_term_and_revision() {
     let listed = eventually("every member has told its name", || async {
         let listed = cluster.client(0).member_list(MemberListRequest { linearizable: true }).await;
         let listed = listed.map_err(|status| status.to_string())?;
-        let is_told = listed.members.iter().all(|member| !member.name.is_empty());
-        if is_told { Ok(listed) } else { Err(format!("{:?}", listed.members)) }
+        let is_reported = listed.members.iter().all(|member| !member.name.is_empty());
+        if is_reported { Ok(listed) } else { Err(format!("{:?}", listed.members)) }
     })
     .await;
     let cluster_id = listed.header.unwrap().cluster_id;
@@ -228,7 +228,7 @@ async fn compaction_forgets_the_past_everywhere() {
     assert_eq!(revision(header), revisions[2], "compaction takes no revision");
     for member in 0..3 {
         let client = cluster.client(member);
-        // Learns of the compaction before the old revision is asked for.
+        // This linearizable read makes the member apply the compaction first.
         assert_eq!(client.read("k").await.unwrap().as_deref(), Some("3"));
         let past = |revision| client.range(RangeRequest { revision, ..range("k") });
         assert_eq!(past(at).await.unwrap().kvs[0].value, "2", "at the compaction itself");
@@ -281,6 +281,6 @@ async fn a_restarted_member_does_not_answer_with_older_data() {
     }
     cluster.kill_all().await;
     cluster.launch(0);
-    let answer = eventually("an answer of who is alone", || client.range(local.clone())).await;
+    let answer = eventually("an answer of the lone member", || client.range(local.clone())).await;
     assert_eq!(answer.count, 1);
 }

@@ -1,5 +1,5 @@
-//! What is refused, in the exact code and text of etcd: clients decide by both. The answer is the
-//! same from every member.
+//! Invalid requests are refused with etcd's exact code and text, because clients compare both.
+//! Every member gives the same answer.
 
 use raft_api::etcdserverpb::request_op::Request;
 use raft_api::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};

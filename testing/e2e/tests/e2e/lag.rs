@@ -6,7 +6,7 @@ use raft_tests::{Cluster, Load, Settings, eventually, http};
 /// reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_catches_up() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let before = cluster.client(0).write("before", "1").await.unwrap();
     let away = (cluster.leader().await + 1) % 3;
     cluster.kill(away).await;
@@ -24,8 +24,8 @@ async fn a_member_that_was_down_catches_up() {
         if revision < goal { Err(format!("{revision} of {goal}")) } else { Ok(answer) }
     })
     .await;
-    let verdict = history.check_answer(&answer);
-    assert!(verdict.acknowledged >= 2500, "{verdict:?}");
+    let report = history.check_answer(&answer);
+    assert!(report.acknowledged >= 2500, "{report:?}");
     assert!(history.revision_max() > before);
     assert_eq!(client.read_local("before").await.unwrap().as_deref(), Some("1"));
 }
@@ -45,8 +45,8 @@ async fn a_member_behind_the_leaders_memory_is_served_from_its_disk() {
     cluster.restart(away).await;
     // It is ready, so it has everything that was acknowledged before.
     let answer = cluster.client(away).read_all("large", true).await.unwrap();
-    let verdict = history.check_answer(&answer);
-    assert!(verdict.acknowledged >= 80, "{verdict:?}");
+    let report = history.check_answer(&answer);
+    assert!(report.acknowledged >= 80, "{report:?}");
 }
 
 /// A member that is behind the log of its leader gets a snapshot, compressed as the leader keeps
@@ -60,7 +60,7 @@ async fn a_member_behind_the_log_gets_a_compressed_snapshot() {
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
     cluster.kill(away).await;
-    // The log is kept for a member that was heard lately.
+    // The leader keeps its log for a member that has answered recently.
     let port = cluster.ports().client(leader);
     eventually("the leader misses the member", || async move {
         let metrics = http(port, "GET", "/metrics").await.unwrap().body;
@@ -69,15 +69,16 @@ async fn a_member_behind_the_log_gets_a_compressed_snapshot() {
     })
     .await;
 
-    // Of less than a MiB there is a snapshot after every hundred entries, and little log behind it.
+    // With less than a MiB of state, a snapshot is taken every hundred entries, and little log
+    // stays.
     let load = Load::start("w", &others(&cluster, away), 16, 500);
     load.progress(1000).await;
     let history = load.stop().await;
 
     cluster.restart(away).await;
     let answer = cluster.client(away).read_all("w", true).await.unwrap();
-    let verdict = history.check_answer(&answer);
-    assert!(verdict.acknowledged >= 1000, "{verdict:?}");
+    let report = history.check_answer(&answer);
+    assert!(report.acknowledged >= 1000, "{report:?}");
     let metrics = http(cluster.ports().client(away), "GET", "/metrics").await.unwrap().body;
     let value = |name: &str| {
         let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -9,7 +9,7 @@ use raft_tests::{Cluster, Load, Settings, eventually, http};
 /// errors, and nothing is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_goes_round_under_load() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 8, 100);
     load.progress(50).await;
     for round in 0..6 {
@@ -46,7 +46,7 @@ async fn leadership_goes_round_under_load() {
 /// As in etcd, only the leader accepts `MoveLeader`, with the same errors.
 #[tokio::test(flavor = "multi_thread")]
 async fn mnt_9_move_leader_answers_as_etcd() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let ask = async |cluster: &Cluster, asked: usize, target_id: u64| {
@@ -96,11 +96,11 @@ async fn a_preferred_member_leads() {
 }
 
 /// Clients of a leader that stops connect to another member at the moment when there is no leader.
-/// What they ask there waits for the next one, also if it requires a leader: etcd's client ends a
-/// watch when it gets no token then.
+/// Their calls wait for the next one, even those that require a leader, because etcd's client ends
+/// a watch if it gets no token then.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_require_a_leader_outlast_a_change() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let leader = cluster.leader().await;
     let (stopped, mut stopping) = tokio::sync::oneshot::channel::<()>();
     let clients = [1, 2].map(|step| cluster.client((leader + step) % 3).needing_leader());

@@ -55,7 +55,7 @@ async fn lse_every_member_answers_about_leases() {
     assert_eq!(refused(again), EtcdError::LeaseNotFound);
 }
 
-/// Half a second as with etcd, and time for a busy machine.
+/// How late a lease may end: half a second as with etcd, plus slack for a busy machine.
 const LATE_MAX: Duration = Duration::from_millis(1500);
 
 /// While its client renews it through any available member, a lease survives the loss of every
@@ -64,7 +64,7 @@ const LATE_MAX: Duration = Duration::from_millis(1500);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_ends_after_its_time_and_not_because_members_die() {
     const TTL: i64 = 3;
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     grant(&cluster.client(0), 5, TTL).await.unwrap();
     put_leased(&cluster.client(0), "k", 5).await;
     let renew = async |cluster: &Cluster, spared: usize| {

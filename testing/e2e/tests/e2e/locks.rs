@@ -24,7 +24,7 @@ async fn take(client: &Client, lease: i64) -> Result<Vec<u8>, Status> {
     client.lock(request).await.map(|answer| answer.key.to_vec())
 }
 
-/// Begins to wait, and comes back when the server knows of it.
+/// Requests the lock in a new task, and returns when the request is in the server's queue.
 async fn wait(client: &Client, lease: i64) -> JoinHandle<Result<Vec<u8>, Status>> {
     let waiting = tokio::spawn({
         let client = client.clone();
@@ -49,7 +49,7 @@ async fn all_clients_wait_in_one_queue() {
         lease(&clients[0], id).await;
     }
     assert_eq!(take(&clients[0], 7).await.unwrap(), b"m/7");
-    assert_eq!(take(&clients[1], 7).await.unwrap(), b"m/7", "who has it has it");
+    assert_eq!(take(&clients[1], 7).await.unwrap(), b"m/7", "the owner gets its lock again");
     let second = wait(&clients[1], 0x2b).await;
     clients[2].put(pb::PutRequest { lease: 9, ..put("m/9", "") }).await.unwrap();
     let last = wait(&clients[2], 10).await;
@@ -103,9 +103,9 @@ async fn a_client_that_requests_its_lock_again_keeps_it() {
     let client = cluster.client(0);
     lease(&client, 7).await;
     take(&client, 7).await.unwrap();
-    for patience in 0..50 {
+    for step in 0..50 {
         let asked = take(&client, 7);
-        _ = timeout(Duration::from_micros(100 * patience), asked).await;
+        _ = timeout(Duration::from_micros(100 * step), asked).await;
     }
     take(&client, 7).await.unwrap();
     let kept = client.range(range("m/7")).await.unwrap().kvs.remove(0);
@@ -115,7 +115,7 @@ async fn a_client_that_requests_its_lock_again_keeps_it() {
 /// A stopping member ends the requests that wait there, and removes them from the queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_clients_leave_the_queue() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let client = cluster.client(0);
     for id in 7..11 {
         lease(&client, id).await;
@@ -135,7 +135,7 @@ async fn refused_clients_leave_the_queue() {
     assert_eq!(left.iter().map(|kv| &kv.key[..]).collect::<Vec<_>>(), [b"m/7"]);
 }
 
-async fn hear(observed: &mut Streaming<LeaderResponse>) -> String {
+async fn receive(observed: &mut Streaming<LeaderResponse>) -> String {
     let answer = observed.message().await.unwrap().expect("the stream does not end");
     let kv = answer.kv.unwrap();
     format!("{} {}", String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value))
@@ -167,7 +167,7 @@ async fn elc_an_office_passes_from_one_client_to_the_next() {
     let proof = elected.leader.unwrap();
     let expected = LeaderKey { name: "e".into(), key: "e/7".into(), lease: 7, rev: proof.rev };
     assert_eq!((&proof, proof.rev), (&expected, elected.header.unwrap().revision));
-    assert_eq!(hear(&mut observed).await, "e/7 one");
+    assert_eq!(receive(&mut observed).await, "e/7 one");
     let next = tokio::spawn({
         let client = client.clone();
         async move { client.campaign(run(8, "two")).await }
@@ -179,7 +179,7 @@ async fn elc_an_office_passes_from_one_client_to_the_next() {
     // A request without the lease still refers to the client's leadership.
     let forgetful = LeaderKey { lease: 0, ..proof.clone() };
     client.proclaim(announce(&forgetful, "more")).await.unwrap();
-    assert_eq!(hear(&mut observed).await, "e/7 more");
+    assert_eq!(receive(&mut observed).await, "e/7 more");
     let known = client.leader(ask()).await.unwrap().kv.unwrap();
     assert_eq!((&known.value[..], known.lease), (&b"more"[..], 7));
 
@@ -190,7 +190,7 @@ async fn elc_an_office_passes_from_one_client_to_the_next() {
     let resign = ResignRequest { leader: Some(proof.clone()) };
     first.resign(resign.clone()).await.unwrap();
     let successor = next.await.unwrap().unwrap().leader.unwrap();
-    assert_eq!(hear(&mut observed).await, "e/8 two");
+    assert_eq!(receive(&mut observed).await, "e/8 two");
     unknown(first.proclaim(announce(&proof, "late")).await, "election: not leader");
     let anonymous = LeaderKey { key: "e/none".into(), rev: 0, ..proof.clone() };
     unknown(first.proclaim(announce(&anonymous, "none")).await, "election: not leader");

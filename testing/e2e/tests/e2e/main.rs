@@ -1,7 +1,7 @@
 //! Acceptance tests of `raftd` with real processes.
 //!
-//! Each story starts what it needs on ports and directories of its own, so all run side by side.
-//! Read next: `crashes.rs`; the tools are in the library.
+//! Each test starts what it needs on ports and directories of its own, so all run in parallel. The
+//! tools are in the library of this package; `crashes.rs` is a short example of their use.
 
 #![expect(clippy::unwrap_used, reason = "a test says what it needs by panicking without it")]
 

@@ -1,6 +1,4 @@
 //! Members come, move and are replaced while the cluster serves.
-//!
-//! Read next: `removal.rs`, members that leave.
 
 use std::fmt::Display;
 
@@ -29,7 +27,7 @@ pub(crate) fn votes(shown: &own::ShowResponse, id: u64) -> bool {
     !shown.is_joint && shown.members.iter().any(|member| member.id == id && member.is_voter)
 }
 
-/// Adds the next member to the cluster, starts it and waits until it votes; gives its place.
+/// Adds the next member to the cluster, starts it and waits until it votes; returns its place.
 pub(crate) async fn grow(cluster: &mut Cluster) -> usize {
     let new = cluster.add_place();
     let client = cluster.client(0);
@@ -47,7 +45,7 @@ fn refusal<T>(answer: Result<T, Status>) -> (Option<EtcdError>, Option<EtcdError
     (error, error.filter(|error| error.code() == status.code()))
 }
 
-fn is<T>(answer: Result<T, Status>, error: EtcdError, what: impl Display) {
+fn assert_refused<T>(answer: Result<T, Status>, error: EtcdError, what: impl Display) {
     assert_eq!(refusal(answer), (Some(error), Some(error)), "{what}");
 }
 
@@ -55,7 +53,7 @@ fn is<T>(answer: Result<T, Status>, error: EtcdError, what: impl Display) {
 /// a name until it is started; then it catches up, becomes a voter automatically, and has all data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_added_and_becomes_a_voter() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 6, 100);
     load.progress(100).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -91,8 +89,8 @@ async fn a_member_is_added_and_becomes_a_voter() {
 
 /// What cannot be done is refused in the codes and words of etcd, whichever member is asked.
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_are_refused_in_the_words_of_etcd() {
-    let mut cluster = Cluster::of(3).await;
+async fn changes_are_refused_with_the_errors_of_etcd() {
+    let mut cluster = Cluster::with_members(3).await;
     cluster.leader().await;
     let free = format!("http://127.0.0.1:{}", cluster.ports().peer(8));
     for member in 0..3 {
@@ -101,32 +99,32 @@ async fn changes_are_refused_in_the_words_of_etcd() {
             let peer_urls = urls.iter().map(ToString::to_string).collect();
             client.member_add(pb::MemberAddRequest { peer_urls, is_learner: true }).await
         };
-        is(add(&[]).await, EtcdError::MemberBadUrls, "no URL");
-        is(add(&["127.0.0.1:1"]).await, EtcdError::MemberBadUrls, "no scheme");
-        is(add(&[&cluster.peer_url(1)]).await, EtcdError::PeerUrlExist, "taken");
+        assert_refused(add(&[]).await, EtcdError::MemberBadUrls, "no URL");
+        assert_refused(add(&["127.0.0.1:1"]).await, EtcdError::MemberBadUrls, "no scheme");
+        assert_refused(add(&[&cluster.peer_url(1)]).await, EtcdError::PeerUrlExist, "taken");
         let both = [&*free, &cluster.peer_url(1)];
-        is(add(&both).await, EtcdError::PeerUrlExist, "one of two is taken");
+        assert_refused(add(&both).await, EtcdError::PeerUrlExist, "one of two is taken");
         let remove = client.member_remove(pb::MemberRemoveRequest { id: 77 }).await;
-        is(remove, EtcdError::MemberNotFound, "an unknown member");
+        assert_refused(remove, EtcdError::MemberNotFound, "an unknown member");
         let remove = client.member_remove(pb::MemberRemoveRequest { id: 0 }).await;
-        is(remove, EtcdError::MemberNotFound, "zero is not a member");
+        assert_refused(remove, EtcdError::MemberNotFound, "zero is not a member");
         let id = cluster.member_id(0);
         let promote = client.member_promote(pb::MemberPromoteRequest { id }).await;
-        is(promote, EtcdError::MemberNotLearner, "it votes");
+        assert_refused(promote, EtcdError::MemberNotLearner, "it votes");
         let promote = client.member_promote(pb::MemberPromoteRequest { id: 77 }).await;
-        is(promote, EtcdError::MemberNotFound, "an unknown learner");
+        assert_refused(promote, EtcdError::MemberNotFound, "an unknown learner");
         let peer_urls = vec![cluster.peer_url(2)];
         let update = client.member_update(pb::MemberUpdateRequest { id, peer_urls }).await;
-        is(update, EtcdError::PeerUrlExist, "it belongs to another");
+        assert_refused(update, EtcdError::PeerUrlExist, "it belongs to another");
         let peer_urls = vec![cluster.peer_url(0)];
         client.member_update(pb::MemberUpdateRequest { id, peer_urls }).await.unwrap();
     }
 
-    // A learner that was never heard is not ready, and one of two voters is needed.
+    // A learner that never answered is not ready, and one of two voters is needed.
     let client = cluster.client(0);
     let learner = client.add_member(&free, true).await.unwrap().id;
     let promote = client.member_promote(pb::MemberPromoteRequest { id: learner }).await;
-    is(promote, EtcdError::LearnerNotReady, "it was never heard");
+    assert_refused(promote, EtcdError::LearnerNotReady, "it was never heard");
     let leader = cluster.leader().await;
     let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(dead).await;
@@ -139,7 +137,11 @@ async fn changes_are_refused_in_the_words_of_etcd() {
     })
     .await;
     let remove = pb::MemberRemoveRequest { id: cluster.member_id(other) };
-    is(client.member_remove(remove).await, EtcdError::Unhealthy, "the rest would be no quorum");
+    assert_refused(
+        client.member_remove(remove).await,
+        EtcdError::Unhealthy,
+        "the rest would be no quorum",
+    );
     let id = cluster.member_id(dead);
     client.member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
 }
@@ -147,7 +149,7 @@ async fn changes_are_refused_in_the_words_of_etcd() {
 /// A learner that is added as such stays one until it is promoted; a voter can be made one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_is_promoted_when_asked_and_demoted_again() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let client = cluster.client(0);
     let new = cluster.add_place();
     let id = client.add_member(&cluster.peer_url(new), true).await.unwrap().id;
@@ -180,7 +182,7 @@ async fn a_learner_is_promoted_when_asked_and_demoted_again() {
 /// A member that is started before it was added waits, and logs the command that adds it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_waits_to_be_added() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let new = cluster.add_place();
     cluster.launch(new);
     let line = cluster.log(new).wait_for(0, "waiting to be added").await;
@@ -190,9 +192,9 @@ async fn a_member_waits_to_be_added() {
     // A restart while it waits does not bootstrap a new cluster, whatever its flags are.
     assert_eq!(cluster.stop(new).await.code(), Some(0));
     cluster.set_flags(new, &["--initial-cluster-state=new".to_owned()]);
-    let said = cluster.log(new).len();
+    let from = cluster.log(new).len();
     cluster.launch(new);
-    cluster.log(new).wait_for(said, "waiting to be added").await;
+    cluster.log(new).wait_for(from, "waiting to be added").await;
     cluster.client(0).add_member(&cluster.peer_url(new), false).await.unwrap();
     cluster.ready(new).await;
     let id = cluster.member_id(new);
@@ -203,7 +205,7 @@ async fn a_member_waits_to_be_added() {
 /// there, and its own id, for which it does not need the token of the cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sole_member_moves_and_another_joins() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     cluster.client(0).write("k", "v").await.unwrap();
     assert_eq!(cluster.stop(0).await.code(), Some(0));
     let url = format!("http://127.0.0.1:{}", cluster.ports().peer(7));
@@ -254,7 +256,7 @@ async fn a_member_that_finds_no_cluster_asks_on() {
 /// id, with its data directory and still with `--initial-cluster-state=new`, and gets later writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_url_is_updated() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let place = (cluster.leader().await + 1) % 3;
     let others = [(place + 1) % 3, (place + 2) % 3];
     let id = cluster.member_id(place);
@@ -290,7 +292,7 @@ async fn a_peer_url_is_updated() {
 /// and never were there four voters of which one is dead.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_replaced() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let dead = (cluster.leader().await + 1) % 3;
     let load = Load::start("w", &cluster.urls(), 6, 100);
     load.progress(50).await;
@@ -326,7 +328,7 @@ async fn a_dead_member_is_replaced() {
 /// learns everything again and votes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_member_is_readmitted() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let wiped = (cluster.leader().await + 1) % 3;
     let (client, id) = (cluster.client((wiped + 1) % 3), cluster.member_id(wiped));
     let is_recorded = |shown: &own::ShowResponse| {
@@ -336,16 +338,16 @@ async fn a_wiped_member_is_readmitted() {
     client.write("k", "v").await.unwrap();
     cluster.kill(wiped).await;
     std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
-    let said = cluster.log(wiped).len();
+    let from = cluster.log(wiped).len();
     cluster.launch(wiped);
-    let line = cluster.log(wiped).wait_for(said, "raftctl member readmit").await;
+    let line = cluster.log(wiped).wait_for(from, "raftctl member readmit").await;
     assert!(line.contains(&format!("{id:x}")) && line.contains("raftctl member remove"), "{line}");
     assert!(line.contains("the membership has recorded"), "{line}");
     let status = cluster.client(wiped).status(pb::StatusRequest {}).await.unwrap();
-    let is_told = |error: &String| {
+    let is_reported = |error: &String| {
         error.starts_with("refused by a peer: ") && error.contains("the membership has recorded")
     };
-    assert!(status.errors.iter().any(is_told), "{:?}", status.errors);
+    assert!(status.errors.iter().any(is_reported), "{:?}", status.errors);
 
     let readmit = own::Readmit { id, incarnation: String::new() };
     client.change_one(Kind::Readmit(readmit)).await.unwrap();
@@ -363,7 +365,7 @@ async fn a_wiped_member_is_readmitted() {
 /// ignores the members in its flags.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_membership_outlives_a_restart_of_all() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let new = grow(&mut cluster).await;
     cluster.client(new).write("k", "v").await.unwrap();
     for _ in 0..2 {

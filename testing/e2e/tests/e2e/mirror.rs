@@ -7,7 +7,7 @@ use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::request_op::Request;
 use raft_api::mvccpb::{Event, KeyValue};
 use raft_api::tonic::Status;
-use raft_tests::{Client, Cluster, PATIENCE, Settings, eventually, raftctl, run};
+use raft_tests::{Client, Cluster, Settings, TIMEOUT, eventually, raftctl, run};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -24,8 +24,8 @@ struct Pair {
 }
 
 impl Pair {
-    /// Restores the source into a cluster of so many members, and starts the command.
-    async fn of(source: Cluster, members: usize) -> Self {
+    /// Restores the source into a cluster of `members`, and starts the command.
+    async fn start(source: Cluster, members: usize) -> Self {
         // Snapshots fall between the parts of a batch, and requests are smaller than revisions.
         let flags =
             ["--snapshot-count=20", "--snapshot-catchup-entries=2", "--max-request-bytes=20000"];
@@ -48,7 +48,7 @@ impl Pair {
         Self { source, copy, mirror, reports }
     }
 
-    /// Waits until the command says that the copy has the newest revision of the source.
+    /// Waits until the command reports that the copy has the newest revision of the source.
     async fn level(&mut self) {
         let revision = keys(&self.source.client(0)).await.0;
         let level = format!("revision {revision} of {revision}");
@@ -76,7 +76,7 @@ fn interrupt(mirror: &Child) {
 }
 
 async fn next_report(reports: &mut Lines<BufReader<ChildStdout>>) -> String {
-    let line = timeout(PATIENCE, reports.next_line()).await.expect("the command reports");
+    let line = timeout(TIMEOUT, reports.next_line()).await.expect("the command reports");
     line.unwrap().expect("the command runs")
 }
 
@@ -121,7 +121,7 @@ async fn ended(client: &Client, id: i64) {
     .await;
 }
 
-/// Numbers that a seed decides.
+/// A seeded random number generator.
 struct Random(u64);
 
 impl Random {
@@ -199,12 +199,12 @@ impl Random {
 async fn any_history_of_the_source_gives_an_equal_destination() {
     let seeds = std::env::var("RAFT_MIRROR_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
-        let (mut random, source) = (Random(seed), Cluster::of(1).await);
+        let (mut random, source) = (Random(seed), Cluster::with_members(1).await);
         let client = source.client(0);
         for _ in 0..10 {
             random.write(&client).await;
         }
-        let mut pair = Pair::of(source, 3).await;
+        let mut pair = Pair::start(source, 3).await;
         let first = random.below(6);
         for fault in (first..first + 6).map(|fault| fault % 6) {
             let member = usize::from(random.below(3));
@@ -253,7 +253,7 @@ async fn any_history_of_the_source_gives_an_equal_destination() {
 /// than any call waits or the command is killed. It runs there after a regular end.
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_of_the_destination_run_only_after_the_mirror_has_ended() {
-    let source = Cluster::of(1).await;
+    let source = Cluster::with_members(1).await;
     let client = source.client(0);
     client.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 3 }).await.unwrap();
     client.put(pb::PutRequest { lease: 7, ..put("leader", "me") }).await.unwrap();
@@ -265,11 +265,11 @@ async fn leases_of_the_destination_run_only_after_the_mirror_has_ended() {
             _ = owner.keep_alive(7).await;
         }
     });
-    let mut pair = Pair::of(source, 1).await;
+    let mut pair = Pair::start(source, 1).await;
 
     pair.source.process(0).pause();
     let mut remarks = BufReader::new(pair.mirror.stderr.take().unwrap()).lines();
-    let remark = timeout(PATIENCE, remarks.next_line()).await.unwrap().unwrap().unwrap();
+    let remark = timeout(TIMEOUT, remarks.next_line()).await.unwrap().unwrap().unwrap();
     assert!(remark.contains("waiting for the source"), "{remark}");
     pair.source.process(0).resume();
     client.write("after the pause", "v").await.unwrap();
@@ -291,10 +291,10 @@ async fn leases_of_the_destination_run_only_after_the_mirror_has_ended() {
 /// The write takes the revision that the next change of the source has, so the numbers are equal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_destination_that_a_client_wrote_to_is_never_called_level() {
-    let mut pair = Pair::of(Cluster::of(1).await, 1).await;
+    let mut pair = Pair::start(Cluster::with_members(1).await, 1).await;
     pair.copy.client(0).write("k", "here").await.unwrap();
     pair.source.client(0).write("k", "there").await.unwrap();
-    while let Some(report) = timeout(PATIENCE, pair.reports.next_line()).await.unwrap().unwrap() {
+    while let Some(report) = timeout(TIMEOUT, pair.reports.next_line()).await.unwrap().unwrap() {
         assert_ne!(report, "revision 2 of 2");
     }
     assert_eq!(pair.mirror.wait().await.unwrap().code(), Some(1));
@@ -302,28 +302,24 @@ async fn a_destination_that_a_client_wrote_to_is_never_called_level() {
     let mut again = Command::new(raftctl());
     again.args(["--endpoints", &pair.source.url(0), "make-mirror", "--same-revisions"]);
     let output = again.arg(pair.copy.url(0)).kill_on_drop(true).output();
-    let output = timeout(PATIENCE, output).await.unwrap().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(output.stdout.is_empty() && said.contains("has other keys"), "{said}");
+    let output = timeout(TIMEOUT, output).await.unwrap().unwrap();
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(output.stdout.is_empty() && printed.contains("has other keys"), "{printed}");
 }
 
-/// The destination has no room, so the command knows of a revision that it has not copied.
+/// The destination has the alarm NOSPACE, so the command knows a revision that it has not copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_that_is_stopped_while_it_is_behind_can_be_continued() {
-    let mut pair = Pair::of(Cluster::of(1).await, 1).await;
+    let mut pair = Pair::start(Cluster::with_members(1).await, 1).await;
     let alarm =
         |action| pb::AlarmRequest { action, member_id: 0, alarm: pb::AlarmType::Nospace.into() };
     pair.copy.client(0).alarm(alarm(1)).await.unwrap();
     pair.source.client(0).write("k", "v").await.unwrap();
     let mut remarks = BufReader::new(pair.mirror.stderr.take().unwrap()).lines();
     let mut remarked = async |text: &str| {
-        while !timeout(PATIENCE, remarks.next_line())
-            .await
-            .unwrap()
-            .unwrap()
-            .unwrap()
-            .contains(text)
-        {}
+        while !timeout(TIMEOUT, remarks.next_line()).await.unwrap().unwrap().unwrap().contains(text)
+        {
+        }
     };
     remarked("waiting for the destination").await;
     pair.source.kill(0).await;

@@ -54,7 +54,7 @@ fn named(conditions: &str) -> Vec<String> {
     named
 }
 
-/// What of an expression a scrape does not have.
+/// Returns the metrics and labels of an expression that a scrape lacks.
 fn missing(expression: &str, scrape: &str) -> Vec<String> {
     let mut missing = Vec::new();
     // Prometheus adds `up` itself.
@@ -133,12 +133,12 @@ fn each_alert_says_what_to_do() {
         ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     let expressions = ALERTS.lines().filter(|line| line.trim().starts_with("expr: ")).count();
     assert_eq!(alerts.len(), expressions);
-    let told: Vec<&str> = README.lines().filter_map(|line| line.strip_prefix("### ")).collect();
-    assert_eq!(told, alerts);
+    let sections: Vec<&str> = README.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    assert_eq!(sections, alerts);
 }
 
-/// Grafana takes the dashboard as it is: its panels have numbers of their own, lie beside each
-/// other on 24 columns, and ask the source that the reader chose.
+/// Grafana can import the dashboard: its panels have unique ids, fit into 24 columns without
+/// overlap, and query the data source that the reader chose.
 #[test]
 fn the_dashboard_is_well_formed() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();

@@ -10,7 +10,7 @@ async fn get(cluster: &Cluster, member: usize, path: &str) -> HttpAnswer {
 /// A healthy member answers on every path as etcd does.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_healthy_member_says_so() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     for (path, body) in [
         ("/health", "{\"health\":\"true\",\"reason\":\"\"}"),
         ("/health?serializable=true", "{\"health\":\"true\",\"reason\":\"\"}"),
@@ -58,7 +58,7 @@ async fn probes_have_a_port_of_their_own() {
 /// A member without a majority is alive but not ready, and the answer has the reason.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_majority_is_alive_and_not_ready() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     cluster.kill(1).await;
     cluster.kill(2).await;
     eventually("the member knows that it has no leader", || async {
@@ -88,13 +88,13 @@ fn value(metrics: &str, series: &str) -> f64 {
     shown(metrics, series).parse().unwrap()
 }
 
-/// No defragmentation or restart is needed for it, and no further write.
+/// Memory is returned without a defragmentation, a restart or a further write.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compaction_returns_memory_to_the_system() {
     const WRITES: u32 = 2000;
     const VALUE_BYTES: u32 = 50_000;
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     let resident =
         async || value(&get(&cluster, 0, "/metrics").await.body, "process_resident_memory_bytes");
     let (client, large) = (cluster.client(0), "v".repeat(VALUE_BYTES as usize));
@@ -115,7 +115,7 @@ async fn a_compaction_returns_memory_to_the_system() {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_tell_what_happens() {
     const WRITES: u32 = 20;
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_members(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let before = get(&cluster, leader, "/metrics").await;

@@ -14,7 +14,7 @@ const ELECTION: Duration = Duration::from_millis(250);
 /// The time limit of a request: five seconds, and two elections.
 const REQUEST_LIMIT: Duration = Duration::from_millis(5500);
 
-/// Room for a busy machine.
+/// Extra time for a busy machine.
 const SLACK: Duration = Duration::from_secs(4);
 
 async fn proxied() -> Cluster {
@@ -46,7 +46,7 @@ async fn a_leader_without_a_majority_answers_nothing_that_could_be_wrong() {
     register.grown().await;
 
     cluster.network().isolate(old);
-    // At once, while it may still believe that it leads.
+    // These writes start at once, while the member may still believe that it leads.
     let alone = Load::start("alone", &[cluster.url(old)], 4, 10);
     let urls: Vec<String> = majority.iter().map(|member| cluster.url(*member)).collect();
     let others = Load::start("others", &urls, 4, 10);
@@ -107,8 +107,8 @@ async fn a_leader_that_cannot_receive_steps_down() {
     cluster.leader().await;
     let heard = heard.stop().await;
     heard.check(&cluster.client(deaf)).await;
-    let verdict = unheard.check(&cluster.client(deaf)).await;
-    assert!(verdict.executed > 0, "no write of unknown outcome was executed: {verdict:?}");
+    let report = unheard.check(&cluster.client(deaf)).await;
+    assert!(report.executed > 0, "no write of unknown outcome was executed: {report:?}");
 }
 
 /// A follower that can receive but not send does not affect the others: the leader stays, and

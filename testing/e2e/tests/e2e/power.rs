@@ -14,12 +14,12 @@ use raft_storage::inspect;
 use raft_tests::{Cluster, History, Load, Settings, VolatileDisk};
 use tokio::time::{Instant, timeout};
 
-use super::crashes::judge_everywhere;
+use super::crashes::check_everywhere;
 
 /// Default number of power failures.
 const ROUNDS: usize = 4;
 
-/// A round takes few seconds. One that hangs ends here, and its disks with it.
+/// The time limit of a round, which normally takes a few seconds. The disks end with the test.
 const TIME_MAX: Duration = Duration::from_secs(45);
 
 /// What happened in all rounds.
@@ -45,7 +45,7 @@ struct Site {
 }
 
 impl Site {
-    /// Starts so many members, if this machine can mount their disks.
+    /// Starts `members` members, if this machine can mount their disks.
     async fn start(members: usize, flags: &[&str]) -> Option<Self> {
         let disks: Vec<_> = (0..members).map_while(|_| VolatileDisk::mount()).collect();
         if disks.len() < members {
@@ -82,14 +82,14 @@ impl Site {
         }
     }
 
-    /// Lets the power fail under load, in some rounds once more while members start, and judges the
-    /// load.
+    /// Lets the power fail under load, in some rounds once more while members start, and checks the
+    /// history of the load.
     async fn round(&mut self, round: usize) -> History {
         let value_bytes = if is_heavy(round) { 50_000 } else { [100, 2_000][round % 2] };
         let prefix = format!("round{round:04}/");
         let load = Load::start(&prefix, &self.cluster.urls(), 16, value_bytes);
         load.progress(20).await;
-        // Of three members one or two, so that the last ones went on without the first.
+        // One or two of three members fail first, so that the others continue without them.
         let first = 1 + round % self.cluster.len().div_ceil(2);
         self.lose_power(first, 1 + (round * 97 % 500) as u64).await;
         let history = load.stop().await;
@@ -101,10 +101,10 @@ impl Site {
         for member in 0..self.cluster.len() {
             self.cluster.ready(member).await;
         }
-        let verdict = judge_everywhere(&self.cluster, &history).await;
-        self.figures.acknowledged += verdict.acknowledged;
-        self.figures.unknown[0] += verdict.executed;
-        self.figures.unknown[1] += verdict.vanished;
+        let report = check_everywhere(&self.cluster, &history).await;
+        self.figures.acknowledged += report.acknowledged;
+        self.figures.unknown[0] += report.executed;
+        self.figures.unknown[1] += report.vanished;
         if is_heavy(round) {
             self.forget(&history).await;
         }
@@ -129,7 +129,7 @@ impl Site {
     }
 }
 
-/// Whether the load of a round fills segments of the log, which takes more than some seconds allow.
+/// Whether the load of a round fills segments of the log. The default rounds are too few for that.
 const fn is_heavy(round: usize) -> bool {
     round % 5 == 4
 }
@@ -163,9 +163,9 @@ async fn lose_power_again_and_again(members: usize) {
     let seconds = began.elapsed().as_secs();
     let Site { cluster, figures, .. } = &mut site;
     figures.segments = (0..members).map(|member| segments(&cluster.data_dir(member))).sum();
-    let told =
+    let summary =
         format!("{members} members, {rounds} rounds, {seconds} s, nothing lost: {figures:?}");
-    _ = writeln!(io::stderr(), "{told}");
+    _ = writeln!(io::stderr(), "{summary}");
     assert!(figures.acknowledged >= 20 * rounds && figures.dropped_bytes > 0, "{figures:?}");
 }
 
@@ -181,15 +181,15 @@ async fn a_cluster_without_power_forgets_nothing_it_acknowledged() {
     lose_power_again_and_again(3).await;
 }
 
-/// The same for a single member.
+/// A single member loses power again and again, and keeps every acknowledged write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_without_power_forgets_nothing_it_acknowledged() {
     lose_power_again_and_again(1).await;
 }
 
-/// A member that does not sync has acknowledged what the power takes: the disk takes it, and the
-/// judge of the stories above finds it missing. That the member does not refuse to start, as it
-/// does after a real power failure, is because the machine went on.
+/// A member that does not sync loses acknowledged writes, and the check of the tests above finds
+/// them missing. After a real power failure it would refuse to start; here it starts, because the
+/// machine did not reboot.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_syncs_a_power_failure_costs_acknowledged_writes() {
     let site = Site::start(1, &["--sync-mode=none"]);
@@ -200,6 +200,6 @@ async fn without_syncs_a_power_failure_costs_acknowledged_writes() {
     let history = load.stop().await;
     site.cluster.restart(0).await;
     let found = site.cluster.client(0).read_all(&history.prefix, false).await.unwrap();
-    let verdict = history.judge(&found.kvs, found.header.unwrap().revision);
-    assert!(!verdict.lost.is_empty(), "{verdict:?}");
+    let report = history.judge(&found.kvs, found.header.unwrap().revision);
+    assert!(!report.lost.is_empty(), "{report:?}");
 }

@@ -1,9 +1,9 @@
-//! A program that talks by lines: how the examples and the guide are tried.
+//! A child process with line-based input and output, to run the examples and the guide.
 
 use std::path::Path;
 use std::process::Stdio;
 
-use raft_tests::PATIENCE;
+use raft_tests::TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -27,10 +27,10 @@ impl Program {
 
     /// The next line it prints; `None` after its end.
     pub(crate) async fn next(&mut self) -> Option<String> {
-        timeout(PATIENCE, self.lines.next_line()).await.expect("it says something").unwrap()
+        timeout(TIMEOUT, self.lines.next_line()).await.expect("it says something").unwrap()
     }
 
-    /// What it prints about a line; `None` if it dies over it.
+    /// Sends a line and returns the next line of output; `None` if the program dies.
     pub(crate) async fn ask(&mut self, line: &str) -> Option<String> {
         self.stdin.write_all(format!("{line}\n").as_bytes()).await.ok()?;
         self.next().await

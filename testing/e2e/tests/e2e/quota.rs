@@ -1,4 +1,4 @@
-//! A store holds what it may, and members hold the same.
+//! The quota and alarms of a store, and the hashes that compare members.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
@@ -17,7 +17,7 @@ fn refused<T>(answer: Result<T, Status>, expected: EtcdError) {
 /// An alarm that a client raises counts on all members, also after a restart, until it is disarmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn mnt_1_a_raised_alarm_lasts_until_it_is_disarmed() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let request = |action: AlarmAction| pb::AlarmRequest {
         action: action.into(),
         member_id: 0,
@@ -42,7 +42,7 @@ async fn mnt_1_a_raised_alarm_lasts_until_it_is_disarmed() {
 /// A store at its quota refuses only requests that would make it larger, and accepts them again as
 /// soon as its history is compacted, without disarming the alarm or a further write.
 #[tokio::test(flavor = "multi_thread")]
-async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
+async fn mnt_2_a_full_store_accepts_writes_once_it_has_free_space() {
     const QUOTA: usize = 1 << 20;
     let flags = vec![format!("--quota-backend-bytes={QUOTA}")];
     let cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
@@ -71,8 +71,8 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
         refused(cluster.client(member).put(put("k", "v")).await, EtcdError::NoSpace);
         eventually("every member is full", || async {
             let health = http(cluster.ports().client(member), "GET", "/health").await.unwrap();
-            let is_told = health.status == 503 && health.body.contains("\"ALARM NOSPACE\"");
-            if is_told { Ok(()) } else { Err(health.body) }
+            let is_reported = health.status == 503 && health.body.contains("\"ALARM NOSPACE\"");
+            if is_reported { Ok(()) } else { Err(health.body) }
         })
         .await;
         let alarms = cluster.client(member).alarm(pb::AlarmRequest::default()).await.unwrap();
@@ -109,7 +109,7 @@ async fn mnt_2_a_full_store_goes_on_once_it_has_room() {
     }
 }
 
-/// Writes that arrive together do not all count on the same room.
+/// Concurrent writes do not all count on the same free space.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_does_not_fit_the_quota_is_refused() {
     let flags = vec![format!("--quota-backend-bytes={}", 256 << 10)];
@@ -127,7 +127,7 @@ async fn a_write_that_does_not_fit_the_quota_is_refused() {
 /// Members with the same data have the same hash, for every available revision.
 #[tokio::test(flavor = "multi_thread")]
 async fn mnt_7_members_that_hold_the_same_have_the_same_hash() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_members(3).await;
     let client = cluster.client(0);
     for value in ["one", "two", "three"] {
         client.put(put("k", value)).await.unwrap();
@@ -138,7 +138,7 @@ async fn mnt_7_members_that_hold_the_same_have_the_same_hash() {
     client.compact(pb::CompactionRequest { revision: 3, physical: false }).await.unwrap();
     let (mut before, mut now) = (Vec::new(), Vec::new());
     for member in 0..3 {
-        // What a member knows is all that there is.
+        // This linearizable read makes the member catch up.
         cluster.client(member).range(range("k")).await.unwrap();
         for (revision, hashes) in [(3, &mut before), (0, &mut now)] {
             let answer = hash(member, revision).await.unwrap();

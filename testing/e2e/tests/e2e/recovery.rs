@@ -9,7 +9,7 @@ use raft_tests::{Cluster, Load, Settings, eventually, run};
 
 use crate::membership::{votes, wait_for};
 
-/// Runs `raftd recover` with these words; gives the exit status, stdout and stderr.
+/// Runs `raftd recover` with these arguments; returns the exit status, stdout and stderr.
 async fn recover(words: &[String]) -> (Option<i32>, String, String) {
     let words = [&["recover".to_owned()], words].concat();
     let output = run(&words, &[]).await;
@@ -23,10 +23,11 @@ fn data_dir(cluster: &Cluster, member: usize) -> String {
     format!("--data-dir={}", cluster.data_dir(member).display())
 }
 
-/// Surveys a member that does not run; gives the file with its report.
+/// Surveys a member that does not run, and returns the file with its report.
 async fn survey(cluster: &Cluster, member: usize) -> String {
-    let (status, report, said) = recover(&["survey".to_owned(), data_dir(cluster, member)]).await;
-    assert_eq!(status, Some(0), "{said}");
+    let (status, report, printed) =
+        recover(&["survey".to_owned(), data_dir(cluster, member)]).await;
+    assert_eq!(status, Some(0), "{printed}");
     let file = cluster.dir().join(format!("n{}.report", member + 1));
     fs::write(&file, report).unwrap();
     file.display().to_string()
@@ -34,8 +35,12 @@ async fn survey(cluster: &Cluster, member: usize) -> String {
 
 const FORGET: &str = "--unsafe-forget-lost-members";
 
-/// Goes on with what a member has; gives its new directory.
-pub(crate) async fn go_on(cluster: &mut Cluster, member: usize, words: &[String]) -> PathBuf {
+/// Recovers a member from its data directory, and returns the new directory.
+pub(crate) async fn recover_member(
+    cluster: &mut Cluster,
+    member: usize,
+    words: &[String],
+) -> PathBuf {
     let to = cluster.dir().join(format!("recovered-{member}"));
     let to_flag = format!("--to={}", to.display());
     let words = [&[data_dir(cluster, member), to_flag, FORGET.to_owned()], words].concat();
@@ -51,7 +56,7 @@ pub(crate) async fn go_on(cluster: &mut Cluster, member: usize, words: &[String]
 /// it. With empty directories both become members again, and all data survives a kill of all
 /// members, and a second loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_goes_on_alone_and_grows_to_three() {
+async fn a_survivor_is_recovered_alone_and_grows_to_three() {
     let flags = ["--snapshot-count=100", "--snapshot-catchup-entries=10"];
     let flags = flags.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
@@ -69,11 +74,11 @@ async fn a_survivor_goes_on_alone_and_grows_to_three() {
     let (status, out, _) = recover(&[data_dir(&cluster, 0)]).await;
     assert_eq!(status, Some(0), "{out}");
     assert!(out.contains("nothing was changed") && out.contains("lost       at worst"), "{out}");
-    let new = go_on(&mut cluster, 0, &[]).await;
+    let new = recover_member(&mut cluster, 0, &[]).await;
     let stale = run(&cluster_arguments_of_old(&cluster), &[]).await;
-    let said = String::from_utf8(stale.stderr).unwrap();
-    assert_eq!(stale.status.code(), Some(1), "{said}");
-    assert!(said.contains("was replaced by raftd recover"), "{said}");
+    let printed = String::from_utf8(stale.stderr).unwrap();
+    assert_eq!(stale.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("was replaced by raftd recover"), "{printed}");
     cluster.restart(0).await;
     let client = cluster.client(0);
     history.check(&client).await;
@@ -128,11 +133,11 @@ fn promote(id: u64) -> raft_api::etcdserverpb::MemberPromoteRequest {
 /// Starts a member with its old disk, and checks that the first one refuses it and that both logs
 /// show it.
 async fn comes_back_and_is_refused(cluster: &mut Cluster, member: usize) {
-    let (said, heard) = (cluster.log(member).len(), cluster.log(0).len());
+    let (old_from, new_from) = (cluster.log(member).len(), cluster.log(0).len());
     cluster.launch(member);
     for line in [
-        cluster.log(member).wait_for(said, "belongs to cluster").await,
-        cluster.log(0).wait_for(heard, "belongs to cluster").await,
+        cluster.log(member).wait_for(old_from, "belongs to cluster").await,
+        cluster.log(0).wait_for(new_from, "belongs to cluster").await,
     ] {
         assert!(line.contains(&format!("{:x}", cluster.cluster_id(0))), "{line}");
     }
@@ -150,7 +155,7 @@ fn cluster_arguments_of_old(cluster: &Cluster) -> Vec<String> {
 /// which is in the old cluster, is refused until it starts with an empty directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_survivor_with_the_most_goes_on() {
-    let mut cluster = Cluster::of(5).await;
+    let mut cluster = Cluster::with_members(5).await;
     cluster.client(0).write("early", "1").await.unwrap();
     cluster.kill(1).await;
     let load = Load::start("w/", &cluster.urls()[2..], 4, 100);
@@ -167,7 +172,7 @@ async fn the_survivor_with_the_most_goes_on() {
     assert_eq!(status, Some(2), "{out}");
     assert!(out.contains(&format!("recover from its directory {}", cluster.data_dir(0).display())));
     let words = [format!("--survivors={second}")];
-    go_on(&mut cluster, 0, &words).await;
+    recover_member(&mut cluster, 0, &words).await;
     cluster.restart(0).await;
     let client = cluster.client(0);
     history.check(&client).await;
@@ -178,9 +183,9 @@ async fn the_survivor_with_the_most_goes_on() {
     let (status, out, _) = recover(&words).await;
     assert_eq!(status, Some(2), "{out}");
     assert!(out.contains("was recovered or restored before"), "{out}");
-    let heard = cluster.log(0).len();
+    let from = cluster.log(0).len();
     cluster.launch(1);
-    cluster.log(0).wait_for(heard, "belongs to cluster").await;
+    cluster.log(0).wait_for(from, "belongs to cluster").await;
 }
 
 /// While a quorum lives, or could, nothing is recovered, whatever flags are given: three disks of
@@ -189,7 +194,7 @@ async fn the_survivor_with_the_most_goes_on() {
 /// not count as a survivor.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_recovered_while_a_quorum_lives() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let act = async |cluster: &Cluster, words: &[String]| {
         let words = [&[data_dir(cluster, 0), FORGET.to_owned()], words].concat();
@@ -199,34 +204,34 @@ async fn nothing_is_recovered_while_a_quorum_lives() {
         assert!(!fs::exists(new).unwrap() && !cluster.data_dir(0).join("RECOVERED").exists());
         out + &errors
     };
-    let said = act(&cluster, &[]).await;
-    assert!(said.contains("another process uses this data directory"), "{said}");
+    let printed = act(&cluster, &[]).await;
+    assert!(printed.contains("another process uses this data directory"), "{printed}");
     let words = ["survey".to_owned(), data_dir(&cluster, 0)];
     assert_eq!(recover(&words).await.0, Some(2));
 
     cluster.kill(0).await;
-    let said = act(&cluster, &[]).await;
-    assert!(said.contains("are a quorum of the 3 voters"), "{said}");
+    let printed = act(&cluster, &[]).await;
+    assert!(printed.contains("are a quorum of the 3 voters"), "{printed}");
     cluster.kill(1).await;
     let lost = [format!("--lost={:x}", cluster.member_id(1))];
-    let said = act(&cluster, &lost).await;
-    assert!(said.contains("are a quorum of the 3 voters"), "the survivor and n3: {said}");
-    assert!(said.contains(&format!("add --lost {:x}", cluster.member_id(2))), "{said}");
+    let printed = act(&cluster, &lost).await;
+    assert!(printed.contains("are a quorum of the 3 voters"), "the survivor and n3: {printed}");
+    assert!(printed.contains(&format!("add --lost {:x}", cluster.member_id(2))), "{printed}");
     cluster.kill(2).await;
     let other = survey(&cluster, 1).await;
-    let said = act(&cluster, &[format!("--survivors={other}")]).await;
-    assert!(said.contains("are a quorum of the 3 voters"), "{said}");
+    let printed = act(&cluster, &[format!("--survivors={other}")]).await;
+    assert!(printed.contains("are a quorum of the 3 voters"), "{printed}");
 
     let settings = Settings { members: 1, token: "another".to_owned(), ..Settings::default() };
-    let mut stranger = Cluster::start(settings).await;
-    stranger.kill_all().await;
-    let foreign = survey(&stranger, 0).await;
-    let said = act(&cluster, &[format!("--survivors={foreign}")]).await;
-    assert!(said.contains("belongs to cluster"), "{said}");
+    let mut other_cluster = Cluster::start(settings).await;
+    other_cluster.kill_all().await;
+    let foreign = survey(&other_cluster, 0).await;
+    let printed = act(&cluster, &[format!("--survivors={foreign}")]).await;
+    assert!(printed.contains("belongs to cluster"), "{printed}");
     let report = fs::read_to_string(&other).unwrap();
     fs::write(&other, report.replacen("\"term\": ", "\"term\": 9", 1)).unwrap();
-    let said = act(&cluster, &[format!("--survivors={other}")]).await;
-    assert!(said.contains("was changed after it was written"), "{said}");
+    let printed = act(&cluster, &[format!("--survivors={other}")]).await;
+    assert!(printed.contains("was changed after it was written"), "{printed}");
 
     for member in 0..3 {
         cluster.launch(member);
@@ -235,11 +240,11 @@ async fn nothing_is_recovered_while_a_quorum_lives() {
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }
 
-/// Of five members three lost their disks, and one of the two that are left runs, elsewhere and out
-/// of reach of its people. It is named and not forgotten, unless by name; then it is refused.
+/// Of five members three lost their disks, and one of the other two still runs where its operators
+/// cannot stop it. `recover` names it, and forgets it only with `--lost`; then it is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_runs_is_forgotten_only_by_name() {
-    let mut cluster = Cluster::of(5).await;
+    let mut cluster = Cluster::with_members(5).await;
     cluster.client(4).write("k", "v").await.unwrap();
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
     for member in 0..4 {
@@ -249,9 +254,9 @@ async fn a_member_that_runs_is_forgotten_only_by_name() {
     assert_eq!(status, Some(2), "{out}");
     let id = format!("{:x}", cluster.member_id(4));
     assert!(out.contains(&format!("member {id} (")) && out.contains("would be forgotten"), "{out}");
-    let heard = cluster.log(4).len();
-    go_on(&mut cluster, 0, &[format!("--lost={id}")]).await;
+    let from = cluster.log(4).len();
+    recover_member(&mut cluster, 0, &[format!("--lost={id}")]).await;
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
-    cluster.log(4).wait_for(heard, "belongs to cluster").await;
+    cluster.log(4).wait_for(from, "belongs to cluster").await;
 }

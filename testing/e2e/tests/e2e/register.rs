@@ -17,7 +17,7 @@ pub(super) struct Register {
     reads: Vec<Arc<AtomicU64>>,
 }
 
-/// Its key.
+/// The key of the register.
 pub(super) const REGISTER: &str = "register";
 
 impl Register {

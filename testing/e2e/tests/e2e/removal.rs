@@ -12,7 +12,7 @@ use crate::membership::{grow, wait_for};
 /// one is unhealthy, logs the reason and remedy, and exits with the documented status.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_is_removed_and_says_so() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     grow(&mut cluster).await;
     let load = Load::start("w", &cluster.urls(), 8, 100);
     load.progress(50).await;
@@ -48,7 +48,7 @@ async fn the_leader_is_removed_and_says_so() {
 /// do. With an empty directory it may be added again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_removed_while_it_was_down_finds_out() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let gone = (cluster.leader().await + 1) % 3;
     let (client, id) = (cluster.client((gone + 1) % 3), cluster.member_id(gone));
     cluster.kill(gone).await;
@@ -70,11 +70,11 @@ async fn a_member_removed_while_it_was_down_finds_out() {
     wait_for(&client, "it votes", |shown| crate::membership::votes(shown, id)).await;
 }
 
-/// Five become three by two removals, one of them of the leader, and then one member: each step
-/// leaves a cluster that serves.
+/// The leader is removed twice, so that three members become one: each step leaves a cluster that
+/// serves. The last member cannot be removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_shrinks_to_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let mut left = vec![0, 1, 2];
     while left.len() > 1 {

@@ -49,8 +49,8 @@ async fn members_are_replaced_one_right_after_the_other() {
 /// All machines get new addresses while the cluster is down. Started with these, the members find
 /// each other and have what they had.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_whose_members_all_moved_goes_on() {
-    let mut cluster = Cluster::of(3).await;
+async fn a_cluster_whose_members_all_moved_keeps_serving() {
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let moved = |member: usize| format!("http://127.0.0.1:{}", cluster.ports().peer(member + 4));
     let urls = [0, 1, 2].map(moved);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_tests::{Cluster, Load, ended};
 use tokio::time::Instant;
 
-/// More than a member may wait for clients (3 s), and room for a busy machine.
+/// Longer than a member may wait for clients (3 s), plus slack for a busy machine.
 const SOON: Duration = Duration::from_secs(8);
 
 /// Members are asked to stop one by one under load and started again. Each ends with status 0 and
@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_secs(8);
 /// writes are there.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_stop_in_order_one_by_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 12, 100);
     for member in 0..3 {
         load.progress(100).await;
@@ -26,16 +26,16 @@ async fn members_stop_in_order_one_by_one() {
         cluster.restart(member).await;
     }
     let history = load.stop().await;
-    // The verdict counts a strange error as a broken promise.
-    let verdict = history.check(&cluster.client(0)).await;
-    assert!(verdict.acknowledged >= 600, "{verdict:?}");
+    // The check also fails on an error that is not in etcd's API.
+    let report = history.check(&cluster.client(0)).await;
+    assert!(report.acknowledged >= 600, "{report:?}");
 }
 
 /// All members are asked to stop at once, under load, with clients connected: all end with status
 /// 0 and soon. Started again, they have every acknowledged write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_stops_in_order_as_a_whole() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 12, 100);
     load.progress(300).await;
     let begun = Instant::now();

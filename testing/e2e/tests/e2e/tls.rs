@@ -14,26 +14,26 @@ use rcgen::{
 };
 use tokio::sync::watch;
 
-use crate::crashes::judge_everywhere;
+use crate::crashes::check_everywhere;
 
 /// Certificates for this machine, of an authority of their own.
 fn certify(directory: &Path) {
     found(directory, &["127.0.0.1".to_owned()], 1).unwrap();
 }
 
-/// What a client needs that shows the certificate of this directory.
-fn shown(directory: &Path) -> Tls {
+/// The settings of a client that presents the certificate of this directory.
+fn with_certificate(directory: &Path) -> Tls {
     let own = node(directory);
     Tls::mutual(own.certificate, own.key, directory.join(AUTHORITY))
 }
 
-/// What a client needs that shows nothing.
-fn hidden(directory: &Path) -> Tls {
+/// The settings of a client that presents no certificate.
+fn without_certificate(directory: &Path) -> Tls {
     Tls::believing(Trust::SignedBy(directory.join(AUTHORITY)))
 }
 
 /// Clients with a certificate of the authority are served, over gRPC and HTTP/1.1. Those without
-/// one, or with another's, are not, and neither is plaintext; and the client believes no other
+/// one, or with another's, are not, and neither is plaintext; and the client trusts no other
 /// server.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_show_certificates() {
@@ -46,23 +46,25 @@ async fn clients_show_certificates() {
         flags: vec![
             format!("--trusted-ca-file={}", dir.path().join(AUTHORITY).display()),
             "--client-cert-auth".to_owned(),
-            // Others see one refusal in ten seconds.
+            // The other log levels show only one refusal in ten seconds.
             "--log-level=debug".to_owned(),
         ],
         ..Settings::default()
     })
     .await;
     let url = cluster.tls_url(0);
-    let client = Client::over_tls(&url, &shown(dir.path())).await.unwrap();
+    let client = Client::over_tls(&url, &with_certificate(dir.path())).await.unwrap();
     client.write("k", "v").await.unwrap();
     assert_eq!(client.read("k").await.unwrap().as_deref(), Some("v"));
 
-    let error = Client::over_tls(&url, &shown(other.path())).await.unwrap_err();
+    let error = Client::over_tls(&url, &with_certificate(other.path())).await.unwrap_err();
     assert!(error.contains("its certificate has an invalid signature"), "{error}");
-    let mut stranger = shown(other.path());
-    stranger.trust = Trust::SignedBy(dir.path().join(AUTHORITY));
-    for (tls, why) in [(hidden(dir.path()), "no certificate"), (stranger, "of another authority")] {
-        // With TLS 1.3 a client learns that it is refused when it speaks.
+    let mut untrusted = with_certificate(other.path());
+    untrusted.trust = Trust::SignedBy(dir.path().join(AUTHORITY));
+    for (tls, why) in
+        [(without_certificate(dir.path()), "no certificate"), (untrusted, "of another authority")]
+    {
+        // With TLS 1.3 a client learns that it is refused only at its first request.
         if let Ok(client) = Client::over_tls(&url, &tls).await {
             client.read("k").await.expect_err(why);
         }
@@ -72,7 +74,8 @@ async fn clients_show_certificates() {
     let plaintext = Client::new(&url.replace("https", "http"));
     plaintext.read("k").await.unwrap_err();
     let error =
-        Client::over_tls(&cluster.url(0).replace("http", "https"), &shown(dir.path())).await;
+        Client::over_tls(&cluster.url(0).replace("http", "https"), &with_certificate(dir.path()))
+            .await;
     error.unwrap_err();
     cluster.log(0).wait_for(0, "it speaks TLS, but only plaintext is spoken here").await;
     // Refused clients do not affect others.
@@ -155,8 +158,8 @@ fn empty_list() -> CertificateRevocationListParams {
 }
 
 /// Authority and certificates of all members are replaced while clients write: first both
-/// authorities are believed, then the new certificates are shown, then the old authority is
-/// forgotten. Every write is acknowledged, and afterwards a member that restarts meets the others
+/// authorities are trusted, then the new certificates are presented, then the old authority is
+/// removed. Every write is acknowledged, and afterwards a member that restarts meets the others
 /// with the new certificates only.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_change_without_a_lost_request() {
@@ -165,7 +168,8 @@ async fn certificates_change_without_a_lost_request() {
     certify(new.path());
     let certificates = Some(dir.path().to_owned());
     let mut cluster = Cluster::start(Settings { certificates, ..Settings::default() }).await;
-    let client = Client::over_tls(&cluster.tls_url(0), &hidden(dir.path())).await.unwrap();
+    let client =
+        Client::over_tls(&cluster.tls_url(0), &without_certificate(dir.path())).await.unwrap();
     let (stop, stopped) = watch::channel(false);
     let writing = tokio::spawn(async move {
         let mut writes = 0_u64;
@@ -183,7 +187,7 @@ async fn certificates_change_without_a_lost_request() {
     replace(&shown.key, &fs::read(&fresh.key).unwrap());
     replace(&shown.certificate, &fs::read(&fresh.certificate).unwrap());
     for member in 0..3 {
-        let (url, tls) = (cluster.tls_url(member), hidden(new.path()));
+        let (url, tls) = (cluster.tls_url(member), without_certificate(new.path()));
         eventually("new connections see the new certificate", || Client::over_tls(&url, &tls))
             .await;
     }
@@ -225,7 +229,7 @@ fn https_flags(cluster: &Cluster, member: usize, certificates: &Path) -> Vec<Str
 async fn a_running_cluster_changes_to_tls() {
     let dir = tempfile::tempdir().unwrap();
     certify(dir.path());
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     let load = Load::start("w", &cluster.urls(), 8, 100);
     for is_transition in [true, false] {
         for member in 0..3 {
@@ -240,7 +244,7 @@ async fn a_running_cluster_changes_to_tls() {
     }
     load.progress(100).await;
     let history = load.stop().await;
-    judge_everywhere(&cluster, &history).await;
+    check_everywhere(&cluster, &history).await;
     for member in 0..3 {
         let address = cluster.peer_url(member).replace("http://", "");
         let answer = probe(&address, &Protection::Plaintext, Duration::from_secs(20)).await;
@@ -248,14 +252,14 @@ async fn a_running_cluster_changes_to_tls() {
     }
 }
 
-/// Puts a file in the place of another, as a whole.
+/// Replaces a file atomically.
 fn replace(path: &Path, bytes: &[u8]) {
     let new = path.with_extension("next");
     fs::write(&new, bytes).unwrap();
     fs::rename(new, path).unwrap();
 }
 
-/// `raftd dev --tls` prints how a client connects, and so it does.
+/// `raftd dev --tls` prints how a client connects, and that works.
 #[tokio::test(flavor = "multi_thread")]
 async fn dev_speaks_tls_if_asked() {
     let (dir, ports, log) = (tempfile::tempdir().unwrap(), Ports::lease(), Log::new());

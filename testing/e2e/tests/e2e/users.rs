@@ -16,12 +16,12 @@ use raft_api::tonic::{Code, Status};
 use raft_runtime::{Keyring, Tls};
 use raft_server::auth::{ACCESS, Access};
 use raft_server::tls::{AUTHORITY, found, node};
-use raft_tests::{Client, Cluster, PATIENCE, Settings, ended, eventually};
+use raft_tests::{Client, Cluster, Settings, TIMEOUT, ended, eventually};
 use tokio::net::TcpStream;
 
 use crate::kv::{delete, op, prefix, put, range, value_is};
 
-/// A cluster that does not spend its time on hashes.
+/// Starts a cluster with the lowest bcrypt cost, so that logins are fast.
 pub(crate) async fn cluster(members: usize) -> Cluster {
     let flags = vec!["--bcrypt-cost=4".to_owned()];
     Cluster::start(Settings { members, flags, ..Settings::default() }).await
@@ -82,7 +82,7 @@ async fn every_method_requires_credentials() {
     let anonymous = cluster.client(0);
     let root = lock(&anonymous).await;
     let ann = anonymous.as_user("ann", "a secret").await.unwrap();
-    let stranger = anonymous.with_token("abcdefghijklmnop.1");
+    let forger = anonymous.with_token("abcdefghijklmnop.1");
     for (path, access) in ACCESS {
         let is_none = |answer: Result<(), Status>| {
             let refusal = answer.as_ref().err().and_then(EtcdError::from_status);
@@ -102,12 +102,12 @@ async fn every_method_requires_credentials() {
             Access::Watch => {}
             Access::User | Access::Keys | Access::Root => {
                 refused(anonymous.call_empty(path).await, EtcdError::UserEmpty);
-                refused(stranger.call_empty(path).await, EtcdError::InvalidAuthToken);
+                refused(forger.call_empty(path).await, EtcdError::InvalidAuthToken);
                 if *access == Access::Root {
                     refused(ann.call_empty(path).await, EtcdError::PermissionDenied);
                 }
-                // An empty request of root would turn the switch off, or wait for a lock without a
-                // name.
+                // An empty request of root would turn authentication off, or wait for a lock
+                // without a name.
                 let is_harmful = ["/AuthDisable", "/UserAdd", "/Campaign"];
                 if !is_harmful.iter().any(|method| path.ends_with(method)) {
                     is_none(root.call_empty(path).await);
@@ -116,7 +116,7 @@ async fn every_method_requires_credentials() {
         }
     }
     root.auth_disable(pb::AuthDisableRequest {}).await.unwrap();
-    stranger.write("k", "v").await.unwrap();
+    forger.write("k", "v").await.unwrap();
     let asked = anonymous.as_user("ann", "a secret").await;
     refused(asked, EtcdError::AuthNotEnabled);
 }
@@ -167,25 +167,25 @@ async fn transactions(ann: &Client) {
             ..pb::TxnRequest::default()
         }
     };
-    let of = |request: Request| pb::TxnRequest {
+    let txn_with = |request: Request| pb::TxnRequest {
         success: vec![op(request)],
         ..pb::TxnRequest::default()
     };
     let guess =
         pb::TxnRequest { compare: vec![value_is("secret", "s")], ..pb::TxnRequest::default() };
-    let told = pb::PutRequest { prev_kv: true, ..put("w/1", "v") };
+    let with_prev_kv = pb::PutRequest { prev_kv: true, ..put("w/1", "v") };
     for txn in [
-        of(Request::RequestRange(range("secret"))),
-        of(Request::RequestRange(pb::RangeRequest { serializable: true, ..range("secret") })),
-        of(Request::RequestPut(put("secret", "mine"))),
-        of(Request::RequestPut(told)),
-        of(Request::RequestDeleteRange(delete("secret"))),
+        txn_with(Request::RequestRange(range("secret"))),
+        txn_with(Request::RequestRange(pb::RangeRequest { serializable: true, ..range("secret") })),
+        txn_with(Request::RequestPut(put("secret", "mine"))),
+        txn_with(Request::RequestPut(with_prev_kv)),
+        txn_with(Request::RequestDeleteRange(delete("secret"))),
         guess,
     ] {
         refused(ann.txn(txn.clone()).await, EtcdError::PermissionDenied);
         refused(ann.txn(nested(txn)).await, EtcdError::PermissionDenied);
     }
-    ann.txn(nested(of(Request::RequestPut(put("w/1", "deep"))))).await.unwrap();
+    ann.txn(nested(txn_with(Request::RequestPut(put("w/1", "deep"))))).await.unwrap();
 }
 
 /// Mistakes with users and roles are answered as etcd answers them.
@@ -446,7 +446,7 @@ async fn auth_7_a_certificate_names_a_user() {
     let address = url.trim_start_matches("https://");
     for (header, status) in [(("accept", "*/*"), 200), (("origin", "http://other.example"), 400)] {
         let stream = TcpStream::connect(address).await.unwrap();
-        let stream = keyring.dial(address, stream, PATIENCE).await.unwrap();
+        let stream = keyring.dial(address, stream, TIMEOUT).await.unwrap();
         let (mut sender, connection) =
             handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);

@@ -15,12 +15,12 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::kv::{by_default, delete, op, put};
 
-/// A member has no leader when it has just started. Clients take that for final: their watches, and
-/// the locks and sessions that rest on them, would end with each restart.
+/// A member has no leader when it has just started. Clients treat that error as final, so their
+/// watches, and the locks and sessions that rest on them, would end with each restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_outlives_a_restart_of_all_members() {
     for members in [1, 3] {
-        let mut cluster = Cluster::of(members).await;
+        let mut cluster = Cluster::with_members(members).await;
         cluster.client(0).write("a", "1").await.unwrap();
         cluster.kill_all().await;
         for member in 0..members {
@@ -40,7 +40,7 @@ async fn a_watch_outlives_a_restart_of_all_members() {
 /// or waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_leader_refuses_calls_that_require_one() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("a", "1").await.unwrap();
     cluster.kill(1).await;
     cluster.kill(2).await;
@@ -57,14 +57,14 @@ async fn a_member_without_a_leader_refuses_calls_that_require_one() {
     assert_eq!(cluster.client(0).read_local("a").await.unwrap().as_deref(), Some("1"));
 }
 
-/// Load balancers keep a stream open on which a member tells how it is.
+/// Load balancers keep a stream open on which a member reports its health.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_health_of_a_member_can_be_watched() {
-    let cluster = Cluster::of(1).await;
+    let cluster = Cluster::with_members(1).await;
     cluster.client(0).call_empty("/grpc.health.v1.Health/Watch").await.unwrap();
 }
 
-/// Everything that begins with this.
+/// A request to watch all keys with this prefix.
 fn prefix(key: &str) -> WatchCreateRequest {
     let request = crate::kv::prefix(key);
     WatchCreateRequest { key: request.key, range_end: request.range_end, ..Default::default() }
@@ -75,19 +75,19 @@ fn from(start_revision: i64, request: WatchCreateRequest) -> WatchCreateRequest 
 }
 
 /// A change in short: `put a/1@5` or `delete a/1@6`.
-fn told(event: &Event) -> String {
+fn describe(event: &Event) -> String {
     let kv = event.kv.as_ref().unwrap();
     let verb = if event.r#type() == EventType::Put { "put" } else { "delete" };
     format!("{verb} {}@{}", String::from_utf8_lossy(&kv.key), kv.mod_revision)
 }
 
-/// The next events of a watch, until there are so many.
-async fn hear(watching: &mut Watching, id: i64, count: usize) -> Vec<String> {
+/// Receives the next `count` events of a watch.
+async fn receive(watching: &mut Watching, id: i64, count: usize) -> Vec<String> {
     let mut events = Vec::new();
     while events.len() < count {
         let response = watching.next().await.unwrap();
         assert_eq!(response.watch_id, id, "{response:?}");
-        events.extend(response.events.iter().map(told));
+        events.extend(response.events.iter().map(describe));
     }
     events
 }
@@ -120,7 +120,7 @@ async fn a_watch_gets_the_events_it_requested() {
     assert_eq!((compacted.watch_id, compacted.canceled, compacted.compact_revision), (0, true, 3));
 
     assert_eq!(watching.create(from(3, prefix("a/"))).await.watch_id, 1);
-    let history = hear(&mut watching, 1, 3).await;
+    let history = receive(&mut watching, 1, 3).await;
     assert_eq!(history, ["put a/2@3", "put a/1@4", "delete a/2@6"]);
 
     let named = WatchCreateRequest { watch_id: 1, ..prefix("b/") };
@@ -129,7 +129,7 @@ async fn a_watch_gets_the_events_it_requested() {
     assert_eq!(watching.create(named).await.watch_id, 7);
     client.put(put("b/1", "z")).await.unwrap();
     let event = watching.next().await.unwrap().events.remove(0);
-    assert_eq!(told(&event), "put b/1@7");
+    assert_eq!(describe(&event), "put b/1@7");
     assert_eq!(event.prev_kv.unwrap().value, "x");
 
     let deleted = WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..prefix("c/") };
@@ -137,7 +137,7 @@ async fn a_watch_gets_the_events_it_requested() {
     let future = watching.create(from(10, prefix("c/"))).await;
     assert_eq!((future.watch_id, future.header.unwrap().revision), (3, 7));
     for (id, is_known) in [(99, false), (1, true), (1, false)] {
-        watching.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
+        watching.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
         if is_known {
             let canceled = watching.next().await.unwrap();
             assert_eq!(
@@ -146,16 +146,17 @@ async fn a_watch_gets_the_events_it_requested() {
             );
         }
     }
-    watching.say_no_more();
+    watching.close_send();
     let two = ["c/1", "c/2"].map(|key| op(pb::request_op::Request::RequestPut(put(key, "x"))));
     client.txn(pb::TxnRequest { success: two.to_vec(), ..Default::default() }).await.unwrap();
     client.put(put("a/1", "before the watch")).await.unwrap();
     client.delete_range(delete("c/1")).await.unwrap();
-    let mut heard = [watching.next().await.unwrap(), watching.next().await.unwrap()];
-    heard.sort_by_key(|response| response.watch_id);
-    let heard = heard.map(|response| response.events.iter().map(told).collect::<Vec<_>>());
+    let mut received = [watching.next().await.unwrap(), watching.next().await.unwrap()];
+    received.sort_by_key(|response| response.watch_id);
+    let received =
+        received.map(|response| response.events.iter().map(describe).collect::<Vec<_>>());
     assert_eq!(
-        heard,
+        received,
         [["delete c/1@10"], ["delete c/1@10"]],
         "nothing older than the start \
                                                                revision"
@@ -168,7 +169,7 @@ const DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// up to its revision. A client that goes to another member when its own dies misses nothing.
 struct Listener {
     next: i64,
-    heard: Vec<String>,
+    received: Vec<String>,
     notes: u32,
 }
 
@@ -176,14 +177,14 @@ impl Listener {
     /// Watches at one member until it fails or all events up to a revision have arrived.
     async fn listen(&mut self, client: &Client, until: i64) -> Result<(), Status> {
         let mut watching = client.watch().await?;
-        watching.ask(RequestUnion::CreateRequest(from(self.next, prefix("w/"))));
+        watching.send(RequestUnion::CreateRequest(from(self.next, prefix("w/"))));
         let mut pace = interval(Duration::from_millis(10));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.next <= until {
             let response = tokio::select! {
                 response = watching.next() => response?,
                 _ = pace.tick() => {
-                    watching.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+                    watching.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                     continue;
                 }
             };
@@ -194,8 +195,8 @@ impl Listener {
             }
             for event in &response.events {
                 let modified = event.kv.as_ref().unwrap().mod_revision;
-                assert!(modified >= self.next, "{} after {}", told(event), self.next);
-                self.heard.push(told(event));
+                assert!(modified >= self.next, "{} after {}", describe(event), self.next);
+                self.received.push(describe(event));
             }
             if !response.events.is_empty() {
                 self.next = revision + 1;
@@ -216,7 +217,7 @@ async fn a_watch_goes_on_wherever_its_client_goes() {
             let clients: Vec<Client> = (0..3).map(|member| cluster.client(member)).collect();
             let mut reached = reached.clone();
             tokio::spawn(async move {
-                let mut listener = Listener { next: 2, heard: Vec::new(), notes: 0 };
+                let mut listener = Listener { next: 2, received: Vec::new(), notes: 0 };
                 for client in clients.iter().cycle().skip(first) {
                     let until = *reached.borrow_and_update();
                     // If a member is down, the watch continues at another one.
@@ -242,20 +243,20 @@ async fn a_watch_goes_on_wherever_its_client_goes() {
     load.stop().await.check(&cluster.client(0)).await;
     let last = cluster.client(0).range(crate::kv::range("w/")).await.unwrap();
     goal.send(last.header.unwrap().revision).unwrap();
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for listener in listeners {
         let listener = listener.await.unwrap();
         assert!(listener.notes > 0, "there was progress");
-        heard.push(listener.heard);
+        received.push(listener.received);
     }
-    let mut history = Listener { next: 2, heard: Vec::new(), notes: 0 };
+    let mut history = Listener { next: 2, received: Vec::new(), notes: 0 };
     history.listen(&cluster.client(1), *reached.borrow()).await.unwrap();
-    assert!(history.heard.len() >= 600, "{} changes", history.heard.len());
-    assert!(heard.iter().all(|heard| *heard == history.heard), "all heard the same");
+    assert!(history.received.len() >= 600, "{} changes", history.received.len());
+    assert!(received.iter().all(|received| *received == history.received), "all heard the same");
 }
 
-/// A client that takes nothing while much happens costs the member a mailbox, not the history, and
-/// hears all of it when it listens again. Long times without news are noted, if that was asked for.
+/// A client that reads nothing during many writes gets all events when it reads again. An idle
+/// watch gets progress notifications if it asked for them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_client_gets_all_events_and_an_idle_one_progress() {
     let flags = vec!["--watch-progress-notify-interval=1s".to_owned()];
@@ -274,7 +275,7 @@ async fn a_slow_client_gets_all_events_and_an_idle_one_progress() {
         let txn = pb::TxnRequest { success: ops(round), ..Default::default() };
         client.txn(txn).await.unwrap();
     }
-    let events = hear(&mut slow, 0, 10_000).await;
+    let events = receive(&mut slow, 0, 10_000).await;
     assert_eq!((events.len(), &*events[0]), (10_000, "put s/0@2"));
     assert!(events[9_999].ends_with("@101"));
     let note = slow.next().await.unwrap();
@@ -309,7 +310,7 @@ async fn a_watch_requires_permission_to_read() {
 /// A stopping member ends watches instead of waiting for them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_member_ends_watches() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_members(1).await;
     let mut watching = cluster.client(0).watch().await.unwrap();
     watching.create(prefix("a/")).await;
     let (status, ended) = tokio::join!(cluster.stop(0), watching.next());
