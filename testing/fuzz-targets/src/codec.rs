@@ -1,11 +1,11 @@
-//! Messages, memberships and the bodies of entries: what the codec of the core is given by a wire
-//! or a disk.
+//! Messages, memberships and the bodies of entries: what the codec of the core gets from the
+//! network or a disk.
 //!
 //! ```text
-//! input   door u8 (0 message, 1 membership, 2 payload, by remainder) · bytes
+//! input   decoder u8 (0 message, 1 membership, 2 payload, by remainder) · bytes
 //! ```
 //!
-//! What is accepted is written again as the same bytes, and these are read as the same value.
+//! Whatever is accepted encodes to the same bytes again, and these decode to the same value.
 
 use core::time::Duration;
 
@@ -23,9 +23,9 @@ use crate::wal::seeds::membership;
 
 /// Gives an input to one of the decoders.
 pub(crate) fn run(input: &[u8]) {
-    let Some((door, rest)) = input.split_first() else { return };
+    let Some((decoder, rest)) = input.split_first() else { return };
     let bytes = Bytes::copy_from_slice(rest);
-    match door % 3 {
+    match decoder % 3 {
         0 => read_message(&bytes),
         1 => read_membership(&bytes),
         _ => read_payload(&bytes),

@@ -1,13 +1,13 @@
 //! The files of etcd: a database, and the log of a member.
 //!
 //! ```text
-//! input      door u8 (0 database, 1 log, by remainder) · content
+//! input      decoder u8 (0 database, 1 log, by remainder) · content
 //! database   root page · pages, each a length and as many bytes, which zeros follow
 //! log        records, each a kind u8, a length and as many bytes of data
 //! ```
 //!
-//! The pages with the meta data, and the checksums of the log, are made here. A database that is
-//! read to its end is written again and read as the same.
+//! This target computes the meta pages and the checksums of the log. A database that can be read to
+//! its end is written again, and must then have the same entries.
 
 use std::io::{Cursor, sink};
 
@@ -20,13 +20,13 @@ use crate::input::Input;
 
 const PAGE_BYTES: usize = 4096;
 const FIRST_PAGE: usize = 2;
-/// Where the meta data begins on the first page; the root page stands 16 bytes behind.
+/// The offset of the meta data in the first page. The number of the root page is 16 bytes later.
 const META_AT: usize = 16;
 
 /// Gives an input to one of the readers.
 pub(crate) fn run(input: &[u8]) {
-    let Some((door, rest)) = input.split_first() else { return };
-    match door % 2 {
+    let Some((decoder, rest)) = input.split_first() else { return };
+    match decoder % 2 {
         0 => read_database(&database(rest)),
         _ => read_log(&log(rest)),
     }
@@ -72,7 +72,7 @@ fn write(entries: &Entries, output: impl std::io::Write, layout: &mut Layout) {
     *layout = writer.finish().expect("memory takes all");
 }
 
-/// A file with these pages behind two copies of the meta data.
+/// Builds a database file: two pages for the meta data, then the pages of the input.
 fn database(input: &[u8]) -> Vec<u8> {
     let mut input = Input::new(input);
     let root = input.number();

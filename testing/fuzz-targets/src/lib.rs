@@ -1,20 +1,18 @@
 //! Fuzz targets for every decoder of untrusted bytes.
 //!
-//! A disk rots, a peer may be mad, and a file may come from anywhere. A [`Target`] is a door
-//! through which such bytes come in, with what must hold whatever they are: no panic, no memory
-//! beyond what the bytes justify, and what is accepted is good for use. A target is a plain
-//! function, so that two can call it:
+//! A disk may be damaged, a peer may be faulty, and a file may come from anywhere. A [`Target`]
+//! feeds such bytes to a decoder and checks what must hold for any input: no panic, no memory
+//! beyond what the bytes justify, and accepted data that is usable. A target is a plain function
+//! with two callers:
 //!
-//! * the fuzzer in the folder `fuzz`, which looks for new ways through the code for as long as it
-//!   is let;
-//! * the test `corpus` of this crate, which takes every file that the fuzzer has found worth
-//!   keeping, and some changes of each, in every `cargo test`.
+//! * the fuzzer in the folder `fuzz`, which searches for new paths through the code;
+//! * the test `corpus` of this crate, which runs every file that the fuzzer has kept, and some
+//!   mutations of each, in every `cargo test`.
 //!
-//! Most bytes end at a checksum. So inputs describe what is behind it, and the target computes the
-//! checksums: see `wal/recipe.rs`.
+//! Most random bytes fail at a checksum. So an input describes the content, and the target computes
+//! the checksums: see `wal/recipe.rs`.
 //!
-//! `docs/evidence/TESTING.md` says how to run it and what was found. Read next: `wal.rs`,
-//! `codec.rs`.
+//! `docs/evidence/TESTING.md` says how to run the fuzzer and what it has found.
 
 mod codec;
 mod etcd;

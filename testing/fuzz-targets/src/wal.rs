@@ -1,14 +1,12 @@
-//! `SUPER` and the segments of a log: what a start reads.
+//! Recovery of a log: `SUPER` and the segments.
 //!
 //! ```text
-//! input   way u8 · recipe, or with RAW: SUPER · segments
+//! input   mode u8 · recipe, or with RAW: SUPER · segments
 //! file    count · pieces: zeros before it · bytes
 //! ```
 //!
-//! Whatever is on the disk, looking at it changes nothing, and neither does a start that refuses
-//! it. What a start accepts can be read, written to and closed, and the next start finds the same.
-//!
-//! Read next: `wal/recipe.rs`.
+//! Whatever is on the disk, neither an inspection nor a start that refuses it changes a byte. A log
+//! that a start accepts can be read, written to and closed, and the next start finds the same.
 
 mod recipe;
 mod reverse;
@@ -21,7 +19,7 @@ use raft_core::{Entry, EntryId, GroupId, HardState, Payload, Persist, Restored};
 use raft_storage::disk::{Environment, MemoryDisk};
 use raft_storage::{Alignment, FileOptions, FileStorage, Storage, StorageError, inspect, write};
 
-use self::recipe::{ROOT, cook, segment_path, super_path};
+use self::recipe::{ROOT, build_files, segment_path, super_path};
 use crate::Files;
 use crate::input::Input;
 
@@ -29,7 +27,7 @@ use crate::input::Input;
 const RAW: u8 = 1;
 /// The start accepts the loss of what is damaged.
 const ACCEPTS_LOSS: u8 = 2;
-/// What is written after it begins at multiples of 4096 bytes.
+/// New batches begin at multiples of 4096 bytes.
 const PAGES: u8 = 4;
 /// Segments are filled ahead and recycled.
 const FILLS: u8 = 8;
@@ -37,13 +35,13 @@ const FILLS: u8 = 8;
 /// Starts from a disk that an input describes.
 pub(crate) fn run(input: &[u8]) {
     let mut input = Input::new(input);
-    let way = input.byte();
-    let files = if way & RAW == 0 { cook(&mut input) } else { raw(&mut input) };
+    let mode = input.byte();
+    let files = if mode & RAW == 0 { build_files(&mut input) } else { raw(&mut input) };
     let disk = Arc::new(MemoryDisk::holding(files.clone()));
     let seen = inspect::verify(disk.as_ref(), Path::new(ROOT));
     drop(inspect::dump(disk.as_ref(), Path::new(ROOT), &mut |_| {}));
     assert!(disk.files() == files, "looking changes nothing");
-    let Ok(mut storage) = open(&disk, way) else {
+    let Ok(mut storage) = open(&disk, mode) else {
         assert!(disk.files() == files, "a refusal changes nothing");
         return;
     };
@@ -53,13 +51,13 @@ pub(crate) fn run(input: &[u8]) {
     }
     let mut kept = Vec::new();
     for group in groups {
-        // What one group holds may break a rule that no record does, or not be an entry at all.
+        // Valid records may still break a rule of the log, or hold no valid entry.
         let Ok(before) = Held::read(&mut storage, group) else { return };
         let after = before.append(&mut storage, group);
         kept.push((group, after));
     }
     storage.close().expect("this disk never fails");
-    let mut storage = open(&disk, way & !ACCEPTS_LOSS).expect("it was whole when it was closed");
+    let mut storage = open(&disk, mode & !ACCEPTS_LOSS).expect("it was whole when it was closed");
     assert_eq!(storage.recovery().torn, None, "it was closed after its last write");
     for (group, expected) in kept {
         let found = Held::read(&mut storage, group).expect("it was read before");
@@ -87,13 +85,13 @@ fn raw_file(input: &mut Input<'_>) -> Vec<u8> {
     file
 }
 
-fn open(disk: &Arc<MemoryDisk>, way: u8) -> Result<FileStorage, StorageError> {
-    let alignment = if way & PAGES == 0 { Alignment::Eight } else { Alignment::Page };
+fn open(disk: &Arc<MemoryDisk>, mode: u8) -> Result<FileStorage, StorageError> {
+    let alignment = if mode & PAGES == 0 { Alignment::Eight } else { Alignment::Page };
     let mut options = FileOptions::default().with_segment_bytes(32 << 10).with_alignment(alignment);
-    if way & FILLS == 0 {
+    if mode & FILLS == 0 {
         options = options.without_zero_fill();
     }
-    if way & ACCEPTS_LOSS != 0 {
+    if mode & ACCEPTS_LOSS != 0 {
         options = options.accepting_data_loss();
     }
     FileStorage::open_with(disk.clone(), Environment::from_seed(1), ROOT, options)
@@ -147,9 +145,9 @@ impl Held {
     }
 }
 
-/// At most so many files and so many zeros before a piece: more would only cost time.
+/// The limits of files and of zeros before a piece. More would only cost time.
 const SEGMENTS_MAX: u64 = 4;
 const ZEROS_MAX: usize = 16 << 10;
 
-/// Read in pieces of about this size: more than one call for most logs.
+/// The size of one read, small enough that most logs take several.
 const PIECE_BYTES: u64 = 100;

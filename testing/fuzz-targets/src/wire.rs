@@ -1,5 +1,5 @@
-//! What comes over a connection: the handshake, then messages, pings, and chunks or requests for
-//! them, at the end that dials and at the one that is dialled.
+//! The bytes of a peer connection: the handshake, then messages, pings, and chunks or requests for
+//! them, at the dialing and at the accepting end.
 //!
 //! ```text
 //! input   side u8 (1 this node dials, 2 raw; above, what it dials for) · frames, or the bytes
@@ -36,7 +36,7 @@ const CHUNK_REQUEST: u8 = 7;
 const CHUNK: u8 = 8;
 
 thread_local! {
-    /// Nothing waits here, but time limits ask for a clock.
+    /// The runtime never waits, but the timeouts in the code under test need a clock.
     static RUNTIME: RefCell<Runtime> = RefCell::new(
         Builder::new_current_thread().enable_time().build().expect("a runtime without a socket"),
     );
@@ -139,7 +139,7 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
     let sent = |message: &Message| message_body(message);
     let request = [&[0][..], &5u128.to_le_bytes(), &[1]].concat();
     let chunk = [&[1][..], &Checksum::of(b"data").get().to_le_bytes(), b"data"].concat();
-    let talk = |side: u8, frames: &[(u8, &[u8])]| {
+    let encode = |side: u8, frames: &[(u8, &[u8])]| {
         let mut out = vec![side];
         for (kind, body) in frames {
             out.extend([*kind, 0]);
@@ -149,11 +149,11 @@ pub(crate) fn seeds() -> Vec<(String, Vec<u8>)> {
         out
     };
     let seeds = [
-        ("control", talk(0, &[(HELLO, &hello(0)), (ENVELOPE, &sent(&control)), (PING, &[7; 8])])),
-        ("bulk", talk(0, &[(HELLO, &hello(1)), (ENVELOPE, &sent(&bulk))])),
-        ("requests", talk(0, &[(HELLO, &hello(2)), (CHUNK_REQUEST, &request)])),
-        ("pongs", talk(DIALS, &[(WELCOME, &welcome), (PONG, &[7; 8])])),
-        ("chunks", talk(DIALS | 2 << 2, &[(WELCOME, &welcome), (CHUNK, &chunk)])),
+        ("control", encode(0, &[(HELLO, &hello(0)), (ENVELOPE, &sent(&control)), (PING, &[7; 8])])),
+        ("bulk", encode(0, &[(HELLO, &hello(1)), (ENVELOPE, &sent(&bulk))])),
+        ("requests", encode(0, &[(HELLO, &hello(2)), (CHUNK_REQUEST, &request)])),
+        ("pongs", encode(DIALS, &[(WELCOME, &welcome), (PONG, &[7; 8])])),
+        ("chunks", encode(DIALS | 2 << 2, &[(WELCOME, &welcome), (CHUNK, &chunk)])),
     ];
     seeds.map(|(name, bytes)| (name.to_owned(), bytes)).into()
 }

@@ -5,40 +5,40 @@ use std::path::{Path, PathBuf};
 
 use raft_fuzz::{CODEC, ETCD, HTTP2, SNAPSHOT, TARGETS, Target, WAL, WIRE};
 
-/// The history of a repository keeps every byte for ever.
+/// The corpus is limited because git keeps every byte of it for ever.
 const CORPUS_BYTES_MAX: usize = 1 << 20;
 
-/// Logs that are worth keeping, and changes of them: what a start accepts is good for use.
+/// Any log that a start accepts is usable.
 #[test]
 fn a_start_survives_any_log() {
     check_all(&WAL, 2);
 }
 
-/// The same of snapshots, found and sent.
+/// A snapshot on disk or from a peer matches its manifest, or is refused.
 #[test]
 fn a_snapshot_is_what_its_manifest_says_or_refused() {
     check_all(&SNAPSHOT, 1);
 }
 
-/// The same of whole connections, at both ends.
+/// No bytes from a peer break either end of a connection.
 #[test]
-fn a_connection_survives_any_stranger() {
+fn a_connection_survives_any_peer() {
     check_all(&WIRE, 8);
 }
 
-/// The same of messages, memberships and payloads.
+/// Each accepted message, membership and payload has exactly one encoding.
 #[test]
 fn what_the_codec_accepts_has_one_form() {
     check_all(&CODEC, 8);
 }
 
-/// The same of clients.
+/// No frames from a client make the HTTP/2 server panic or break the protocol.
 #[test]
 fn a_server_survives_any_client() {
     check_all(&HTTP2, 50);
 }
 
-/// The same of the files of etcd.
+/// The files of etcd are read to their end, or refused.
 #[test]
 fn a_database_of_etcd_is_read_to_its_end_or_refused() {
     check_all(&ETCD, 50);
@@ -52,7 +52,7 @@ fn the_corpus_is_small() {
     assert!(bytes <= CORPUS_BYTES_MAX, "{bytes} bytes: minimize the corpus");
 }
 
-/// Gives a target every file of its corpus, and so many changes of each.
+/// Gives a target every file of its corpus, and `changes` mutations of each.
 fn check_all(target: &Target, changes: u64) {
     let files = corpus(target);
     assert!(!files.is_empty(), "{} has no corpus", target.name);
@@ -104,7 +104,7 @@ fn changed(input: &[u8], other: &[u8], change: u64) -> Vec<u8> {
     bytes
 }
 
-/// `SplitMix64`: the same file, the same changes.
+/// `SplitMix64`, so that a file gets the same mutations in every run.
 struct Random(u64);
 
 impl Random {

@@ -1,6 +1,6 @@
 //! From the bytes of a fuzzer to a data directory whose checksums hold.
 //!
-//! Changed bytes of a log end at its checksums, and the code behind them is never reached. So an
+//! A mutated log fails at its checksums, and the code after those checks is never reached. So an
 //! input is not a log but a recipe for one: the contents of tables and bodies come from it, and
 //! lengths, numbers, checksums and the chain are computed here, as `docs/internals/WAL_FORMAT.md`
 //! describes. Flags of a recipe request deviations. Numbers are varints.
@@ -8,14 +8,14 @@
 //! ```text
 //! super     flags u8, as in SUPER · newest segment · durable LSN
 //! segment   traits u8 · [skipped numbers] · [length in 4096 bytes] · count u8 · batches
-//!           · bytes behind them · [place, to turn a byte there] · [bytes cut off the end]
+//!           · bytes behind them · [place, to flip a byte there] · [bytes cut off the end]
 //! batch     traits u8 · [skipped LSNs] · [durable LSN] · [flags u8] · [bytes that its body lacks]
-//!           · count · records, or table and body as they are · [place, to turn a byte there]
+//!           · count · records, or table and body as they are · [place, to flip a byte there]
 //! record    kind u8 · flags u8 · [group · a · b, unless it follows] · c · payload
 //!           · [bytes in which its last byte is repeated]
 //! ```
 //!
-//! Read next: `reverse.rs`, which writes the recipe of a log.
+//! `reverse.rs` computes the recipe of an existing log.
 
 use std::path::PathBuf;
 
@@ -29,11 +29,11 @@ use crate::input::Input;
 /// Where the data directory is.
 pub(super) const ROOT: &str = "/data";
 
-/// What a segment may be; every other bit means nothing.
+/// The flags of a segment in a recipe. Other bits are ignored.
 pub(super) mod segment_traits {
     /// Batches begin at multiples of 4096 bytes and not of 8.
     pub(in crate::wal) const PAGES: u8 = 1;
-    /// Its file had another life.
+    /// Its file was used for an earlier segment.
     pub(in crate::wal) const RECYCLED: u8 = 2;
     pub(in crate::wal) const SKIPS: u8 = 4;
     pub(in crate::wal) const LENGTH: u8 = 8;
@@ -41,7 +41,7 @@ pub(super) mod segment_traits {
     pub(in crate::wal) const CUT: u8 = 32;
 }
 
-/// What a batch may be.
+/// The flags of a batch in a recipe.
 pub(super) mod batch_traits {
     /// Table and body are given as they are.
     pub(in crate::wal) const RAW: u8 = 1;
@@ -66,7 +66,7 @@ pub(super) const BATCHES_AT: usize = 8192;
 pub(super) const BATCH_HEADER_BYTES: usize = 64;
 /// Small segments, as the smallest that `FileOptions` allows.
 const SEGMENT_PAGES: u64 = 8;
-/// No recipe makes more or larger files: a fuzzer would soon make nothing else.
+/// The limits of a recipe, without which a fuzzer would soon make only large inputs.
 const SEGMENTS_MAX: usize = 8;
 const SEGMENT_BYTES_MAX: usize = 256 << 10;
 
@@ -84,8 +84,8 @@ pub(super) fn segment_path(seq: u64) -> PathBuf {
     PathBuf::from(ROOT).join(format!("wal/00-{seq:016x}.wal"))
 }
 
-/// Carries out a recipe.
-pub(super) fn cook(input: &mut Input<'_>) -> Files {
+/// Builds the files that a recipe describes.
+pub(super) fn build_files(input: &mut Input<'_>) -> Files {
     let mut files = Files::new();
     files.insert(super_path(), super_file(input));
     let mut stream = Stream::default();
@@ -153,7 +153,7 @@ impl Stream {
         self.previous = (self.seq, out.len() as u64);
         out.extend(input.bytes());
         if has & traits::DAMAGED != 0 {
-            turn(&mut out, input);
+            flip(&mut out, input);
         }
         if has & traits::CUT != 0 {
             out.truncate(out.len() - input.below(out.len()));
@@ -216,7 +216,7 @@ impl Stream {
         out.extend(header);
         out.extend(content);
         if has & traits::DAMAGED != 0 {
-            turn(&mut out[begin..], input);
+            flip(&mut out[begin..], input);
         }
     }
 
@@ -253,10 +253,10 @@ impl Stream {
     /// Makes a Checkpoint match the end of the previous segment. The first one of a log is taken as
     /// it is: earlier segments are gone, and the stream continues from there.
     fn checkpoint(&mut self, payload: Vec<u8>) -> Vec<u8> {
-        let mut told = Input::new(&payload);
-        let mut out = told.take(2).to_vec();
-        let (_, _, lsn) = (told.number(), told.number(), told.number());
-        let chain = told.take(8).first_chunk().map_or(0, |chain| u64::from_le_bytes(*chain));
+        let mut fields = Input::new(&payload);
+        let mut out = fields.take(2).to_vec();
+        let (_, _, lsn) = (fields.number(), fields.number(), fields.number());
+        let chain = fields.take(8).first_chunk().map_or(0, |chain| u64::from_le_bytes(*chain));
         if self.previous.0 == 0 {
             (self.lsn, self.chain) = (lsn, chain);
             return payload;
@@ -265,7 +265,7 @@ impl Stream {
             put_varint(&mut out, number);
         }
         out.extend(self.chain.to_le_bytes());
-        out.extend(told.rest());
+        out.extend(fields.rest());
         out
     }
 }
@@ -277,8 +277,8 @@ struct Records {
     body: Vec<u8>,
 }
 
-/// Turns all bits of one byte.
-fn turn(bytes: &mut [u8], input: &mut Input<'_>) {
+/// Inverts all bits of one byte.
+fn flip(bytes: &mut [u8], input: &mut Input<'_>) {
     let place = input.below(bytes.len());
     if let Some(byte) = bytes.get_mut(place) {
         *byte = !*byte;

@@ -1,6 +1,6 @@
 //! From a log to its recipe: real logs are the best beginning for a fuzzer.
 //!
-//! Reads what `FileStorage` has written and closed, and nothing else: anything strange is a panic.
+//! It reads only what `FileStorage` has written and closed, and panics on anything else.
 
 use raft_core::codec::put_varint;
 
@@ -11,16 +11,16 @@ use super::recipe::{
 use crate::Files;
 use crate::input::Input;
 
-/// A payload that ends in more equal bytes than these is shorter in a recipe: a short input is
-/// changed sooner where it matters.
+/// A payload that ends in at least this many equal bytes is shortened in a recipe, because a fuzzer
+/// finds the bytes that matter sooner in a short input.
 const REPEATED_MIN: usize = 16;
 
 /// Writes the recipe of a data directory.
 pub(super) fn recipe(files: &Files) -> Vec<u8> {
-    let facts = &files[&super_path()];
-    let mut out = vec![facts[80]];
-    put_varint(&mut out, u64_at(facts, 88));
-    put_varint(&mut out, u64_at(facts, 96));
+    let superblock = &files[&super_path()];
+    let mut out = vec![superblock[80]];
+    put_varint(&mut out, u64_at(superblock, 88));
+    put_varint(&mut out, u64_at(superblock, 96));
     let mut seq = 0;
     let mut stream = Stream::default();
     for (path, bytes) in files {
@@ -61,7 +61,7 @@ fn put_segment(bytes: &[u8], skipped: u64, stream: &mut Stream, out: &mut Vec<u8
     put_varint(out, 0);
 }
 
-/// Gives the bytes of the batch.
+/// Appends the recipe of a batch, and returns the length of the batch.
 fn put_batch(bytes: &[u8], stream: &mut Stream, out: &mut Vec<u8>) -> usize {
     let (table_len, body_len) = (u32_at(bytes, 8), u32_at(bytes, 12));
     let (lsn, durable) = (u64_at(bytes, 24), u64_at(bytes, 32));
@@ -93,9 +93,9 @@ fn put_batch(bytes: &[u8], stream: &mut Stream, out: &mut Vec<u8>) -> usize {
             table.take(4);
         }
         if kind == CHECKPOINT && !stream.is_begun {
-            let mut told = Input::new(payload);
-            told.take(2);
-            (_, _, stream.lsn) = (told.number(), told.number(), told.number());
+            let mut fields = Input::new(payload);
+            fields.take(2);
+            (_, _, stream.lsn) = (fields.number(), fields.number(), fields.number());
         }
     }
     stream.is_begun = true;

@@ -1,4 +1,4 @@
-//! Logs to begin with: what `FileStorage` writes in some short lives, as recipes and as they are.
+//! Seed logs: what `FileStorage` writes over a few restarts, as recipes and as raw files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,23 +22,23 @@ const GROUPS: [GroupId; 2] = [GroupId::new(0), GroupId::new(7)];
 pub(crate) fn all() -> Vec<(String, Vec<u8>)> {
     let mut seeds = Vec::new();
     for (name, writes) in [("short", short()), ("long", long()), ("compacted", compacted())] {
-        for (way, kind) in [(0, "eight"), (PAGES | FILLS, "pages")] {
-            let files = lives(way, &writes);
-            seeds.push((format!("{name}-{kind}"), [vec![way], recipe(&files)].concat()));
+        for (mode, kind) in [(0, "eight"), (PAGES | FILLS, "pages")] {
+            let files = write_log(mode, &writes);
+            seeds.push((format!("{name}-{kind}"), [vec![mode], recipe(&files)].concat()));
         }
     }
-    let files = lives(0, &short());
+    let files = write_log(0, &short());
     seeds.push(("loss".into(), [vec![ACCEPTS_LOSS], recipe(&files)].concat()));
     seeds.push(("raw".into(), raw(&files)));
     seeds
 }
 
-/// A write of one group, or the end of a life.
+/// A write of one group, or `None` for a restart without a clean close.
 type Step = Option<(GroupId, [u64; 3], Option<Base>, Vec<Entry>)>;
 
-fn lives(way: u8, steps: &[Step]) -> Files {
+fn write_log(mode: u8, steps: &[Step]) -> Files {
     let disk = Arc::new(MemoryDisk::default());
-    let start = || open(&disk, way).expect("a sound disk");
+    let start = || open(&disk, mode).expect("a sound disk");
     let mut storage = start();
     storage.initialize(identity()).expect("this disk never fails");
     for step in steps {
@@ -120,16 +120,16 @@ fn snapshot(term: u64, index: u64) -> SnapshotMeta {
 
 fn raw(files: &Files) -> Vec<u8> {
     let is_super = |path: &PathBuf| *path == super_path();
-    let facts = files.iter().filter(|(path, _)| is_super(path));
+    let superblock = files.iter().filter(|(path, _)| is_super(path));
     let segments = files.iter().filter(|(path, _)| !is_super(path));
     let mut out = vec![RAW];
-    for (_, bytes) in facts.chain(segments) {
+    for (_, bytes) in superblock.chain(segments) {
         put_raw(bytes, &mut out);
     }
     out
 }
 
-/// Cuts a file where many zeros are.
+/// Encodes a file as pieces, which end at long runs of zeros.
 fn put_raw(bytes: &[u8], out: &mut Vec<u8>) {
     let count_at = out.len();
     out.push(0);
@@ -154,16 +154,16 @@ mod tests {
 
     use super::*;
     use crate::input::Input;
-    use crate::wal::recipe::{ROOT, cook};
+    use crate::wal::recipe::{ROOT, build_files};
 
-    /// A log that is made from its own recipe is the log: what the harness computes is what the
-    /// storage does.
+    /// A log that is built from its own recipe equals the original, so the target computes the
+    /// format as the storage does.
     #[test]
     fn a_log_made_from_its_recipe_is_the_same_log() {
         for steps in [short(), long(), compacted()] {
-            for way in [0, PAGES | FILLS] {
-                let files = lives(way, &steps);
-                let again = cook(&mut Input::new(&recipe(&files)));
+            for mode in [0, PAGES | FILLS] {
+                let files = write_log(mode, &steps);
+                let again = build_files(&mut Input::new(&recipe(&files)));
                 let look = |files: Files| {
                     let disk = MemoryDisk::holding(files);
                     let seen = inspect::verify(&disk, Path::new(ROOT)).unwrap();
