@@ -38,7 +38,7 @@ enum Command {
 
 impl State for Locks {
     type Command = Command;
-    /// The fencing token, if the owner held the lock now.
+    /// The fencing token, if the owner holds the lock now.
     type Answer = Option<u64>;
 
     fn apply(&mut self, command: Command) -> Option<u64> {

@@ -59,7 +59,7 @@ impl InRedb {
             for entry in write.entries() {
                 entries.insert((group, entry.id.index.get()), &encode_entry(entry)[..])?;
             }
-            // What a snapshot covers, and what another leader has replaced.
+            // Deletes the entries that a snapshot covers, and those that another leader replaced.
             let (base, last) = (state.base().index.get(), state.last().index.get());
             entries.retain_in((group, 0)..=(group, base), |_, _| false)?;
             entries.retain_in((group, last + 1)..=(group, u64::MAX), |_, _| false)?;

@@ -8,12 +8,12 @@ use super::simulate;
 
 /// The simulator finds that snapshots lack pending transfers.
 #[test]
-fn the_bug_is_found_and_its_story_names_the_invariant() {
+fn the_bug_is_found_and_its_report_names_the_invariant() {
     let config = Config { seeds: 5, ..Config::default() };
-    let story = panic::catch_unwind(|| simulate::<false>(&config)).expect_err("it is found");
-    let story = story.downcast::<String>().expect("a story is a text");
-    assert!(story.contains("\"the sum is 100\" does not hold after entry "), "{story}");
-    assert!(story.contains("\nreplay\n  RAFT_SIM_SEED="), "{story}");
+    let report = panic::catch_unwind(|| simulate::<false>(&config)).expect_err("it is found");
+    let report = report.downcast::<String>().expect("a report is a text");
+    assert!(report.contains("\"the sum is 100\" does not hold after entry "), "{report}");
+    assert!(report.contains("\nreplay\n  RAFT_SIM_SEED="), "{report}");
 }
 
 /// The fixed version passes.

@@ -14,7 +14,7 @@ use raft_runtime::{FileStorage, Raft, RaftConfig, Replicated, State, WriteError}
 use serde::{Deserialize, Serialize};
 
 type Waiting = BTreeMap<u64, String>;
-/// With the number of the job after which another worker may take them.
+/// The taken jobs, each with the job number after which another worker may take it.
 type Taken = BTreeMap<u64, (String, u64)>;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
