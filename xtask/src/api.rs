@@ -10,7 +10,7 @@ use crate::cargo;
 use crate::crates::LIBRARIES;
 use crate::sources::RELEASES;
 
-/// As applications use the crates: an item that moved behind a feature is missing without it.
+/// The feature sets to compare: an item that moved behind a feature is missing without that.
 const FEATURES: [&str; 3] = ["--default-features", "--all-features", "--only-explicit-features"];
 
 /// Compares all crates, also after a finding.

@@ -1,6 +1,6 @@
-//! What CI runs, step by step, each with its time. `.ci/run` prepares a machine and comes here.
+//! The steps of CI, each with its time. `.ci/run` prepares a machine and then calls this module.
 //!
-//! All steps run even when one fails: a developer wants the whole list, not its first line.
+//! All steps run even when one fails, so that a developer sees all failures at once.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::cargo;
 pub(crate) enum Tests {
     /// Run them last.
     Run,
-    /// `.ci/run` runs them itself, so that their closing lines are its own.
+    /// `.ci/run` runs them itself, so that their summary ends the log.
     LeaveToCaller,
 }
 
@@ -22,7 +22,7 @@ struct Step {
     name: &'static str,
     arguments: &'static [&'static str],
     environment: Option<(&'static str, &'static str)>,
-    /// A question that fails where the tool is absent; such a step is skipped, and says so.
+    /// A cargo command that fails if the tool is missing; the step is then reported as not run.
     needs: Option<&'static [&'static str]>,
 }
 
@@ -30,7 +30,7 @@ const fn step(name: &'static str, arguments: &'static [&'static str]) -> Step {
     Step { name, arguments, environment: None, needs: None }
 }
 
-/// Cheap answers first.
+/// The checks, with the fastest first.
 const CHECKS: &[Step] = &[
     step("fmt", &["fmt", "--all", "--check"]),
     step("tidy", &["run", "--quiet", "--locked", "--package", "xtask", "--", "tidy"]),

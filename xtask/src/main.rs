@@ -1,16 +1,16 @@
 //! The checks of this repository, run as `cargo xtask COMMAND`.
 //!
-//! `tidy` tests what no compiler tests: that dependencies between crates are the ones
-//! ARCHITECTURE.md promises, and the habits of docs/internals/STYLE.md that can be read off the
-//! text. `seeds` simulates: seeds, known bugs, a canary. `mutants` puts known bugs back and hunts
-//! them. `upgrade` upgrades a cluster from each released version. `disks` takes disks from real
-//! members. `package` builds the Debian package, `crates` the packages of the libraries, whose
-//! public API `api` compares with the released ones. `ci` runs what CI runs, with the time each
-//! step took. This crate imports nothing of the house, so that a house that does not build can
-//! still be inspected.
+//! * `tidy` checks what no compiler checks: that the dependencies between crates are those in
+//!   `ARCHITECTURE.md`, and the rules of `docs/internals/STYLE.md` that can be read off the text.
+//! * `seeds` runs the simulator on seeds, known bugs and a canary.
+//! * `mutants` puts known bugs back and checks that the simulator finds them.
+//! * `upgrade` upgrades a cluster from each released version.
+//! * `disks` wipes or sets back the disks of real members.
+//! * `package` builds the Debian package, and `crates` the packages of the libraries.
+//! * `api` compares the public API of the libraries with the released ones.
+//! * `ci` runs what CI runs, with the time each step took.
 //!
-//! Read next: `tidy.rs` for the rules, `ci.rs` for the steps, `seeds.rs` for the simulation,
-//! `mutants.rs` for known bugs.
+//! This crate depends on no other crate of the workspace, so it runs even if those do not build.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool prints")]
 
@@ -36,7 +36,7 @@ usage: cargo xtask COMMAND
   ci                 format, lints, tidy, docs, dependencies, simulation, all tests
   ci --without-tests the same without the tests
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
-  mutants [ID...]    put known bugs back into a copy of the sources, and hunt all or these
+  mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon
   mutants --tests ID run the tests with one of them
   mutants --renew    write the patches anew after the copy in target/mutants/source was edited
@@ -106,8 +106,8 @@ fn tidy() -> ExitCode {
 fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
-        let told = name.to_string_lossy();
-        if told.starts_with("CARGO_PKG_") || told.starts_with("CARGO_MANIFEST_") {
+        let variable = name.to_string_lossy();
+        if variable.starts_with("CARGO_PKG_") || variable.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);
         }
     }

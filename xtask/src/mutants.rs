@@ -1,5 +1,5 @@
-//! Known bugs, put back where they would be made: the patches in `testing/mutants/` add a switch
-//! for each to a copy of the sources, and the simulator hunts them there.
+//! Known bugs, put back into the code: the patches in `testing/mutants/` add a switch for each to a
+//! copy of the sources, and the simulator has to find them there.
 //!
 //! The copy is a clone that shares its objects with this repository. Its tag `clean` has the
 //! sources as they are, its index the same with the patches: there, `git diff clean` shows every
@@ -17,17 +17,17 @@ use crate::cargo;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Known bugs that are found within a second or two: all of them are hunted by hand or at night.
+/// Known bugs that are found within a second or two. The full list is run by hand or at night.
 pub(crate) const FAST: &str = "E2a,E3,E4b,E6,E7,E10a,E11c,E17,R1,R2b,R3a,R4,R6a,R9,R12,R13,R14a,\
                                R15,R18,R20,C7a,D2,D5,D6,D10b,D11,D21";
 
 /// The folder of the patches, from the root of the repository.
 const PATCHES: &str = "testing/mutants";
 
-/// Lines around a change in a patch: with fewer, some places look like others.
+/// Context lines in a patch. With fewer, some places in the sources are ambiguous.
 const CONTEXT: &str = "--unified=2";
 
-/// Hunts all known bugs, the fast ones or those that are named; or does what an option says.
+/// Searches for all known bugs, the fast ones or the named ones; or runs the given option.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<ExitCode> {
     let copy = SourceCopy::new(root)?;
     if arguments == ["--renew"] {
@@ -65,8 +65,8 @@ impl SourceCopy {
         Ok(copy)
     }
 
-    /// Makes the copy what the sources and the patches are now. Files that stay the same keep their
-    /// times, so that little is built anew.
+    /// Updates the copy to the current sources and patches. Unchanged files keep their modification
+    /// times, so that little is rebuilt.
     pub(crate) fn refresh(&self) -> Result<()> {
         if let Some(edited) = self.edited()?.first() {
             let copy = self.source.display();
@@ -76,7 +76,7 @@ impl SourceCopy {
             )
             .into());
         }
-        // An index that remembers how a conflict was solved would bring it back.
+        // The index is emptied, because it would otherwise bring back a resolved conflict.
         self.git(&self.root, &["read-tree", "--empty"])?;
         self.git(&self.root, &["add", "--all", "."])?;
         let clean = self.git(&self.root, &["write-tree"])?;
@@ -90,7 +90,7 @@ impl SourceCopy {
                 stale.push(format!("{shown} does not apply: mend {}\n{error}", file.display()));
             }
         }
-        // It fails if a file is not what the index says, which is what comes next.
+        // This fails if a file differs from the index, which the checkout below corrects.
         let _ = self.git(&self.source, &["update-index", "-q", "--refresh"]);
         self.git(&self.source, &["checkout", "--merge", "--", "."])?;
         self.git(&self.source, &["clean", "--quiet", "--force", "-d"])?;
@@ -160,21 +160,21 @@ impl SourceCopy {
         Ok(Path::new("crates").join(inside.with_extension("")))
     }
 
-    /// Git on the repository of the copy, with the files of this folder.
+    /// Runs git on the repository of the copy, with `files` as its work tree.
     fn git(&self, files: &Path, words: &[&str]) -> Result<String> {
         let mut git = Command::new("git");
         git.arg("--git-dir").arg(self.source.join(".git")).arg("--work-tree").arg(files);
         output(git.args(words).current_dir(files))
     }
 
-    /// The simulator, with all bugs off unless its arguments say so.
+    /// Returns a command that runs the simulator. All bugs are off unless `words` turn one on.
     pub(crate) fn simulator(&self, words: &[&str]) -> Command {
         let mut cargo = self.cargo("run");
         cargo.args(["--quiet", "--profile", "mutants", "--package", "raft-sim", "--"]).args(words);
         cargo
     }
 
-    /// The tests of what can have known bugs, and the golden scripts, with this one.
+    /// Returns a command that runs the tests of the patched crates with the known bug `id` on.
     fn tests(&self, id: &str) -> Result<Command> {
         let switch = format!("mutant!(\"{id}\")");
         let is_there =
@@ -192,7 +192,7 @@ impl SourceCopy {
         let mut cargo = cargo();
         cargo
             .env("RUSTFLAGS", "--cfg raft_mutants")
-            // It would count more.
+            // This variable would take precedence over `RUSTFLAGS`.
             .env_remove("CARGO_ENCODED_RUSTFLAGS")
             .args([command, "--locked", "--manifest-path"])
             .arg(self.source.join("Cargo.toml"))
@@ -202,8 +202,8 @@ impl SourceCopy {
     }
 }
 
-/// What a command of git prints, or why it failed. A hook that calls this says which repository it
-/// is about; here it is another.
+/// Runs git and returns its output, or its error message. The variables that a git hook sets are
+/// removed, because they name another repository.
 fn output(git: &mut Command) -> Result<String> {
     for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"] {
         git.env_remove(name);

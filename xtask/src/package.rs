@@ -1,7 +1,6 @@
 //! The Debian package of `raftd` and `raftctl`, made with `dpkg-deb`.
 //!
-//! What it installs is in `dist`; manuals and completions are made by the programs. Read next:
-//! `package/libraries.rs` for the licences of the libraries.
+//! The installed files are in `dist`, and the programs generate their manuals and completions.
 
 mod libraries;
 
@@ -182,7 +181,7 @@ fn bytes(path: &Path) -> Result<u64, Box<dyn Error>> {
 
 /// Gives the same permissions whatever the umask was.
 fn set_modes(path: &Path) -> Result<(), Box<dyn Error>> {
-    // Set for folders, too.
+    // Folders have this bit too.
     let is_executable = path.metadata()?.permissions().mode() & 0o100 != 0;
     let mode = if is_executable { 0o755 } else { 0o644 };
     fs::set_permissions(path, fs::Permissions::from_mode(mode))?;

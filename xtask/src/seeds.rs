@@ -1,8 +1,8 @@
 //! Simulation in CI: a fixed set of seeds, a fresh one made from the commit, known bugs, and a
 //! canary. Each seed runs twice, and both runs must be the same.
 //!
-//! A canary is a known bug that must turn a run red. If it does not, nothing the simulator says is
-//! worth anything, and this step fails.
+//! A canary is a known bug that must make a run fail. If it does not, the simulator's results mean
+//! nothing, and this step fails.
 
 use std::error::Error;
 use std::path::Path;
@@ -27,8 +27,8 @@ const REGIONAL: &str = "100";
 /// The known bug that must not pass.
 const CANARY: &str = "R9";
 
-/// Runs them all, whatever fails, and says what did. One build serves all steps: that with the
-/// known bugs, none of which is on unless a step says so.
+/// Runs all steps, even after a failure, and lists the failed ones. They share one build, that with
+/// the known bugs, which are off unless a step turns one on.
 pub(crate) fn run(root: &Path) -> Result<ExitCode, Box<dyn Error>> {
     let copy = SourceCopy::new(root)?;
     copy.refresh()?;
@@ -70,7 +70,7 @@ fn simulate(copy: &SourceCopy, words: &[&str]) -> bool {
     }
 }
 
-/// Runs the fixed set. Says whether it passed, and how many seconds it took.
+/// Runs the fixed set. Returns whether it passed, and how many seconds it took.
 fn fixed(copy: &SourceCopy) -> (bool, f64) {
     let words = ["run", "--seeds", &FIXED.to_string(), "--json"];
     let output = copy.simulator(&words).stderr(Stdio::inherit()).output();
@@ -80,15 +80,15 @@ fn fixed(copy: &SourceCopy) -> (bool, f64) {
     (output.status.success(), result["wall_seconds"].as_f64().unwrap_or(f64::INFINITY))
 }
 
-/// How many fresh seeds there is time for, if the fixed ones took so many seconds.
+/// Returns the number of fresh seeds that fit into the time, if the fixed ones took `took` seconds.
 fn affordable(took: f64) -> u32 {
     let (least, most) = FRESH;
     let each = took / f64::from(FIXED);
     if each * f64::from(most) <= FRESH_SECONDS { most } else { least }
 }
 
-/// Whether seeds fail with the canary's bug: because an oracle complains, and not because nothing
-/// was run.
+/// Whether seeds fail with the canary's bug because an oracle reports it, and not because nothing
+/// ran.
 fn canary(copy: &SourceCopy) -> bool {
     let words = ["run", "--seeds", "10", "--json", "--mutant", CANARY];
     let Ok(output) = copy.simulator(&words).output() else { return false };
@@ -98,7 +98,7 @@ fn canary(copy: &SourceCopy) -> bool {
     output.status.code() == Some(1) && failures > 0 && result["nondeterministic"] == 0
 }
 
-/// A number that every commit has to itself.
+/// Derives the first fresh seed from the hash of the current commit.
 fn fresh(root: &Path) -> Option<u64> {
     let output = Command::new("git").current_dir(root).args(["rev-parse", "HEAD"]).output().ok()?;
     if !output.status.success() {

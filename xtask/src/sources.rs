@@ -31,7 +31,7 @@ impl Release {
     }
 }
 
-/// Puts the files of a commit into a folder, which is there only when all are.
+/// Extracts the files of a commit into a folder, which appears only when it is complete.
 pub(crate) fn extract(root: &Path, commit: &str, folder: &Path) -> Result<(), Box<dyn Error>> {
     let mut question = Command::new("git");
     question.args(["cat-file", "-e", &format!("{commit}^{{commit}}")]).stderr(Stdio::null());

@@ -1,7 +1,7 @@
 //! The rolling upgrade from each released version, with real members of both.
 //!
-//! A released version is built from its commit, once, below `target/upgrade`. What is done with
-//! the two programs is `testing/e2e/src/bin/upgrade.rs`.
+//! A released version is built once from its commit, below `target/upgrade`. The test itself is
+//! `testing/e2e/src/bin/upgrade.rs`.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The licences of the libraries in the programs: their authors ask that copies have them.
+//! The licences of the linked libraries, which require that copies of the programs include them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
