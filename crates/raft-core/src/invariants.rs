@@ -18,18 +18,18 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn of(state: &RaftState) -> Self {
-        let common = &state.common;
+        let server = &state.server;
         Self {
             hard: HardState {
-                term: common.term(),
-                voted_for: common.voted_for(),
-                commit: common.commit_index(),
+                term: server.term(),
+                voted_for: server.voted_for(),
+                commit: server.commit_index(),
             },
-            commit_index: common.commit_index(),
-            last_applied: common.last_applied(),
-            last: common.log.last(),
-            role: state.role.name(common),
-            leader: state.role.leader(common.me.node),
+            commit_index: server.commit_index(),
+            last_applied: server.last_applied(),
+            last: server.log.last(),
+            role: state.role.name(server),
+            leader: state.role.leader(server.me.node),
         }
     }
 
@@ -41,26 +41,26 @@ impl Snapshot {
 
 /// Checks a single state.
 pub(crate) fn check(state: &RaftState) {
-    let common = &state.common;
-    let (log, commit) = (&common.log, common.commit_index());
+    let server = &state.server;
+    let (log, commit) = (&server.log, server.commit_index());
     assert!(commit <= log.last().index, "commit_index lies inside the log");
     assert!(log.base().index <= commit, "only what is committed is compacted");
     assert!(log.durable() <= log.last().index, "only what is in the log is durable");
-    assert!(common.last_applied() <= commit, "only what is committed is applied");
-    assert!(log.last().term <= common.term(), "no entry is of a later term than the node");
+    assert!(server.last_applied() <= commit, "only what is committed is applied");
+    assert!(log.last().term <= server.term(), "no entry is of a later term than the node");
     assert!(
-        log.durable_hard().term <= common.term(),
+        log.durable_hard().term <= server.term(),
         "the disk does not know a later term than memory"
     );
     match &state.role {
         Role::Leader(_) => {
-            assert!(common.voted_for() == Some(common.me.node), "a leader voted for itself");
-            let leaves = common.membership.id().index > commit;
-            assert!(common.is_voter() || leaves, "a leader is a voter, or on its way out");
+            assert!(server.voted_for() == Some(server.me.node), "a leader voted for itself");
+            let leaves = server.membership.id().index > commit;
+            assert!(server.is_voter() || leaves, "a leader is a voter, or on its way out");
         }
-        Role::Candidate(_) => assert!(common.may_campaign(), "a candidate is or was a voter"),
+        Role::Candidate(_) => assert!(server.may_campaign(), "a candidate is or was a voter"),
         Role::Follower(follower) => {
-            assert!(follower.leader() != Some(common.me.node), "a node does not follow itself");
+            assert!(follower.leader() != Some(server.me.node), "a node does not follow itself");
         }
     }
 }

@@ -61,12 +61,12 @@ impl RaftNode {
     ) -> Result<Self, ConfigError> {
         config.validate()?;
         restored.validate()?;
-        let mut common = ServerState::new(config, incarnation, restored, now);
+        let mut server = ServerState::new(config, incarnation, restored, now);
         // A group of one has nobody to ask.
-        common.decide_founding();
-        common.review_removal();
-        let role = Role::Follower(Follower::at_start(&mut common));
-        let state = RaftState { common, role };
+        server.decide_founding();
+        server.review_removal();
+        let role = Role::Follower(Follower::at_start(&mut server));
+        let state = RaftState { server, role };
         let last_reported = Snapshot::of(&state);
         Ok(Self { state, out: Outbox::default(), last_reported, cause: None })
     }
@@ -83,14 +83,14 @@ impl RaftNode {
     /// Call this when [`deadline`](Self::deadline) has passed. A late call counts as one timeout.
     pub fn handle_timeout(&mut self, now: Time) {
         self.advance(now);
-        self.state.common.ask_founders(&mut self.out);
+        self.state.server.ask_founders(&mut self.out);
         self.review_voice();
-        let (common, role) = self.state.split();
-        common.ask_for_missing(&mut self.out);
+        let (state, role) = self.state.split();
+        state.ask_for_missing(&mut self.out);
         let next = match role {
-            Role::Follower(follower) => follower.on_timeout(common, &mut self.out),
-            Role::Candidate(candidate) => candidate.on_timeout(common, &mut self.out),
-            Role::Leader(leader) => leader.on_timeout(common, &mut self.out),
+            Role::Follower(follower) => follower.on_timeout(state, &mut self.out),
+            Role::Candidate(candidate) => candidate.on_timeout(state, &mut self.out),
+            Role::Leader(leader) => leader.on_timeout(state, &mut self.out),
         };
         self.transition(next);
         self.finish();
@@ -101,7 +101,7 @@ impl RaftNode {
     /// everything else: elections, memberships, replication, and snapshots, which free space.
     pub fn handle_room(&mut self, now: Time, has_room: bool) {
         self.advance(now);
-        self.state.common.has_disk_room = has_room;
+        self.state.server.has_disk_room = has_room;
         self.finish();
     }
 
@@ -109,7 +109,7 @@ impl RaftNode {
     /// ([`handle_room`](Self::handle_room)), such as those that free space. The host passes `None`
     /// when the reserve is used up, too.
     pub fn reserve_for(&mut self, uses_reserve: Option<fn(&[u8]) -> bool>) {
-        self.state.common.uses_reserve = uses_reserve;
+        self.state.server.uses_reserve = uses_reserve;
     }
 
     /// Keeps this node from leading, or allows it again. It still votes and acknowledges entries.
@@ -117,20 +117,20 @@ impl RaftNode {
     /// leader for twice the longest election timeout. As a leader it offers no snapshot, and hands
     /// over as soon as another voter is fit to lead.
     pub fn avoid_leading(&mut self, avoids: bool) {
-        self.state.common.avoids_leading = avoids;
-        self.state.common.declined_at = None;
+        self.state.server.avoids_leading = avoids;
+        self.state.server.declined_at = None;
     }
 
     /// Reports that the connection to a peer was lost, possibly with messages.
     pub fn handle_unreachable(&mut self, now: Time, peer: NodeId) {
         self.advance(now);
-        let (common, role) = self.state.split();
-        common.unreachable.insert(peer);
-        common.replica.on_unreachable(peer, common.now);
+        let (state, role) = self.state.split();
+        state.unreachable.insert(peer);
+        state.replica.on_unreachable(peer, state.now);
         match role {
-            Role::Follower(follower) => follower.on_unreachable(common, peer),
+            Role::Follower(follower) => follower.on_unreachable(state, peer),
             Role::Candidate(_) => {}
-            Role::Leader(leader) => leader.on_unreachable(common, peer),
+            Role::Leader(leader) => leader.on_unreachable(state, peer),
         }
         self.finish();
     }
@@ -138,7 +138,7 @@ impl RaftNode {
     /// Reports that a peer refused the connection because its membership records another disk for
     /// this node. The group exists, so an empty node does not found it.
     pub fn handle_refused(&mut self, peer: NodeId) {
-        self.state.common.replica.on_refused(peer);
+        self.state.server.replica.on_refused(peer);
     }
 
     /// The transport did not even queue the [`Propose`](crate::Propose) with these tickets: it was
@@ -146,7 +146,7 @@ impl RaftNode {
     pub fn handle_unsent(&mut self, now: Time, tickets: &[Ticket]) {
         self.advance(now);
         for ticket in tickets {
-            let forwarding = &mut self.state.common.forwarding;
+            let forwarding = &mut self.state.server.forwarding;
             forwarding.refused(*ticket, RefusedProposal::NotLeader, &mut self.out);
         }
         self.finish();
@@ -159,13 +159,13 @@ impl RaftNode {
     /// If the receipt is not of the oldest write in flight: the host mixed them up.
     pub fn handle_persisted(&mut self, now: Time, persisted: Persisted) {
         self.advance(now);
-        let (common, role) = self.state.split();
-        common.finish_write(persisted);
+        let (state, role) = self.state.split();
+        state.finish_write(persisted);
         let next = match role {
             Role::Follower(_) => Transition::Stay,
-            Role::Candidate(candidate) => candidate.on_persisted(common),
+            Role::Candidate(candidate) => candidate.on_persisted(state),
             Role::Leader(leader) => {
-                leader.on_persisted(common, &mut self.out);
+                leader.on_persisted(state, &mut self.out);
                 Transition::Stay
             }
         };
@@ -177,16 +177,16 @@ impl RaftNode {
     pub fn handle_loaded(&mut self, now: Time, loaded: Loaded) {
         self.advance(now);
         let Loaded { load, entries } = loaded;
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         match (load.purpose, role) {
-            (LoadPurpose::Apply, _) => common.loaded_for_apply(entries),
+            (LoadPurpose::Apply, _) => state.loaded_for_apply(entries),
             (LoadPurpose::Repair { to }, _) => {
                 if let Some(entry) = entries.first() {
-                    common.give_entry(&mut self.out, to, entry.clone());
+                    state.give_entry(&mut self.out, to, entry.clone());
                 }
             }
             (LoadPurpose::Replicate { to, epoch }, Role::Leader(leader)) => {
-                leader.on_loaded(common, &mut self.out, (to, epoch), entries);
+                leader.on_loaded(state, &mut self.out, (to, epoch), entries);
             }
             // Loaded for a leadership that ended.
             (LoadPurpose::Replicate { .. }, Role::Follower(_) | Role::Candidate(_)) => {
@@ -199,46 +199,42 @@ impl RaftNode {
     /// Handles the receipt of applied entries.
     pub fn handle_applied(&mut self, now: Time, applied: Applied) {
         self.advance(now);
-        self.state.common.finish_apply(applied);
+        self.state.server.finish_apply(applied);
         self.finish();
     }
 
     /// A snapshot of this node is durable, or failed: the log up to it may be dropped (§7).
     pub fn handle_captured(&mut self, now: Time, captured: Captured) {
         self.advance(now);
-        let (common, role) = self.state.split();
-        let pinned = role.pinned(common);
-        common.finish_capture(captured, pinned, &mut self.out);
+        let (state, role) = self.state.split();
+        let pinned = role.pinned(state);
+        state.finish_capture(captured, pinned, &mut self.out);
         self.finish();
     }
 
     /// A snapshot that a leader offered is published here, or could not be had.
     pub fn handle_fetched(&mut self, now: Time, fetched: Fetched) {
         self.advance(now);
-        let (common, role) = self.state.split();
-        common.compaction.end_fetch();
+        let (state, role) = self.state.split();
+        state.compaction.end_fetch();
         let covered = fetched.snapshot.last_included;
         if !fetched.is_complete {
             mark!("fetch-failed");
-        } else if !common.may_install(&fetched.snapshot) {
+        } else if !state.may_install(&fetched.snapshot) {
             self.out.dropped("snapshot of another history");
-        } else if common
-            .log
-            .holes()
-            .first()
-            .is_some_and(|missing| missing.id.index <= covered.index)
-            && common.log.holds(covered)
-            && covered.index <= common.log.durable()
+        } else if state.log.holes().first().is_some_and(|missing| missing.id.index <= covered.index)
+            && state.log.holds(covered)
+            && covered.index <= state.log.durable()
         {
-            common.overtake(fetched.snapshot, &mut self.out);
-        } else if covered.index <= common.commit_index() || common.log.holds(covered) {
+            state.overtake(fetched.snapshot, &mut self.out);
+        } else if covered.index <= state.commit_index() || state.log.holds(covered) {
             // Entries came faster (Figure 13, step 6: what the log holds is kept).
             mark!("fetch-outrun");
         } else {
-            common.install(fetched.snapshot, &mut self.out);
+            state.install(fetched.snapshot, &mut self.out);
             match role {
-                Role::Follower(follower) => follower.on_installed(common, &mut self.out),
-                Role::Candidate(_) if !common.may_campaign() => {
+                Role::Follower(follower) => follower.on_installed(state, &mut self.out),
+                Role::Candidate(_) if !state.may_campaign() => {
                     let cause = RoleCause::Membership;
                     self.transition(Transition::Follow { leader: None, cause });
                 }
@@ -253,7 +249,7 @@ impl RaftNode {
 
     /// Disk lane: the next write. Several may be in flight; they are written in this order.
     pub fn take_persist(&mut self) -> Option<Persist> {
-        let persist = self.state.common.take_persist(&mut self.out);
+        let persist = self.state.server.take_persist(&mut self.out);
         self.finish();
         persist
     }
@@ -265,11 +261,11 @@ impl RaftNode {
 
     /// Network lane: everything to send now, built when it is taken.
     pub fn take_messages(&mut self) -> Vec<Message> {
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         match role {
-            Role::Follower(follower) => follower.drain(common, &mut self.out),
+            Role::Follower(follower) => follower.drain(state, &mut self.out),
             Role::Candidate(_) => {}
-            Role::Leader(leader) => leader.drain(common, &mut self.out),
+            Role::Leader(leader) => leader.drain(state, &mut self.out),
         }
         self.finish();
         self.out.take_messages()
@@ -277,7 +273,7 @@ impl RaftNode {
 
     /// Application lane: the next committed entries, a snapshot to become, or to take.
     pub fn take_apply(&mut self) -> Option<ApplyJob> {
-        self.state.common.take_apply(&mut self.out)
+        self.state.server.take_apply(&mut self.out)
     }
 
     /// Network lane: a snapshot to fetch from a peer.
@@ -299,8 +295,8 @@ impl RaftNode {
             Role::Candidate(candidate) => candidate.deadline(),
             Role::Leader(leader) => leader.deadline(),
         };
-        let common = &self.state.common;
-        match common.repair_at().or_else(|| common.founding_at()) {
+        let state = &self.state.server;
+        match state.repair_at().or_else(|| state.founding_at()) {
             Some(at) if at < deadline.at => Deadline { at, reason: DeadlineReason::Repair },
             Some(_) | None => deadline,
         }
@@ -310,11 +306,11 @@ impl RaftNode {
     /// candidate votes with it, and every node may have more to write or to apply. Otherwise a host
     /// may pass it in with the next event.
     pub fn waits_for_disk(&self) -> bool {
-        let common = &self.state.common;
+        let state = &self.state.server;
         match &self.state.role {
-            Role::Follower(_) => common.waits_for_disk(&self.out),
+            Role::Follower(_) => state.waits_for_disk(&self.out),
             Role::Leader(_) => {
-                common.commit_index() < common.log.last().index || common.waits_for_disk(&self.out)
+                state.commit_index() < state.log.last().index || state.waits_for_disk(&self.out)
             }
             Role::Candidate(_) => true,
         }
@@ -327,32 +323,32 @@ impl RaftNode {
     /// A leader of three needs two to commit its entries: a host that passes in each by itself runs
     /// twice as often. Answers that reject a request are passed in at once.
     pub fn answers_awaited(&self) -> usize {
-        let common = &self.state.common;
+        let state = &self.state.server;
         match &self.state.role {
-            _ if common.waits_for_disk(&self.out) => 1,
+            _ if state.waits_for_disk(&self.out) => 1,
             Role::Follower(_) => usize::MAX,
-            Role::Leader(leader) => leader.answers_awaited(common),
+            Role::Leader(leader) => leader.answers_awaited(state),
             Role::Candidate(_) => 1,
         }
     }
 
     /// This node.
     pub fn id(&self) -> NodeId {
-        self.state.common.me.node
+        self.state.server.me.node
     }
 
     /// Whether this replica was removed from its group. Its host stops it then, and may delete its
     /// data. This changes only with a timeout.
     pub fn is_removed(&self) -> bool {
-        self.state.common.is_removed()
+        self.state.server.is_removed()
     }
 
     /// Why this replica, or a peer that it has heard from, takes no part in the group.
     pub fn troubles(&self) -> Vec<Trouble> {
-        let common = &self.state.common;
-        let mut troubles = common.troubles(self.state.leader().is_some());
+        let state = &self.state.server;
+        let mut troubles = state.troubles(self.state.leader().is_some());
         if let Role::Leader(leader) = &self.state.role {
-            troubles.extend(leader.set_back(common).map(|node| Trouble::SetBack { node }));
+            troubles.extend(leader.set_back(state).map(|node| Trouble::SetBack { node }));
         }
         troubles
     }
@@ -369,36 +365,36 @@ impl RaftNode {
 
     /// The current status, for operators and metrics.
     pub fn status(&self) -> Status {
-        self.status_with(self.state.common.membership.clone())
+        self.status_with(self.state.server.membership.clone())
     }
 
     /// Brings a status up to date. Copies the members only if they have changed.
     pub fn update_status(&self, status: &mut Status) {
         let known = core::mem::take(&mut status.membership);
-        let newest = &self.state.common.membership;
+        let newest = &self.state.server.membership;
         // An entry brings one membership; only before the first are there two, one of them empty.
         let is_newest = known.id() == newest.id() && known.is_empty() == newest.is_empty();
         *status = self.status_with(if is_newest { known } else { newest.clone() });
     }
 
     fn status_with(&self, membership: Membership) -> Status {
-        let common = &self.state.common;
+        let state = &self.state.server;
         let (term, role, leader) = Snapshot::of(&self.state).reported();
         let (progress, uncommitted_bytes) = match &self.state.role {
             Role::Leader(leader) => (leader.progress(), leader.uncommitted_bytes()),
             Role::Follower(_) | Role::Candidate(_) => (Vec::new(), 0),
         };
-        let limits = &common.config.limits;
+        let limits = &state.config.limits;
         Status {
-            id: common.me.node,
+            id: state.me.node,
             term,
             role,
             leader,
-            voted_for: common.voted_for(),
-            commit_index: common.commit_index(),
-            last_applied: common.last_applied(),
-            last: common.log.last(),
-            durable: common.log.durable(),
+            voted_for: state.voted_for(),
+            commit_index: state.commit_index(),
+            last_applied: state.last_applied(),
+            last: state.log.last(),
+            durable: state.log.durable(),
             membership,
             progress,
             uncommitted: Usage {
@@ -406,11 +402,11 @@ impl RaftNode {
                 bytes_max: limits.uncommitted_bytes_max,
             },
             forwarded: Usage {
-                bytes: common.forwarding.waiting_bytes(),
+                bytes: state.forwarding.waiting_bytes(),
                 bytes_max: limits.forwarded_bytes_max,
             },
             apply_backlog: Usage {
-                bytes: common.apply_backlog_bytes(),
+                bytes: state.apply_backlog_bytes(),
                 bytes_max: limits.apply_backlog_bytes_max,
             },
             counters: self.out.counters.clone(),
@@ -422,9 +418,9 @@ impl RaftNode {
     /// incarnation is given where the transport refuses every other one: see
     /// [`admits`](Self::admits).
     pub fn roster(&self) -> BTreeMap<NodeId, Member> {
-        let common = &self.state.common;
-        let commit = common.commit_index();
-        let stack = common.log.memberships();
+        let state = &self.state.server;
+        let commit = state.commit_index();
+        let stack = state.log.memberships();
         let committed = stack.iter().rposition(|membership| membership.id().index <= commit);
         let mut roster = BTreeMap::new();
         if let Role::Leader(leader) = &self.state.role {
@@ -449,7 +445,7 @@ impl RaftNode {
     /// membership is the newest. That of a follower, or of a node that joins by a snapshot, may be
     /// older than the disk of its leader.
     pub fn admits(&self, peer: Peer) -> bool {
-        !self.judges_disks() || !self.state.common.is_other_disk(peer)
+        !self.judges_disks() || !self.state.server.is_other_disk(peer)
     }
 
     fn judges_disks(&self) -> bool {
@@ -458,35 +454,35 @@ impl RaftNode {
 
     /// Number of proposals that wait for their outcome, here or at the leader.
     pub fn waiting_proposals(&self) -> usize {
-        self.state.common.log.waiting() + self.state.common.forwarding.waiting()
+        self.state.server.log.waiting() + self.state.server.forwarding.waiting()
     }
 
     /// Number of forwarded proposals whose entries have not arrived yet.
     pub fn forwarded_proposals(&self) -> usize {
-        self.state.common.forwarding.waiting()
+        self.state.server.forwarding.waiting()
     }
 
     fn advance(&mut self, now: Time) {
-        let before = self.state.common.now;
-        self.state.common.now = now.max(before);
+        let before = self.state.server.now;
+        self.state.server.now = now.max(before);
     }
 
     /// The one place where the role changes.
     fn transition(&mut self, mut next: Transition) {
         while next != Transition::Stay {
             self.cause = next.cause();
-            let (common, role) = self.state.split();
-            next = role.enter(next, common, &mut self.out);
+            let (state, role) = self.state.split();
+            next = role.enter(next, state, &mut self.out);
         }
     }
 
     /// After every step: invariants, and the notice if term, role or leader changed.
     fn finish(&mut self) {
-        if let (common, Role::Leader(leader)) = self.state.split()
-            && common.is_retired()
+        if let (state, Role::Leader(leader)) = self.state.split()
+            && state.is_retired()
         {
             mark!("leader-retired");
-            leader.resign(common, &mut self.out);
+            leader.resign(state, &mut self.out);
             self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
         }
         invariants::check(&self.state);

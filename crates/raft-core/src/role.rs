@@ -51,17 +51,17 @@ impl Role {
     }
 
     /// The entry after which active followers still need the log.
-    pub(crate) fn pinned(&self, common: &ServerState) -> Option<Index> {
+    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Index> {
         match self {
-            Self::Leader(leader) => leader.pinned(common),
+            Self::Leader(leader) => leader.pinned(state),
             Self::Follower(_) | Self::Candidate(_) => None,
         }
     }
 
     /// The role in a word.
-    pub(crate) fn name(&self, common: &ServerState) -> RoleName {
+    pub(crate) fn name(&self, state: &ServerState) -> RoleName {
         match self {
-            Self::Follower(_) if !common.is_voter() => RoleName::Learner,
+            Self::Follower(_) if !state.is_voter() => RoleName::Learner,
             Self::Follower(_) => RoleName::Follower,
             Self::Candidate(candidate) => match candidate.ballot() {
                 Ballot::PreVote => RoleName::PreCandidate,
@@ -76,7 +76,7 @@ impl Role {
     pub(crate) fn enter(
         &mut self,
         transition: Transition,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
     ) -> Transition {
         match transition {
@@ -86,10 +86,10 @@ impl Role {
                     // Only a leader or a vote given calms a follower, not a term that was seen.
                     Self::Follower(follower) if leader.is_none() => follower.election_deadline(),
                     Self::Follower(_) | Self::Candidate(_) | Self::Leader(_) => {
-                        common.election_deadline()
+                        state.election_deadline()
                     }
                 };
-                self.leave(common, out);
+                self.leave(state, out);
                 *self = Self::Follower(Follower::new(leader, deadline));
                 Transition::Stay
             }
@@ -98,16 +98,16 @@ impl Role {
                 if let RoleCause::Election(cause) = cause {
                     out.counters.elections[cause as usize] += 1;
                 }
-                self.leave(common, out);
-                let (candidate, next) = Candidate::campaign(ballot, common, out);
+                self.leave(state, out);
+                let (candidate, next) = Candidate::campaign(ballot, state, out);
                 *self = Self::Candidate(candidate);
                 next
             }
             Transition::Lead => {
                 assert!(matches!(self, Self::Candidate(_)), "only a candidate becomes leader");
-                self.leave(common, out);
+                self.leave(state, out);
                 out.counters.elections_won += 1;
-                let leader = Leader::elected(common, out);
+                let leader = Leader::elected(state, out);
                 *self = Self::Leader(leader);
                 Transition::Stay
             }
@@ -115,11 +115,11 @@ impl Role {
     }
 
     /// Answers the waiting callers of this role when it ends.
-    fn leave(&mut self, common: &mut ServerState, out: &mut Outbox) {
+    fn leave(&mut self, state: &mut ServerState, out: &mut Outbox) {
         match self {
-            Self::Follower(follower) => follower.leave(common, out),
+            Self::Follower(follower) => follower.leave(state, out),
             Self::Candidate(_) => {}
-            Self::Leader(leader) => leader.leave(common, out),
+            Self::Leader(leader) => leader.leave(state, out),
         }
     }
 }

@@ -10,45 +10,45 @@ use crate::{Index, Log, Membership, NodeId, Term, Time};
 /// The whole state of a node: that of all servers, and that of its role.
 #[derive(Debug)]
 pub struct RaftState {
-    pub(crate) common: ServerState,
+    pub(crate) server: ServerState,
     pub(crate) role: Role,
 }
 
 impl RaftState {
     /// Borrows both halves at once, so that a role can change the common state.
     pub(crate) fn split(&mut self) -> (&mut ServerState, &mut Role) {
-        (&mut self.common, &mut self.role)
+        (&mut self.server, &mut self.role)
     }
 
     /// `currentTerm`: the latest term this node has seen.
     pub fn current_term(&self) -> Term {
-        self.common.term()
+        self.server.term()
     }
 
     /// `votedFor`: the candidate that received this node's vote in the current term.
     pub fn voted_for(&self) -> Option<NodeId> {
-        self.common.voted_for()
+        self.server.voted_for()
     }
 
     /// `log[]`.
     pub fn log(&self) -> &Log {
-        &self.common.log
+        &self.server.log
     }
 
     /// `commitIndex`: the highest entry known to be committed.
     pub fn commit_index(&self) -> Index {
-        self.common.commit_index()
+        self.server.commit_index()
     }
 
     /// `lastApplied`: the highest entry inside the state machine.
     pub fn last_applied(&self) -> Index {
-        self.common.last_applied()
+        self.server.last_applied()
     }
 
     /// Whether this replica knows all that it once promised. One that is empty, catches up after
     /// its admission, or whose disk went back does not, and does not campaign.
     pub fn has_voice(&self) -> bool {
-        self.common.has_voice()
+        self.server.has_voice()
     }
 
     /// The role with its state.
@@ -58,19 +58,19 @@ impl RaftState {
 
     /// The leader of the current term, if known.
     pub fn leader(&self) -> Option<NodeId> {
-        self.role.leader(self.common.me.node)
+        self.role.leader(self.server.me.node)
     }
 
     /// The membership in force (§6: the latest in the log).
     pub fn membership(&self) -> &Membership {
-        &self.common.membership
+        &self.server.membership
     }
 
     /// Until when this leader may answer reads without a round, by its own clock (thesis §6.4.1).
     /// `None` unless it leads, lease reads are on, and a quorum has answered it.
     pub fn lease_until(&self) -> Option<Time> {
         match &self.role {
-            Role::Leader(leader) => leader.lease_until(&self.common),
+            Role::Leader(leader) => leader.lease_until(&self.server),
             Role::Follower(_) | Role::Candidate(_) => None,
         }
     }

@@ -11,46 +11,46 @@ use crate::server_state::ServerState;
 use crate::{Body, EntryId, Epoch, Index, NodeId, PreVoteResponse, RequestVoteResponse};
 
 /// Whether a leader was heard so recently that vote requests are refused (thesis §4.2.3).
-pub(crate) fn is_sticky(common: &ServerState, role: &Role) -> bool {
+pub(crate) fn is_sticky(state: &ServerState, role: &Role) -> bool {
     match role {
         // A leader without contact to a quorum steps down on its own (check quorum).
         Role::Leader(_) => true,
-        Role::Follower(follower) if follower.is_idle(common) => true,
-        Role::Follower(_) | Role::Candidate(_) => common
+        Role::Follower(follower) if follower.is_idle(state) => true,
+        Role::Follower(_) | Role::Candidate(_) => state
             .heard_leader
-            .is_some_and(|heard| common.now.since(heard) < common.config.election_timeout_min),
+            .is_some_and(|heard| state.now.since(heard) < state.config.election_timeout_min),
     }
 }
 
 /// Whether a higher term comes with an answer of a removed member. It campaigned alone and deposes
 /// no leader (thesis §4.2.3); a leader of that term is still followed.
 pub(crate) fn is_from_removed_member(
-    common: &ServerState,
+    state: &ServerState,
     role: &Role,
     from: NodeId,
     body: &Body,
 ) -> bool {
     let is_answer =
         matches!(body, Body::AppendEntriesResponse(_) | Body::InstallSnapshotResponse(_));
-    let is_removed = !common.membership.members().contains_key(&from);
+    let is_removed = !state.membership.members().contains_key(&from);
     is_answer && is_removed && matches!(role, Role::Leader(_))
 }
 
 /// Whether this node may grant votes: it has a membership or a log. Only the candidate knows
 /// whether the vote counts: this log may lack the promotion of its node, and the group may need its
 /// vote (thesis §4.2.2). A blank disk that waits to be added does not know what it once promised.
-fn is_voting_member(common: &ServerState) -> bool {
-    !common.membership.is_empty() || common.log.last() != EntryId::ZERO
+fn is_voting_member(state: &ServerState) -> bool {
+    !state.membership.is_empty() || state.log.last() != EntryId::ZERO
 }
 
 /// Whether a log that ends here is at least as up-to-date as ours (§5.4.1).
-fn is_up_to_date(common: &ServerState, last: EntryId) -> bool {
-    last >= common.log.last()
+fn is_up_to_date(state: &ServerState, last: EntryId) -> bool {
+    last >= state.log.last()
 }
 
 /// Refuses a vote or pre-vote of any term.
 pub(crate) fn refuse(
-    common: &ServerState,
+    state: &ServerState,
     out: &mut Outbox,
     (to, epoch): (NodeId, Epoch),
     body: &Body,
@@ -60,41 +60,41 @@ pub(crate) fn refuse(
     } else {
         Body::RequestVoteResponse(RequestVoteResponse { granted: false })
     };
-    common.send(out, to, epoch, answer);
+    state.send(out, to, epoch, answer);
 }
 
 /// Answers a pre-vote of our term: would we vote for this log in the next one?
 pub(crate) fn on_pre_vote(
-    common: &ServerState,
+    state: &ServerState,
     out: &mut Outbox,
     (from, epoch): (NodeId, Epoch),
     last: EntryId,
 ) {
     let granted =
-        is_voting_member(common) && is_up_to_date(common, last) && common.may_vote(from, last);
-    mark!("pre-vote-outdated", is_voting_member(common) && !granted);
+        is_voting_member(state) && is_up_to_date(state, last) && state.may_vote(from, last);
+    mark!("pre-vote-outdated", is_voting_member(state) && !granted);
     let answer = Body::PreVoteResponse(PreVoteResponse { granted });
-    common.send(out, from, epoch, answer);
+    state.send(out, from, epoch, answer);
 }
 
 /// Answers a vote request of our term; returns whether the vote was granted.
 pub(crate) fn on_request_vote(
-    common: &mut ServerState,
+    state: &mut ServerState,
     out: &mut Outbox,
     (from, epoch): (NodeId, Epoch),
     last: EntryId,
 ) -> bool {
-    mark!("vote-already-given", !common.may_vote_for(from));
-    let free = common.may_vote_for(from) && common.may_vote(from, last);
-    let granted = is_voting_member(common) && free && is_up_to_date(common, last);
+    mark!("vote-already-given", !state.may_vote_for(from));
+    let free = state.may_vote_for(from) && state.may_vote(from, last);
+    let granted = is_voting_member(state) && free && is_up_to_date(state, last);
     let answer = Body::RequestVoteResponse(RequestVoteResponse { granted });
     if granted {
-        common.vote_for(from);
+        state.vote_for(from);
     }
-    if granted && !common.is_hard_state_durable() {
-        common.promise(out, Index::ZERO, (from, epoch), answer);
+    if granted && !state.is_hard_state_durable() {
+        state.promise(out, Index::ZERO, (from, epoch), answer);
     } else {
-        common.send(out, from, epoch, answer);
+        state.send(out, from, epoch, answer);
     }
     granted
 }

@@ -54,14 +54,14 @@ fn snapshot(covered: u64) -> SnapshotMeta {
 /// Node 1 as it starts with a disk that was not validated.
 fn started(disk: Restored) -> RaftState {
     let config = RaftConfig::new(1, vec![2, 3]);
-    let mut common = ServerState::new(config, Incarnation::new(7), disk, Time::ZERO);
-    let role = Role::Follower(Follower::at_start(&mut common));
-    RaftState { common, role }
+    let mut server = ServerState::new(config, Incarnation::new(7), disk, Time::ZERO);
+    let role = Role::Follower(Follower::at_start(&mut server));
+    RaftState { server, role }
 }
 
 fn enter(state: &mut RaftState, transition: Transition) {
-    let (common, role) = state.split();
-    let next = role.enter(transition, common, &mut Outbox::default());
+    let (server, role) = state.split();
+    let next = role.enter(transition, server, &mut Outbox::default());
     assert_eq!(next, Transition::Stay);
 }
 
@@ -107,10 +107,10 @@ fn a_node_at_rest_is_sound() {
     disk.hard_state.term = disk.last.term;
     let state = started(disk);
     check(&state);
-    let (common, last) = (&state.common, Index::new(5));
-    let marks = [common.log.base().index, common.log.durable(), common.last_applied()];
-    assert_eq!((marks, common.commit_index()), ([last; 3], last));
-    assert_eq!((common.log.last(), common.term()), (at(5, 2), Term::new(2)));
+    let (server, last) = (&state.server, Index::new(5));
+    let marks = [server.log.base().index, server.log.durable(), server.last_applied()];
+    assert_eq!((marks, server.commit_index()), ([last; 3], last));
+    assert_eq!((server.log.last(), server.term()), (at(5, 2), Term::new(2)));
     // A blank disk, likewise, at zero.
     check(&started(Restored::default()));
 }
@@ -124,12 +124,12 @@ fn a_node_at_work_is_sound() {
     disk.terms = vec![(Index::new(2), Term::new(2))];
     let mut state = started(disk);
     let payload = Payload::no_op();
-    state.common.log.append(Term::new(2), payload, None);
+    state.server.log.append(Term::new(2), payload, None);
     check(&state);
-    let (common, log) = (&state.common, &state.common.log);
-    let marks = [log.base().index, common.last_applied(), common.commit_index(), log.durable()];
+    let (server, log) = (&state.server, &state.server.log);
+    let marks = [log.base().index, server.last_applied(), server.commit_index(), log.durable()];
     assert_eq!(marks, [1, 2, 4, 5].map(Index::new));
-    assert_eq!((log.last(), common.term()), (at(6, 2), Term::new(3)));
+    assert_eq!((log.last(), server.term()), (at(6, 2), Term::new(3)));
 }
 
 /// What is not in the log cannot be committed.
@@ -155,11 +155,11 @@ fn a_base_above_the_commit_index_is_noticed() {
 #[should_panic(expected = "only what is committed is applied")]
 fn an_applied_entry_above_the_commit_index_is_noticed() {
     let mut state = started(disk());
-    state.common.compaction.must_restore(snapshot(5));
-    let Some(ApplyJob::Restore(restore)) = state.common.take_apply(&mut Outbox::default()) else {
+    state.server.compaction.must_restore(snapshot(5));
+    let Some(ApplyJob::Restore(restore)) = state.server.take_apply(&mut Outbox::default()) else {
         unreachable!("a snapshot that was installed is restored first");
     };
-    state.common.finish_apply(restore.into_applied());
+    state.server.finish_apply(restore.into_applied());
     check(&state);
 }
 
@@ -177,7 +177,7 @@ fn an_entry_of_a_later_term_is_noticed() {
 #[should_panic(expected = "the disk does not know a later term than memory")]
 fn a_disk_that_knows_more_than_memory_is_noticed() {
     let mut state = started(disk());
-    state.common.overwrite(Term::new(2), None);
+    state.server.overwrite(Term::new(2), None);
     check(&state);
 }
 
@@ -186,7 +186,7 @@ fn a_disk_that_knows_more_than_memory_is_noticed() {
 #[should_panic(expected = "a leader voted for itself")]
 fn a_leader_that_voted_for_another_is_noticed() {
     let mut state = leader();
-    state.common.overwrite(state.common.term(), Some(n(2)));
+    state.server.overwrite(state.server.term(), Some(n(2)));
     check(&state);
 }
 
@@ -195,7 +195,7 @@ fn a_leader_that_voted_for_another_is_noticed() {
 #[should_panic(expected = "a leader voted for itself")]
 fn a_leader_that_voted_for_nobody_is_noticed() {
     let mut state = leader();
-    state.common.overwrite(state.common.term(), None);
+    state.server.overwrite(state.server.term(), None);
     check(&state);
 }
 
@@ -203,8 +203,8 @@ fn a_leader_that_voted_for_nobody_is_noticed() {
 #[test]
 fn a_leader_may_see_its_own_removal_through() {
     let mut state = leader();
-    state.common.membership = voters(&[2, 3]).brought_by(at(5, 2));
-    assert!(state.common.commit_index() < Index::new(5));
+    state.server.membership = voters(&[2, 3]).brought_by(at(5, 2));
+    assert!(state.server.commit_index() < Index::new(5));
     check(&state);
 }
 
@@ -213,8 +213,8 @@ fn a_leader_may_see_its_own_removal_through() {
 #[should_panic(expected = "a leader is a voter, or on its way out")]
 fn a_leader_whose_removal_is_committed_is_noticed() {
     let mut state = leader();
-    state.common.membership = voters(&[2, 3]).brought_by(at(4, 2));
-    assert_eq!(state.common.commit_index(), Index::new(4));
+    state.server.membership = voters(&[2, 3]).brought_by(at(4, 2));
+    assert_eq!(state.server.commit_index(), Index::new(4));
     check(&state);
 }
 
@@ -223,7 +223,7 @@ fn a_leader_whose_removal_is_committed_is_noticed() {
 #[test]
 fn a_candidate_may_be_about_to_lose_its_vote() {
     let mut state = candidate();
-    state.common.membership = voters(&[2, 3]).brought_by(at(5, 2));
+    state.server.membership = voters(&[2, 3]).brought_by(at(5, 2));
     check(&state);
 }
 
@@ -233,8 +233,8 @@ fn a_candidate_may_be_about_to_lose_its_vote() {
 fn a_candidate_that_never_was_a_voter_is_noticed() {
     let mut state = candidate();
     let others = Restored { created: Some(voters(&[2, 3])), ..disk() };
-    state.common.log = Log::new(others, None);
-    state.common.membership = state.common.log.membership();
+    state.server.log = Log::new(others, None);
+    state.server.membership = state.server.log.membership();
     check(&state);
 }
 
@@ -244,7 +244,7 @@ fn a_candidate_that_never_was_a_voter_is_noticed() {
 fn a_candidate_with_another_disk_than_the_recorded_is_noticed() {
     let mut state = candidate();
     let recorded = Member { incarnation: Some(Incarnation::new(8)), ..Member::default() };
-    state.common.membership = Membership::bootstrap(BTreeMap::from([(n(1), recorded)]));
+    state.server.membership = Membership::bootstrap(BTreeMap::from([(n(1), recorded)]));
     check(&state);
 }
 

@@ -348,10 +348,10 @@ fn the_last_entry_not_above_a_term_agrees_with_a_search() {
 fn repair_by_hints_needs_a_rejection_a_term_at_most() {
     for seed in 0..3_000 {
         let mut rng = Rng::new(seed);
-        let common = below(&mut rng, 6);
+        let shared_len = below(&mut rng, 6);
         let mut shared = Vec::new();
         let mut term = 1;
-        for index in 1..=common {
+        for index in 1..=shared_len {
             term += below(&mut rng, 2);
             shared.push(at(index, term));
         }
@@ -359,7 +359,7 @@ fn repair_by_hints_needs_a_rejection_a_term_at_most() {
         let mut branch = |parity: u64| {
             let mut ids = shared.clone();
             let mut step = term / 2 + 1;
-            for index in common + 1..=common + below(&mut rng, 12) {
+            for index in shared_len + 1..=shared_len + below(&mut rng, 12) {
                 step += below(&mut rng, 2);
                 ids.push(at(index, 2 * step + parity));
             }
@@ -462,11 +462,11 @@ fn prev_around_the_base_is_judged_by_what_is_committed() {
 #[should_panic(expected = "only what is in the log is durable")]
 fn a_durable_mark_beyond_the_log_is_noticed() {
     let config = RaftConfig::new(1, vec![2, 3]);
-    let mut common = ServerState::new(config, Incarnation::new(7), Restored::default(), Time::ZERO);
-    let role = Role::Follower(Follower::at_start(&mut common));
-    let mut state = RaftState { common, role };
+    let mut server = ServerState::new(config, Incarnation::new(7), Restored::default(), Time::ZERO);
+    let role = Role::Follower(Follower::at_start(&mut server));
+    let mut state = RaftState { server, role };
     invariants::check(&state);
-    let writes = &mut state.common.log.writes;
+    let writes = &mut state.server.log.writes;
     let id = writes.begin(Index::new(1), HardState::default(), Time::ZERO);
     writes.finish(id);
     invariants::check(&state);

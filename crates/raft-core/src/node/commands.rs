@@ -54,11 +54,11 @@ impl RaftNode {
         ticket: Ticket,
     ) -> Result<Proposed, ProposeError> {
         self.advance(now);
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         if payload.kind() != PayloadKind::Command {
             return Err(ProposeError::NotACommand);
         }
-        let (bytes, max) = (payload.bytes().len() as u64, common.config.limits.command_bytes_max);
+        let (bytes, max) = (payload.bytes().len() as u64, state.config.limits.command_bytes_max);
         if bytes > max {
             return Err(ProposeError::TooLarge { bytes, max });
         }
@@ -66,11 +66,11 @@ impl RaftNode {
         // proposals of a round, when their messages are taken.
         match role {
             Role::Leader(leader) => {
-                leader.on_propose(common, &mut self.out, payload, ticket).map(Proposed::Appended)
+                leader.on_propose(state, &mut self.out, payload, ticket).map(Proposed::Appended)
             }
             Role::Follower(follower) => {
                 self.out.counters.forwarded += 1;
-                follower.on_propose(common, payload, ticket).map(Proposed::Forwarded)
+                follower.on_propose(state, payload, ticket).map(Proposed::Forwarded)
             }
             Role::Candidate(_) => Err(ProposeError::NotLeader { leader: None }),
         }
@@ -86,14 +86,14 @@ impl RaftNode {
     /// [`ReadError`]; the ticket does not come back.
     pub fn read(&mut self, now: Time, mode: ReadMode, ticket: Ticket) -> Result<(), ReadError> {
         self.advance(now);
-        let (common, role) = self.state.split();
-        if mode == ReadMode::Lease && common.config.lease_reads.is_none() {
+        let (state, role) = self.state.split();
+        if mode == ReadMode::Lease && state.config.lease_reads.is_none() {
             return Err(ReadError::LeaseDisabled);
         }
         let out = &mut self.out;
         let accepted = match role {
-            Role::Leader(leader) => leader.on_local_read(common, out, mode, ticket),
-            Role::Follower(follower) => follower.on_read(common, out, mode, ticket),
+            Role::Leader(leader) => leader.on_local_read(state, out, mode, ticket),
+            Role::Follower(follower) => follower.on_read(state, out, mode, ticket),
             Role::Candidate(_) => Err(ReadError::NoLeader),
         };
         self.finish();
@@ -117,9 +117,9 @@ impl RaftNode {
     ) -> Result<EntryId, ChangeError> {
         self.advance(now);
         let known = self.state.leader();
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         let accepted = match role {
-            Role::Leader(leader) => leader.on_change(common, &mut self.out, request, ticket),
+            Role::Leader(leader) => leader.on_change(state, &mut self.out, request, ticket),
             Role::Follower(_) | Role::Candidate(_) => Err(ChangeError::NotLeader { leader: known }),
         };
         self.finish();
@@ -143,9 +143,9 @@ impl RaftNode {
     ) -> Result<NodeId, TransferError> {
         self.advance(now);
         let known = self.state.leader();
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         let begun = match role {
-            Role::Leader(leader) => leader.on_transfer(common, &mut self.out, to),
+            Role::Leader(leader) => leader.on_transfer(state, &mut self.out, to),
             Role::Follower(_) | Role::Candidate(_) => {
                 Err(TransferError::NotLeader { leader: known })
             }
@@ -157,7 +157,7 @@ impl RaftNode {
     /// Gives up waiting for a proposal that went to the leader. Its outcome stays unknown; what it
     /// took of `forwarded_bytes_max` is free again. Does nothing for any other ticket.
     pub fn forget(&mut self, ticket: Ticket) {
-        self.state.common.forwarding.forget(ticket);
+        self.state.server.forwarding.forget(ticket);
     }
 
     /// Requests a snapshot of everything that is applied;
@@ -165,11 +165,11 @@ impl RaftNode {
     /// the newest one covers all of it, or one is being taken already.
     pub fn capture(&mut self, now: Time) -> bool {
         self.advance(now);
-        let common = &mut self.state.common;
-        let covered = common.log.snapshot().map_or(Index::ZERO, |meta| meta.last_included.index);
-        let useful = common.last_applied() > covered && !common.compaction.is_capturing();
+        let state = &mut self.state.server;
+        let covered = state.log.snapshot().map_or(Index::ZERO, |meta| meta.last_included.index);
+        let useful = state.last_applied() > covered && !state.compaction.is_capturing();
         if useful {
-            common.compaction.want();
+            state.compaction.want();
         }
         useful
     }
@@ -179,11 +179,11 @@ impl RaftNode {
     /// that active followers need.
     pub fn compact(&mut self, now: Time) {
         if self.capture(now) {
-            self.state.common.compaction.keep_nothing();
-        } else if !self.state.common.compaction.is_capturing() {
-            let (common, role) = self.state.split();
-            let pinned = role.pinned(common);
-            common.compact_covered(pinned);
+            self.state.server.compaction.keep_nothing();
+        } else if !self.state.server.compaction.is_capturing() {
+            let (state, role) = self.state.split();
+            let pinned = role.pinned(state);
+            state.compact_covered(pinned);
         }
         self.finish();
     }
@@ -193,7 +193,7 @@ impl RaftNode {
     ///
     /// [`Limits::log_cache_bytes_max`]: crate::Limits::log_cache_bytes_max
     pub fn limit_log_cache(&mut self, bytes_max: u64) {
-        self.state.common.limit_log_cache(bytes_max);
+        self.state.server.limit_log_cache(bytes_max);
     }
 
     /// Starts a campaign now instead of at the deadline: for tests, scripts and operators. Does
@@ -201,10 +201,10 @@ impl RaftNode {
     pub fn campaign(&mut self, now: Time) {
         self.advance(now);
         let leads = matches!(self.state.role, Role::Leader(_));
-        let (common, role) = self.state.split();
-        let is_bound = common.config.lease_reads.is_some() && vote::is_sticky(common, role);
-        if self.state.common.may_campaign() && !leads && !is_bound {
-            let pre_vote = self.state.common.config.pre_vote;
+        let (state, role) = self.state.split();
+        let is_bound = state.config.lease_reads.is_some() && vote::is_sticky(state, role);
+        if self.state.server.may_campaign() && !leads && !is_bound {
+            let pre_vote = self.state.server.config.pre_vote;
             let ballot = if pre_vote { Ballot::PreVote } else { Ballot::Vote };
             self.transition(Transition::Campaign(
                 ballot,

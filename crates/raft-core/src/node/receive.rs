@@ -14,49 +14,49 @@ use crate::{
 impl RaftNode {
     /// The rules for every role, in order, then the table.
     pub(super) fn receive(&mut self, message: Message) {
-        let me = self.state.common.me.node;
+        let me = self.state.server.me.node;
         if message.to == me && message.from.node != me && self.exchange_reports(&message) {
-            self.state.common.unreachable.remove(&message.from.node);
+            self.state.server.unreachable.remove(&message.from.node);
             return;
         }
         if !self.is_known(message.from, message.to, &message.body)
-            || !self.state.common.screen(&mut self.out, &message)
+            || !self.state.server.screen(&mut self.out, &message)
         {
             return;
         }
         let Message { from, term, epoch, body, .. } = message;
         let sender = (from.node, epoch);
-        self.state.common.unreachable.remove(&from.node);
-        if let (common, Role::Leader(leader)) = self.state.split() {
-            leader.observe_incarnation(common, &mut self.out, from);
+        self.state.server.unreachable.remove(&from.node);
+        if let (state, Role::Leader(leader)) = self.state.split() {
+            leader.observe_incarnation(state, &mut self.out, from);
         }
         // Stickiness (thesis §4.2.3), before the term is compared.
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         // A leader that asks for votes of a later term has stepped down: its followers need not
         // wait for it.
-        let is_later = matches!(body, Body::PreVote(_)) || term > common.term();
+        let is_later = matches!(body, Body::PreVote(_)) || term > state.term();
         let is_led = is_later
             && matches!(role, Role::Follower(follower) if follower.leader() == Some(from.node));
         mark!("leader-campaigns", is_led && body.may_disturb());
-        if body.may_disturb() && !is_led && vote::is_sticky(common, role) {
+        if body.may_disturb() && !is_led && vote::is_sticky(state, role) {
             mark!("vote-while-led");
             self.out.dropped("vote while a leader is heard");
             if let Role::Leader(leader) = role {
                 // The candidate hears it soon.
-                leader.wake(common);
+                leader.wake(state);
             }
-            return vote::refuse(common, &mut self.out, sender, &body);
+            return vote::refuse(state, &mut self.out, sender, &body);
         }
         // Term (§5.1).
-        if term < common.term() {
+        if term < state.term() {
             return self.answer_stale(sender, &body);
         }
-        if term > common.term() && vote::is_from_removed_member(common, role, from.node, &body) {
+        if term > state.term() && vote::is_from_removed_member(state, role, from.node, &body) {
             mark!("term-of-a-removed-node");
             return self.out.dropped("not a member");
         }
-        if term > common.term() {
-            common.enter_term(term, &mut self.out);
+        if term > state.term() {
+            state.enter_term(term, &mut self.out);
             let cause = RoleCause::HigherTerm;
             self.transition(Transition::Follow { leader: None, cause });
         }
@@ -72,10 +72,10 @@ impl RaftNode {
 
     /// Identity: messages for other nodes, and of disks other than the recorded one, are dropped.
     fn is_known(&mut self, from: Peer, to: NodeId, body: &Body) -> bool {
-        let common = &self.state.common;
-        let reason = if to != common.me.node || from.node == common.me.node {
+        let state = &self.state.server;
+        let reason = if to != state.me.node || from.node == state.me.node {
             RefusalReason::WrongAddressee
-        } else if common.is_other_disk(from) && !may_be_recorded_later(common, body) {
+        } else if state.is_other_disk(from) && !may_be_recorded_later(state, body) {
             RefusalReason::ForeignIncarnation
         } else {
             return true;
@@ -88,17 +88,17 @@ impl RaftNode {
     /// A message of an earlier term: a leader or a pre-candidate that is stuck there learns ours.
     fn answer_stale(&mut self, (to, epoch): (NodeId, Epoch), body: &Body) {
         self.out.dropped("earlier term");
-        let common = &self.state.common;
+        let state = &self.state.server;
         let answer = match body {
             Body::AppendEntries(request) => {
                 let (hint, rejected) = (EntryId::ZERO, request.slice.prev().index);
                 let result = AppendResult::Conflict { hint, rejected };
-                let (round, has_room) = (request.round, common.is_fit_to_lead());
+                let (round, has_room) = (request.round, state.is_fit_to_lead());
                 Body::AppendEntriesResponse(AppendEntriesResponse { round, result, has_room })
             }
             Body::InstallSnapshot(offer) => {
                 let result = AppendResult::Conflict { hint: EntryId::ZERO, rejected: Index::ZERO };
-                let (round, has_room) = (offer.round, common.is_fit_to_lead());
+                let (round, has_room) = (offer.round, state.is_fit_to_lead());
                 Body::AppendEntriesResponse(AppendEntriesResponse { round, result, has_room })
             }
             Body::PreVote(_) => Body::PreVoteResponse(PreVoteResponse { granted: false }),
@@ -108,7 +108,7 @@ impl RaftNode {
                 Body::RequestVoteResponse(RequestVoteResponse { granted: false })
             }
             // True in every term.
-            Body::FetchEntry(ask) => return common.on_fetch_entry(&mut self.out, to, *ask),
+            Body::FetchEntry(ask) => return state.on_fetch_entry(&mut self.out, to, *ask),
             // Answers to questions of an earlier term, and askers that find out by themselves.
             Body::PreVoteResponse(_)
             | Body::RequestVoteResponse(_)
@@ -121,17 +121,17 @@ impl RaftNode {
             | Body::FetchEntryResponse(_)
             | Body::TimeoutNow => return,
         };
-        common.send(&mut self.out, to, epoch, answer);
+        state.send(&mut self.out, to, epoch, answer);
     }
 
     /// Follows the node that appends in our term. `false` if that is impossible: a term has one
     /// leader.
     fn recognise(&mut self, from: NodeId) -> bool {
-        let me = self.state.common.me.node;
+        let me = self.state.server.me.node;
         match self.state.role.leader(me) {
             Some(leader) if leader == from => true,
             Some(_) => {
-                let term = self.state.common.term();
+                let term = self.state.server.term();
                 self.out.violation(Violation::TwoLeaders { term, from });
                 false
             }
@@ -147,48 +147,48 @@ impl RaftNode {
     /// Dispatches a message to the role.
     fn dispatch(&mut self, from: (NodeId, Epoch), body: Body) -> Transition {
         let out = &mut self.out;
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         match (role, body) {
-            (_, Body::PreVote(ask)) => vote::on_pre_vote(common, out, from, ask.last),
+            (_, Body::PreVote(ask)) => vote::on_pre_vote(state, out, from, ask.last),
             (role, Body::RequestVote(ask)) => {
-                if vote::on_request_vote(common, out, from, ask.last) {
-                    return on_vote_given(role, common);
+                if vote::on_request_vote(state, out, from, ask.last) {
+                    return on_vote_given(role, state);
                 }
             }
             (Role::Follower(follower), Body::AppendEntries(request)) => {
-                follower.on_append_entries(common, out, from, &request);
+                follower.on_append_entries(state, out, from, &request);
             }
             (Role::Follower(follower), Body::InstallSnapshot(offer)) => {
-                follower.on_install_snapshot(common, out, from, offer);
+                follower.on_install_snapshot(state, out, from, offer);
             }
             (Role::Leader(leader), Body::InstallSnapshotResponse(response)) => {
-                leader.on_snapshot_response(common, out, from, response);
+                leader.on_snapshot_response(state, out, from, response);
             }
             (Role::Candidate(candidate), Body::PreVoteResponse(vote)) => {
-                return candidate.on_vote(common, out, from, (Ballot::PreVote, vote.granted));
+                return candidate.on_vote(state, out, from, (Ballot::PreVote, vote.granted));
             }
             (Role::Candidate(candidate), Body::RequestVoteResponse(vote)) => {
-                return candidate.on_vote(common, out, from, (Ballot::Vote, vote.granted));
+                return candidate.on_vote(state, out, from, (Ballot::Vote, vote.granted));
             }
             (Role::Leader(leader), Body::AppendEntriesResponse(response)) => {
-                leader.on_append_response(common, out, from, response);
+                leader.on_append_response(state, out, from, response);
             }
             (Role::Leader(leader), Body::ReadIndex(ask)) => {
-                leader.on_read_index(common, out, from, ask.batch);
+                leader.on_read_index(state, out, from, ask.batch);
             }
             (Role::Follower(follower), Body::ReadIndexResponse(answer)) => {
                 follower.on_read_index_response(out, from.1, answer);
             }
-            (role, Body::Propose(propose)) => on_propose(role, common, out, from.0, propose),
-            (_, Body::ProposeResponse(response)) => on_propose_response(common, out, response),
-            (_, Body::FetchEntry(ask)) => common.on_fetch_entry(out, from.0, ask),
-            (_, Body::FetchEntryResponse(answer)) => common.on_fetched_entry(out, from.0, answer),
+            (role, Body::Propose(propose)) => on_propose(role, state, out, from.0, propose),
+            (_, Body::ProposeResponse(response)) => on_propose_response(state, out, response),
+            (_, Body::FetchEntry(ask)) => state.on_fetch_entry(out, from.0, ask),
+            (_, Body::FetchEntryResponse(answer)) => state.on_fetched_entry(out, from.0, answer),
             (Role::Follower(_) | Role::Candidate(_), Body::ReadIndex(ask)) => {
                 let answer = ReadIndexResponse { batch: ask.batch, index: None };
-                common.send(out, from.0, from.1, Body::ReadIndexResponse(answer));
+                state.send(out, from.0, from.1, Body::ReadIndexResponse(answer));
             }
             (Role::Follower(follower), Body::TimeoutNow) => {
-                return follower.on_timeout_now(common, out, from.0);
+                return follower.on_timeout_now(state, out, from.0);
             }
             // A leader or candidate that hears another leader has already become a follower; the
             // rest are answers to obsolete requests.
@@ -217,11 +217,11 @@ impl RaftNode {
 /// Whether the sender's disk may be recorded by a membership entry that this log still lacks: a
 /// leader was elected by nodes that had it, and a node with a longer log may have it. Only for
 /// messages whose content counts in no quorum, unlike that of answers.
-fn may_be_recorded_later(common: &ServerState, body: &Body) -> bool {
+fn may_be_recorded_later(state: &ServerState, body: &Body) -> bool {
     match body {
         Body::AppendEntries(_) | Body::InstallSnapshot(_) => true,
         Body::PreVote(PreVote { last }) | Body::RequestVote(RequestVote { last, .. }) => {
-            *last > common.log.last()
+            *last > state.log.last()
         }
         Body::PreVoteResponse(_)
         | Body::RequestVoteResponse(_)
@@ -238,10 +238,10 @@ fn may_be_recorded_later(common: &ServerState, body: &Body) -> bool {
 }
 
 /// This node gave its vote to another.
-fn on_vote_given(role: &mut Role, common: &mut ServerState) -> Transition {
+fn on_vote_given(role: &mut Role, state: &mut ServerState) -> Transition {
     match role {
         Role::Follower(follower) => {
-            follower.reset_election_timer(common);
+            follower.reset_election_timer(state);
             Transition::Stay
         }
         // A candidate that voted for another node stops campaigning.
@@ -253,19 +253,19 @@ fn on_vote_given(role: &mut Role, common: &mut ServerState) -> Transition {
 /// Proposals of a follower's callers, in any role.
 fn on_propose(
     role: &mut Role,
-    common: &mut ServerState,
+    state: &mut ServerState,
     out: &mut Outbox,
     from: NodeId,
     propose: Propose,
 ) {
-    if !common.forwarding.is_new(from, &propose) {
+    if !state.forwarding.is_new(from, &propose) {
         mark!("forwarded-twice");
         return out.dropped("doubled or overtaken proposal");
     }
     match role {
-        Role::Leader(leader) => leader.on_forwarded(common, out, from, propose),
+        Role::Leader(leader) => leader.on_forwarded(state, out, from, propose),
         // It may have led this term before a restart, and appended this then.
-        Role::Follower(_) | Role::Candidate(_) if !common.forwarding.remembers(common.term()) => {
+        Role::Follower(_) | Role::Candidate(_) if !state.forwarding.remembers(state.term()) => {
             out.dropped("proposal to an earlier process");
         }
         Role::Follower(_) | Role::Candidate(_) => {
@@ -273,16 +273,16 @@ fn on_propose(
             let refused =
                 origins.map(|origin| (origin.ticket, RefusedProposal::NotLeader)).collect();
             let answer = ProposeResponse { boot: propose.boot, refused };
-            common.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
+            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
         }
     }
 }
 
-fn on_propose_response(common: &mut ServerState, out: &mut Outbox, response: ProposeResponse) {
-    if response.boot != common.forwarding.boot() {
+fn on_propose_response(state: &mut ServerState, out: &mut Outbox, response: ProposeResponse) {
+    if response.boot != state.forwarding.boot() {
         return out.dropped("ended conversation");
     }
     for (ticket, reason) in response.refused {
-        common.forwarding.refused(ticket, reason, out);
+        state.forwarding.refused(ticket, reason, out);
     }
 }

@@ -22,7 +22,7 @@ impl RaftNode {
                         Err(_) => self.out.dropped("malformed report"),
                     },
                     Found::Absent | Found::Compacted(_) => {
-                        self.state.common.on_no_report(from, message.term, nonce);
+                        self.state.server.on_no_report(from, message.term, nonce);
                     }
                 }
                 self.review_voice();
@@ -33,19 +33,19 @@ impl RaftNode {
     }
 
     fn answer(&mut self, asker: Peer, nonce: Term) {
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         let offer = match role {
-            Role::Leader(leader) => leader.on_question(common, &mut self.out, asker),
+            Role::Leader(leader) => leader.on_question(state, &mut self.out, asker),
             Role::Follower(_) | Role::Candidate(_) => None,
         };
-        common.send_report(&mut self.out, asker.node, nonce, offer);
+        state.send_report(&mut self.out, asker.node, nonce, offer);
     }
 
     fn on_report(&mut self, (from, epoch): (Peer, Epoch), nonce: Term, report: &Report) {
-        let (common, role) = self.state.split();
-        let follows = common.on_report(&mut self.out, (from, epoch), nonce, report);
+        let (state, role) = self.state.split();
+        let follows = state.on_report(&mut self.out, (from, epoch), nonce, report);
         if let Role::Leader(leader) = role {
-            leader.on_report(common, from, report);
+            leader.on_report(state, from, report);
         }
         if follows {
             self.adopt_term(report.term);
@@ -53,27 +53,25 @@ impl RaftNode {
     }
 
     fn adopt_term(&mut self, term: Term) {
-        if term > self.state.common.term() {
-            self.state.common.enter_term(term, &mut self.out);
+        if term > self.state.server.term() {
+            self.state.server.enter_term(term, &mut self.out);
             self.transition(Transition::Follow { leader: None, cause: RoleCause::HigherTerm });
         }
     }
 
     /// What this replica has learned may allow it to found, or forbid it to take part.
     pub(super) fn review_voice(&mut self) {
-        if let Some(term) = self.state.common.decide_founding() {
+        if let Some(term) = self.state.server.decide_founding() {
             self.adopt_term(term);
-            let common = &mut self.state.common;
-            if common.voted_for().is_none() {
-                common.vote_for(common.me.node);
+            let state = &mut self.state.server;
+            if state.voted_for().is_none() {
+                state.vote_for(state.me.node);
             }
         }
-        let (common, role) = self.state.split();
+        let (state, role) = self.state.split();
         let must_leave = match role {
-            Role::Follower(follower) => {
-                follower.leader().is_some() && common.replica.has_diverged()
-            }
-            Role::Candidate(_) | Role::Leader(_) => !common.has_voice(),
+            Role::Follower(follower) => follower.leader().is_some() && state.replica.has_diverged(),
+            Role::Candidate(_) | Role::Leader(_) => !state.has_voice(),
         };
         if must_leave {
             self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });

@@ -27,20 +27,20 @@ impl Candidate {
     /// Begins a campaign (Figure 2, candidates).
     pub(super) fn campaign(
         ballot: Ballot,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
     ) -> (Self, Transition) {
-        assert!(common.may_campaign(), "only voters campaign");
-        let me = common.me.node;
+        assert!(state.may_campaign(), "only voters campaign");
+        let me = state.me.node;
         if ballot.is_vote() {
-            common.enter_term(common.term().next(), out);
-            common.vote_for(me);
+            state.enter_term(state.term().next(), out);
+            state.vote_for(me);
         }
         out.counters.campaigns += 1;
-        let epoch = common.next_epoch();
-        let last = common.log.last();
-        for peer in common.peers() {
-            if !common.membership.is_voter(peer) {
+        let epoch = state.next_epoch();
+        let last = state.log.last();
+        for peer in state.peers() {
+            if !state.membership.is_voter(peer) {
                 continue;
             }
             let body = match ballot {
@@ -50,12 +50,12 @@ impl Candidate {
                     Body::RequestVote(RequestVote { last, transfer })
                 }
             };
-            common.send(out, peer, epoch, body);
+            state.send(out, peer, epoch, body);
         }
-        let deadline = common.election_deadline();
+        let deadline = state.election_deadline();
         let mut candidate = Self { ballot, epoch, granted: BTreeSet::new(), deadline };
         let next = match ballot {
-            Ballot::PreVote => candidate.count(common, me),
+            Ballot::PreVote => candidate.count(state, me),
             Ballot::Vote | Ballot::Transfer => Transition::Stay,
         };
         (candidate, next)
@@ -74,7 +74,7 @@ impl Candidate {
     /// An answer to a ballot of this kind.
     pub(crate) fn on_vote(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         (from, epoch): (NodeId, Epoch),
         (ballot, granted): (Ballot, bool),
@@ -87,21 +87,21 @@ impl Candidate {
         if !granted {
             return Transition::Stay;
         }
-        self.count(common, from)
+        self.count(state, from)
     }
 
     /// The disk holds what was written: the own vote counts from now on.
-    pub(crate) fn on_persisted(&mut self, common: &ServerState) -> Transition {
-        let mine = common.voted_for() == Some(common.me.node) && common.is_hard_state_durable();
+    pub(crate) fn on_persisted(&mut self, state: &ServerState) -> Transition {
+        let mine = state.voted_for() == Some(state.me.node) && state.is_hard_state_durable();
         match self.ballot {
-            Ballot::Vote | Ballot::Transfer if mine => self.count(common, common.me.node),
+            Ballot::Vote | Ballot::Transfer if mine => self.count(state, state.me.node),
             Ballot::Vote | Ballot::Transfer | Ballot::PreVote => Transition::Stay,
         }
     }
 
-    fn count(&mut self, common: &ServerState, from: NodeId) -> Transition {
+    fn count(&mut self, state: &ServerState, from: NodeId) -> Transition {
         self.granted.insert(from);
-        if !common.membership.has_quorum(|node| self.granted.contains(&node)) {
+        if !state.membership.has_quorum(|node| self.granted.contains(&node)) {
             return Transition::Stay;
         }
         match self.ballot {
@@ -111,21 +111,21 @@ impl Candidate {
     }
 
     /// The campaign had no result in time: begin another (§5.2, split votes).
-    pub(crate) fn on_timeout(&self, common: &mut ServerState, out: &mut Outbox) -> Transition {
-        if common.now < self.deadline {
+    pub(crate) fn on_timeout(&self, state: &mut ServerState, out: &mut Outbox) -> Transition {
+        if state.now < self.deadline {
             return Transition::Stay;
         }
-        common.write_commit_hint();
-        common.inquire(out);
-        common.conclude_removal();
-        if common.is_disk_stalled() {
+        state.write_commit_hint();
+        state.inquire(out);
+        state.conclude_removal();
+        if state.is_disk_stalled() {
             return Transition::Follow { leader: None, cause: RoleCause::DiskStalled };
         }
-        if common.declines_to_campaign() {
+        if state.declines_to_campaign() {
             return Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
         }
         mark!("campaign-without-result");
-        let ballot = if common.config.pre_vote { Ballot::PreVote } else { Ballot::Vote };
+        let ballot = if state.config.pre_vote { Ballot::PreVote } else { Ballot::Vote };
         Transition::Campaign(ballot, RoleCause::Election(ElectionCause::NoResult))
     }
 

@@ -68,16 +68,16 @@ impl Follower {
     }
 
     /// The first follower of a node's life.
-    pub(crate) fn at_start(common: &mut ServerState) -> Self {
+    pub(crate) fn at_start(state: &mut ServerState) -> Self {
         // After a restart the node does not remember which leader it heard, and whose lease its
         // vote could break.
-        if common.config.lease_reads.is_some() {
-            common.heard_leader = Some(common.now);
+        if state.config.lease_reads.is_some() {
+            state.heard_leader = Some(state.now);
         }
-        let deadline = common.election_deadline();
-        let is_alone = common.is_lone_voter()
-            && (common.config.lease_reads.is_none() || common.has_led_alone());
-        Self::new(None, if is_alone { common.now } else { deadline })
+        let deadline = state.election_deadline();
+        let is_alone =
+            state.is_lone_voter() && (state.config.lease_reads.is_none() || state.has_led_alone());
+        Self::new(None, if is_alone { state.now } else { deadline })
     }
 
     /// The leader of this term, if heard.
@@ -90,39 +90,39 @@ impl Follower {
     }
 
     /// Restarts the election timeout, because a leader was heard or a vote granted.
-    pub(crate) fn reset_election_timer(&mut self, common: &mut ServerState) {
-        self.election_deadline = common.election_deadline();
+    pub(crate) fn reset_election_timer(&mut self, state: &mut ServerState) {
+        self.election_deadline = state.election_deadline();
     }
 
     /// Figure 2, AppendEntries, receiver.
     pub(crate) fn on_append_entries(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         (from, epoch): (NodeId, Epoch),
         request: &AppendEntries,
     ) {
-        if request.slice.last().term > common.term() {
+        if request.slice.last().term > state.term() {
             return out.dropped("entry of a later term than its leader");
         }
-        if !self.accept_session(common, out, epoch) {
+        if !self.accept_session(state, out, epoch) {
             return;
         }
         let idle_heartbeats = mem::take(&mut self.idle_heartbeats);
         if request.broadcast_time > Duration::ZERO {
-            common.broadcast_time = request.broadcast_time;
+            state.broadcast_time = request.broadcast_time;
         }
         let slice = &request.slice;
-        let spliced = match common.log.splice(slice, common.commit_index()) {
+        let spliced = match state.log.splice(slice, state.commit_index()) {
             Ok(spliced) => spliced,
             Err(SpliceError::Conflict { hint }) => {
                 let result = AppendResult::Conflict { hint, rejected: slice.prev().index };
-                return Self::answer(common, out, (from, epoch), request, result);
+                return Self::answer(state, out, (from, epoch), request, result);
             }
             Err(SpliceError::Committed(index)) => {
                 // The report could not show this if the replica has missed too many leaders.
-                if common.membership.history().is_some() {
-                    common.diverge(out, from);
+                if state.membership.history().is_some() {
+                    state.diverge(out, from);
                 }
                 return out.violation(Violation::CommittedConflict { index, from });
             }
@@ -134,21 +134,21 @@ impl Follower {
             out.notice(Notice::Dropped { ticket });
         }
         if let Some(first) = spliced.first_new {
-            common.forwarding.appended(&mut common.log, first);
+            state.forwarding.appended(&mut state.log, first);
         }
         if spliced.membership_changed {
-            common.adopt_membership(out);
+            state.adopt_membership(out);
         }
         // What this message matched, not our last index: the rest may still be truncated.
         let matched = slice.last().index;
         let is_news = matched > self.accepted || request.round > self.answered;
         self.accepted = self.accepted.max(matched);
         self.leader_commit = self.leader_commit.max(request.leader_commit);
-        common.advance_commit(self.leader_commit.min(self.accepted), out);
-        if slice.is_empty() && common.commit_index() == common.log.last().index {
-            common.note_heartbeat();
+        state.advance_commit(self.leader_commit.min(self.accepted), out);
+        if slice.is_empty() && state.commit_index() == state.log.last().index {
+            state.note_heartbeat();
             self.idle_heartbeats = idle_heartbeats.saturating_add(1);
-            self.wait_longer_if_idle(common);
+            self.wait_longer_if_idle(state);
         }
         if slice.is_empty() && !is_news {
             // It carried the commit index only; an answer would contain nothing new.
@@ -156,29 +156,29 @@ impl Follower {
         }
         self.answered = self.answered.max(request.round);
         // Nothing at or above a missing entry is acknowledged, because its copy is not durable yet.
-        let intact = common.log.intact();
-        let durable = common.log.durable();
+        let intact = state.log.intact();
+        let durable = state.log.durable();
         if !slice.is_empty() && matched > durable {
             let match_index = matched.min(intact);
             let result = AppendResult::Matched { match_index, accepted: self.accepted };
-            let body = Self::response(common, request, result);
-            common.promise(out, matched, (from, epoch), Body::AppendEntriesResponse(body));
+            let body = Self::response(state, request, result);
+            state.promise(out, matched, (from, epoch), Body::AppendEntriesResponse(body));
         } else {
             let match_index = self.accepted.min(durable).min(intact);
             let result = AppendResult::Matched { match_index, accepted: self.accepted };
-            Self::answer(common, out, (from, epoch), request, result);
+            Self::answer(state, out, (from, epoch), request, result);
         }
     }
 
     /// Whether the leader is expected to send heartbeats less often.
-    pub(crate) fn is_idle(&self, common: &ServerState) -> bool {
-        common.config.idle_interval().is_some()
+    pub(crate) fn is_idle(&self, state: &ServerState) -> bool {
+        state.config.idle_interval().is_some()
             && self.idle_heartbeats >= FOLLOWER_ROUNDS
-            && !common.seems_removed()
+            && !state.seems_removed()
     }
 
-    fn wait_longer_if_idle(&mut self, common: &ServerState) {
-        if let Some(interval) = common.config.idle_interval().filter(|_| self.is_idle(common)) {
+    fn wait_longer_if_idle(&mut self, state: &ServerState) {
+        if let Some(interval) = state.config.idle_interval().filter(|_| self.is_idle(state)) {
             mark!("follower-idle");
             // As with usual heartbeats, one that is lost does not start an election.
             self.election_deadline = self.election_deadline.after(2 * interval);
@@ -186,36 +186,36 @@ impl Follower {
     }
 
     /// A caller waits for the leader, or its connection broke: it has the usual time to be heard.
-    fn end_idleness(&mut self, common: &ServerState) {
-        if self.is_idle(common) {
-            let usual = common.now.after(common.config.election_timeout_max);
+    fn end_idleness(&mut self, state: &ServerState) {
+        if self.is_idle(state) {
+            let usual = state.now.after(state.config.election_timeout_max);
             self.election_deadline = self.election_deadline.min(usual);
         }
         self.idle_heartbeats = 0;
     }
 
     fn response(
-        common: &ServerState,
+        state: &ServerState,
         request: &AppendEntries,
         result: AppendResult,
     ) -> AppendEntriesResponse {
-        AppendEntriesResponse { round: request.round, result, has_room: common.is_fit_to_lead() }
+        AppendEntriesResponse { round: request.round, result, has_room: state.is_fit_to_lead() }
     }
 
     fn answer(
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         (to, epoch): (NodeId, Epoch),
         request: &AppendEntries,
         result: AppendResult,
     ) {
-        let body = Self::response(common, request, result);
-        common.send(out, to, epoch, Body::AppendEntriesResponse(body));
+        let body = Self::response(state, request, result);
+        state.send(out, to, epoch, Body::AppendEntriesResponse(body));
     }
 
     /// Accepts a message of the current or a newer replication session, and resets the election
     /// timer.
-    fn accept_session(&mut self, common: &mut ServerState, out: &mut Outbox, epoch: Epoch) -> bool {
+    fn accept_session(&mut self, state: &mut ServerState, out: &mut Outbox, epoch: Epoch) -> bool {
         if epoch < self.epoch {
             out.dropped("ended conversation");
             return false;
@@ -223,9 +223,9 @@ impl Follower {
         if epoch > self.epoch {
             (self.epoch, self.accepted, self.answered) = (epoch, Index::ZERO, Round::ZERO);
         }
-        common.heard_leader = Some(common.now);
-        self.reset_election_timer(common);
-        common.declined_at = None;
+        state.heard_leader = Some(state.now);
+        self.reset_election_timer(state);
+        state.declined_at = None;
         true
     }
 
@@ -233,20 +233,20 @@ impl Follower {
     /// anything new; the answer has the last committed entry that is durable here.
     pub(crate) fn on_install_snapshot(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         (from, epoch): (NodeId, Epoch),
         offer: InstallSnapshot,
     ) {
         let covered = offer.snapshot.last_included;
-        if covered.term > common.term() || offer.snapshot.membership.id().index > covered.index {
+        if covered.term > state.term() || offer.snapshot.membership.id().index > covered.index {
             return out.dropped("snapshot of a later term than its leader");
         }
-        if !self.accept_session(common, out, epoch) {
+        if !self.accept_session(state, out, epoch) {
             return;
         }
-        let here = common.log.term_at(covered.index);
-        if covered.index <= common.commit_index() {
+        let here = state.log.term_at(covered.index);
+        if covered.index <= state.commit_index() {
             if here.is_some_and(|term| term != covered.term) {
                 let index = covered.index;
                 return out.violation(Violation::CommittedConflict { index, from });
@@ -255,46 +255,46 @@ impl Follower {
         } else if here == Some(covered.term) {
             // Step 6: the log holds the last entry, so everything before it is the same.
             mark!("offer-of-the-held");
-            common.advance_commit(covered.index, out);
-        } else if common.compaction.begin_fetch(&offer.snapshot) {
+            state.advance_commit(covered.index, out);
+        } else if state.compaction.begin_fetch(&offer.snapshot) {
             out.fetch(Fetch { from, snapshot: offer.snapshot });
         }
         self.answered = self.answered.max(offer.round);
-        let durable = common.log.durable().min(common.log.intact());
-        let match_index = common.commit_index().min(durable);
+        let durable = state.log.durable().min(state.log.intact());
+        let match_index = state.commit_index().min(durable);
         let answer = InstallSnapshotResponse { match_index, round: offer.round };
-        common.send(out, from, epoch, Body::InstallSnapshotResponse(answer));
+        state.send(out, from, epoch, Body::InstallSnapshotResponse(answer));
     }
 
     /// A snapshot replaced the log: the acknowledgement leaves once that is durable.
-    pub(crate) fn on_installed(&mut self, common: &ServerState, out: &mut Outbox) {
+    pub(crate) fn on_installed(&mut self, state: &ServerState, out: &mut Outbox) {
         let Some(leader) = self.leader else { return };
-        let match_index = common.log.last().index;
+        let match_index = state.log.last().index;
         self.accepted = match_index;
         let answer = InstallSnapshotResponse { match_index, round: self.answered };
         let body = Body::InstallSnapshotResponse(answer);
-        common.promise(out, match_index, (leader, self.epoch), body);
+        state.promise(out, match_index, (leader, self.epoch), body);
     }
 
     /// Hands a proposal of a local caller to the leader.
     pub(crate) fn on_propose(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         payload: Payload,
         ticket: Ticket,
     ) -> Result<NodeId, ProposeError> {
         let Some(leader) = self.leader else {
             return Err(ProposeError::NotLeader { leader: None });
         };
-        if !common.config.forwarding {
+        if !state.config.forwarding {
             return Err(ProposeError::NotLeader { leader: Some(leader) });
         }
-        let max = common.config.limits.forwarded_bytes_max;
-        if common.forwarding.waiting_bytes() + payload.cost() > max {
+        let max = state.config.limits.forwarded_bytes_max;
+        if state.forwarding.waiting_bytes() + payload.cost() > max {
             return Err(ProposeError::Overloaded { max });
         }
-        self.end_idleness(common);
-        let payload = common.forwarding.forward(common.term(), payload, ticket);
+        self.end_idleness(state);
+        let payload = state.forwarding.forward(state.term(), payload, ticket);
         self.outgoing.push(payload);
         Ok(leader)
     }
@@ -303,16 +303,16 @@ impl Follower {
     /// time is lost with a pre-vote.
     pub(crate) fn on_timeout_now(
         &self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         from: NodeId,
     ) -> Transition {
-        if self.leader != Some(from) || !common.may_campaign() {
-            mark!("asked-without-a-vote", !common.may_campaign());
+        if self.leader != Some(from) || !state.may_campaign() {
+            mark!("asked-without-a-vote", !state.may_campaign());
             out.dropped("not asked by the leader, or without a vote");
             return Transition::Stay;
         }
-        if common.is_disk_stalled() || common.declines_to_campaign() {
+        if state.is_disk_stalled() || state.declines_to_campaign() {
             return Transition::Stay;
         }
         mark!("asked-to-take-over");
@@ -323,28 +323,28 @@ impl Follower {
     /// last will do for a read that may be as old.
     pub(crate) fn on_read(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         mode: ReadMode,
         ticket: Ticket,
     ) -> Result<(), ReadError> {
         if let (ReadMode::Bounded { age_max }, Some((asked, index))) = (mode, self.reads.newest)
-            && common.now.since(asked) <= age_max
+            && state.now.since(asked) <= age_max
         {
             mark!("bounded-read");
             out.counters.reads += 1;
-            let age = common.now.since(asked);
+            let age = state.now.since(asked);
             out.notice(Notice::ReadReady { ticket, index, age });
             return Ok(());
         }
-        let max = common.config.limits.waiting_reads_max;
+        let max = state.config.limits.waiting_reads_max;
         if self.leader.is_none() {
             return Err(ReadError::NoLeader);
         }
         if self.reads.waiting.len() + self.reads.asked.len() >= max {
             return Err(ReadError::Overloaded { max });
         }
-        self.end_idleness(common);
+        self.end_idleness(state);
         self.reads.waiting.push(ticket);
         Ok(())
     }
@@ -377,87 +377,87 @@ impl Follower {
     }
 
     /// Network lane: what local callers want from the leader, in as few messages as possible.
-    pub(crate) fn drain(&mut self, common: &mut ServerState, out: &mut Outbox) {
+    pub(crate) fn drain(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let Some(leader) = self.leader else { return };
         // Messages of a term that the disk does not hold yet leave later than those of afterwards;
         // proposals must not overtake each other, so they wait.
-        if !common.is_hard_state_durable() {
+        if !state.is_hard_state_durable() {
             return;
         }
-        let max = common.config.limits.message_bytes_max;
+        let max = state.config.limits.message_bytes_max;
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for payload in mem::take(&mut self.outgoing) {
             bytes += payload.cost();
             if !batch.is_empty() && bytes > max {
-                let propose = common.forwarding.pack(mem::take(&mut batch));
-                common.send(out, leader, Epoch::ZERO, Body::Propose(propose));
+                let propose = state.forwarding.pack(mem::take(&mut batch));
+                state.send(out, leader, Epoch::ZERO, Body::Propose(propose));
                 bytes = payload.cost();
             }
             batch.push(payload);
         }
         if !batch.is_empty() {
-            let propose = common.forwarding.pack(batch);
-            common.send(out, leader, Epoch::ZERO, Body::Propose(propose));
+            let propose = state.forwarding.pack(batch);
+            state.send(out, leader, Epoch::ZERO, Body::Propose(propose));
         }
         if self.reads.asked.is_empty() && !self.reads.waiting.is_empty() {
             self.reads.asked = mem::take(&mut self.reads.waiting);
-            self.reads.epoch = common.next_epoch();
+            self.reads.epoch = state.next_epoch();
             self.reads.batch += 1;
-            self.reads.asked_at = common.now;
-            self.ask(common, out, leader);
+            self.reads.asked_at = state.now;
+            self.ask(state, out, leader);
         }
     }
 
-    fn ask(&mut self, common: &ServerState, out: &mut Outbox, leader: NodeId) {
+    fn ask(&mut self, state: &ServerState, out: &mut Outbox, leader: NodeId) {
         let ask = ReadIndex { batch: self.reads.batch };
-        common.send(out, leader, self.reads.epoch, Body::ReadIndex(ask));
-        self.reads.ask_again = Some(common.now.after(common.config.heartbeat_interval));
+        state.send(out, leader, self.reads.epoch, Body::ReadIndex(ask));
+        self.reads.ask_again = Some(state.now.after(state.config.heartbeat_interval));
     }
 
     /// The connection to a peer broke. If it was the leader, its process has probably ended: unless
     /// it is heard again at once, this follower starts a pre-vote instead of waiting for the
     /// election timeout. A leader that other nodes still hear is not disturbed, because they refuse
     /// the pre-vote.
-    pub(crate) fn on_unreachable(&mut self, common: &mut ServerState, peer: NodeId) {
+    pub(crate) fn on_unreachable(&mut self, state: &mut ServerState, peer: NodeId) {
         if self.leader == Some(peer) {
-            self.end_idleness(common);
+            self.end_idleness(state);
         }
         // While a lease may be valid, no node may campaign early.
-        let is_bound = common.config.lease_reads.is_some();
-        if self.leader != Some(peer) || !common.config.pre_vote || is_bound {
+        let is_bound = state.config.lease_reads.is_some();
+        if self.leader != Some(peer) || !state.config.pre_vote || is_bound {
             return;
         }
         mark!("leader-unreachable");
-        common.heard_leader = None;
-        self.election_deadline = self.election_deadline.min(common.suspicion_deadline(peer));
+        state.heard_leader = None;
+        self.election_deadline = self.election_deadline.min(state.suspicion_deadline(peer));
     }
 
     /// What is due at `now`.
-    pub(crate) fn on_timeout(&mut self, common: &mut ServerState, out: &mut Outbox) -> Transition {
+    pub(crate) fn on_timeout(&mut self, state: &mut ServerState, out: &mut Outbox) -> Transition {
         if let (Some(at), Some(leader)) = (self.reads.ask_again, self.leader)
-            && common.now >= at
+            && state.now >= at
         {
             mark!("read-asked-again");
-            self.ask(common, out, leader);
+            self.ask(state, out, leader);
         }
-        if common.now < self.election_deadline {
+        if state.now < self.election_deadline {
             return Transition::Stay;
         }
-        common.write_commit_hint();
-        common.inquire(out);
-        common.conclude_removal();
-        if !common.may_campaign() || common.is_disk_stalled() {
+        state.write_commit_hint();
+        state.inquire(out);
+        state.conclude_removal();
+        if !state.may_campaign() || state.is_disk_stalled() {
             // A learner does not campaign (thesis §4.2.1), nor does a node whose disk is stalled.
-            self.reset_election_timer(common);
+            self.reset_election_timer(state);
             return Transition::Stay;
         }
-        if common.waits_for_others() {
-            self.reset_election_timer(common);
+        if state.waits_for_others() {
+            self.reset_election_timer(state);
             return Transition::Stay;
         }
-        let ballot = if common.config.pre_vote { Ballot::PreVote } else { Ballot::Vote };
+        let ballot = if state.config.pre_vote { Ballot::PreVote } else { Ballot::Vote };
         // Only a broken connection resets `heard_leader`.
-        let is_cut_off = self.leader.is_some() && common.heard_leader.is_none();
+        let is_cut_off = self.leader.is_some() && state.heard_leader.is_none();
         let cause = if is_cut_off { ElectionCause::ConnectionLost } else { ElectionCause::Timeout };
         Transition::Campaign(ballot, RoleCause::Election(cause))
     }
@@ -474,11 +474,11 @@ impl Follower {
     }
 
     /// The leader is gone, or this node is no longer a follower.
-    pub(super) fn leave(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        common.declined_at = None;
+    pub(super) fn leave(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        state.declined_at = None;
         for payload in mem::take(&mut self.outgoing) {
             let origin = payload.origin().expect("what is forwarded carries its origin");
-            common.forwarding.refused(origin.ticket, RefusedProposal::NotLeader, out);
+            state.forwarding.refused(origin.ticket, RefusedProposal::NotLeader, out);
         }
         let reads = mem::take(&mut self.reads);
         for ticket in reads.asked.into_iter().chain(reads.waiting) {

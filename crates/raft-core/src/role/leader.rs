@@ -67,25 +67,25 @@ pub struct Leader {
 impl Leader {
     /// Becomes the leader: a no-op of the new term commits the entries of earlier terms (§5.4.2),
     /// and the first heartbeat round announces the leader.
-    pub(super) fn elected(common: &mut ServerState, out: &mut Outbox) -> Self {
-        let next_index = common.log.last().index.next();
-        let uncommitted_bytes = common.log.cost(common.commit_index(), common.log.last().index);
-        let progress = common
+    pub(super) fn elected(state: &mut ServerState, out: &mut Outbox) -> Self {
+        let next_index = state.log.last().index.next();
+        let uncommitted_bytes = state.log.cost(state.commit_index(), state.log.last().index);
+        let progress = state
             .peers()
             .into_iter()
             .map(|peer| {
-                let is_reachable = !common.unreachable.contains(&peer);
-                let progress = Progress::new(common.next_epoch(), next_index);
+                let is_reachable = !state.unreachable.contains(&peer);
+                let progress = Progress::new(state.next_epoch(), next_index);
                 (peer, progress.reachable(is_reachable))
             })
             .collect();
         let mut leader = Self {
             term_start: next_index,
-            elected_at: common.now,
+            elected_at: state.now,
             progress,
             round: Round::ZERO,
             rounds: VecDeque::new(),
-            heartbeat_at: common.now,
+            heartbeat_at: state.now,
             idle: Idle::default(),
             notice: CommitNotice::default(),
             reads: Reads::default(),
@@ -96,35 +96,35 @@ impl Leader {
             is_lease_void: false,
             transfer_not_before: None,
         };
-        leader.begin_term(common, out);
-        leader.heartbeat(common, out);
+        leader.begin_term(state, out);
+        leader.heartbeat(state, out);
         leader
     }
 
     /// Appends the first entry of the term. In a group with a history it repeats the membership,
     /// which then names this leadership.
-    fn begin_term(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        let Some(membership) = common.first_membership() else {
-            self.append(common, Payload::no_op(), None);
+    fn begin_term(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let Some(membership) = state.first_membership() else {
+            self.append(state, Payload::no_op(), None);
             return;
         };
-        self.append(common, Payload::membership(&membership), None);
-        common.adopt_membership(out);
+        self.append(state, Payload::membership(&membership), None);
+        state.adopt_membership(out);
         // No command may reach a disk that does not know its history to be committed, because the
         // first leader of another founding may replace such a log.
-        if common.commit_index() == Index::ZERO {
-            common.log.hold();
+        if state.commit_index() == Index::ZERO {
+            state.log.hold();
         }
     }
 
     fn append(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         payload: Payload,
         ticket: Option<Ticket>,
     ) -> EntryId {
         self.uncommitted_bytes += payload.cost();
-        common.log.append(common.term(), payload, ticket)
+        state.log.append(state.term(), payload, ticket)
     }
 
     /// Whether this many more bytes may be uncommitted. A single proposal always may: commands have
@@ -136,7 +136,7 @@ impl Leader {
     /// Appends a proposal of a local caller.
     pub(crate) fn on_propose(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         payload: Payload,
         ticket: Ticket,
@@ -144,30 +144,30 @@ impl Leader {
         if let Some(to) = self.successor() {
             return Err(ProposeError::Transferring { to });
         }
-        if !common.has_disk_room_for(payload.bytes()) {
+        if !state.has_disk_room_for(payload.bytes()) {
             return Err(ProposeError::StorageFull);
         }
-        let max = common.config.limits.uncommitted_bytes_max;
+        let max = state.config.limits.uncommitted_bytes_max;
         if !self.has_room(payload.cost(), max) {
             mark!("proposal-overloaded");
             return Err(ProposeError::Overloaded { max });
         }
         out.counters.proposals += 1;
-        Ok(self.append(common, payload, Some(ticket)))
+        Ok(self.append(state, payload, Some(ticket)))
     }
 
     /// Appends proposals that a follower forwarded; answers with those that are refused.
     pub(crate) fn on_forwarded(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         from: NodeId,
         propose: Propose,
     ) {
-        let limits = &common.config.limits;
+        let limits = &state.config.limits;
         let (uncommitted_max, command_max) =
             (limits.uncommitted_bytes_max, limits.command_bytes_max);
-        let (mut refused, before) = (Vec::new(), common.log.last().index);
+        let (mut refused, before) = (Vec::new(), state.log.last().index);
         for payload in propose.payloads {
             let Some(origin) = payload.origin().filter(|_| payload.kind() == PayloadKind::Command)
             else {
@@ -181,7 +181,7 @@ impl Leader {
             }
             if self.transfer.is_some() {
                 refused.push((origin.ticket, RefusedProposal::NotLeader));
-            } else if !common.has_disk_room_for(payload.bytes()) {
+            } else if !state.has_disk_room_for(payload.bytes()) {
                 refused.push((origin.ticket, RefusedProposal::StorageFull));
             } else if payload.bytes().len() as u64 > command_max {
                 refused.push((origin.ticket, RefusedProposal::TooLarge));
@@ -189,22 +189,22 @@ impl Leader {
                 mark!("forwarded-overloaded");
                 refused.push((origin.ticket, RefusedProposal::Overloaded));
             } else {
-                self.append(common, payload, None);
+                self.append(state, payload, None);
             }
         }
-        let last = common.log.last().index;
+        let last = state.log.last().index;
         if let Some(progress) = self.progress.get_mut(&from).filter(|_| last > before) {
             progress.awaits(last);
         }
         if !refused.is_empty() {
             let answer = ProposeResponse { boot: propose.boot, refused };
-            common.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
+            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
         }
     }
 
     /// A linearizable read: it waits for a round that begins after it arrived.
-    fn on_read(&mut self, common: &ServerState, reader: Reader) -> Result<(), ReadError> {
-        let max = common.config.limits.waiting_reads_max;
+    fn on_read(&mut self, state: &ServerState, reader: Reader) -> Result<(), ReadError> {
+        let max = state.config.limits.waiting_reads_max;
         if self.reads.len() >= max {
             return Err(ReadError::Overloaded { max });
         }
@@ -216,21 +216,21 @@ impl Leader {
     /// once; otherwise by a round.
     pub(crate) fn on_local_read(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         mode: ReadMode,
         ticket: Ticket,
     ) -> Result<(), ReadError> {
-        let index = common.commit_index();
+        let index = state.commit_index();
         let knows = index >= self.term_start;
-        let age = self.confirmed_at(common).map(|sent| common.now.since(sent));
-        let has_lease = self.lease_until(common).is_some_and(|until| common.now < until);
+        let age = self.confirmed_at(state).map(|sent| state.now.since(sent));
+        let has_lease = self.lease_until(state).is_some_and(|until| state.now < until);
         let age = match mode {
             ReadMode::Lease if knows && has_lease => Some(Duration::ZERO),
             ReadMode::Bounded { age_max } if knows => age.filter(|age| *age <= age_max),
             ReadMode::Linearizable | ReadMode::Lease | ReadMode::Bounded { .. } => None,
         };
-        let Some(age) = age else { return self.on_read(common, Reader::Local(ticket)) };
+        let Some(age) = age else { return self.on_read(state, Reader::Local(ticket)) };
         mark!("read-without-a-round");
         out.counters.reads += 1;
         out.notice(Notice::ReadReady { ticket, index, age });
@@ -238,52 +238,46 @@ impl Leader {
     }
 
     /// When the newest round was begun that a quorum answered.
-    fn confirmed_at(&self, common: &ServerState) -> Option<Time> {
-        let confirmed = self.confirmed_round(common);
+    fn confirmed_at(&self, state: &ServerState) -> Option<Time> {
+        let confirmed = self.confirmed_round(state);
         let (round, sent) = self.rounds.front()?;
         (*round <= confirmed).then_some(*sent)
     }
 
     /// No other node can lead before this time, within the clocks' bound (thesis §6.4.1): a quorum
     /// answered a round, and refuses votes for that long.
-    pub(crate) fn lease_until(&self, common: &ServerState) -> Option<Time> {
-        let bound = common.config.lease_reads.filter(|_| !self.is_lease_void)?;
-        let sent = self.confirmed_at(common)?;
-        Some(sent.after(bound.lease(common.config.election_timeout_min)))
+    pub(crate) fn lease_until(&self, state: &ServerState) -> Option<Time> {
+        let bound = state.config.lease_reads.filter(|_| !self.is_lease_void)?;
+        let sent = self.confirmed_at(state)?;
+        Some(sent.after(bound.lease(state.config.election_timeout_min)))
     }
 
     /// A linearizable read of a follower's callers.
     pub(crate) fn on_read_index(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         (node, epoch): (NodeId, Epoch),
         batch: u64,
     ) {
-        let (reader, index) = (Reader::Remote { node, epoch, batch }, common.commit_index());
+        let (reader, index) = (Reader::Remote { node, epoch, batch }, state.commit_index());
         // The request shows that its sender was in this term after the reads began, as an echo
         // would. If both nodes are a quorum, no later leader had been elected by then.
-        let counts = self.progress.get(&node).is_none_or(|progress| progress.counts(common));
+        let counts = self.progress.get(&node).is_none_or(|progress| progress.counts(state));
         let is_confirmed =
-            counts && common.membership.has_quorum(|it| it == node || it == common.me.node);
+            counts && state.membership.has_quorum(|it| it == node || it == state.me.node);
         if is_confirmed && index >= self.term_start {
             mark!("read-confirmed-by-its-request");
-            self.answer_read(common, out, reader, index);
-        } else if self.on_read(common, reader).is_err() {
+            self.answer_read(state, out, reader, index);
+        } else if self.on_read(state, reader).is_err() {
             mark!("read-refused-for-peer");
             let answer = ReadIndexResponse { batch, index: None };
-            common.send(out, node, epoch, Body::ReadIndexResponse(answer));
+            state.send(out, node, epoch, Body::ReadIndexResponse(answer));
         }
     }
 
     /// Gives a read its confirmed index.
-    fn answer_read(
-        &mut self,
-        common: &ServerState,
-        out: &mut Outbox,
-        reader: Reader,
-        index: Index,
-    ) {
+    fn answer_read(&mut self, state: &ServerState, out: &mut Outbox, reader: Reader, index: Index) {
         out.counters.reads += 1;
         match reader {
             Reader::Local(ticket) => {
@@ -294,7 +288,7 @@ impl Leader {
                     progress.awaits(index);
                 }
                 let answer = ReadIndexResponse { batch, index: Some(index) };
-                common.send(out, node, epoch, Body::ReadIndexResponse(answer));
+                state.send(out, node, epoch, Body::ReadIndexResponse(answer));
             }
         }
     }
@@ -302,7 +296,7 @@ impl Leader {
     /// An answer to AppendEntries, of this epoch or an earlier one.
     pub(crate) fn on_append_response(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         (from, epoch): (NodeId, Epoch),
         response: AppendEntriesResponse,
@@ -316,28 +310,28 @@ impl Leader {
         }
         if let AppendResult::Matched { match_index, accepted } = response.result {
             let index = match_index.max(accepted);
-            if index > common.log.last().index {
+            if index > state.log.last().index {
                 return out.violation(Violation::UnsentAcknowledged { index, from });
             }
         }
         if response.round > self.round {
             return out.dropped("round that never began");
         }
-        progress.record_contact(common.now);
+        progress.record_contact(state.now);
         if let AppendResult::Conflict { rejected, .. } = response.result
             && progress.has_lost(response.round, rejected)
         {
             out.violation(Violation::AcknowledgedLost { index: rejected, from });
         }
         progress.has_room = response.has_room;
-        let grew = progress.on_response(&common.log, response.round, response.result);
+        let grew = progress.on_response(&state.log, response.round, response.result);
         if grew {
             progress.matched_in(self.round);
-            self.commit(common, out);
-            self.record_late_founder(common, out, from);
+            self.commit(state, out);
+            self.record_late_founder(state, out, from);
         }
-        self.confirm_rounds(common, out);
-        self.maybe_send_timeout_now(common, out);
+        self.confirm_rounds(state, out);
+        self.maybe_send_timeout_now(state, out);
     }
 
     /// Handles the incarnation of a member's message: another disk under the same id begins a new
@@ -345,18 +339,18 @@ impl Leader {
     /// disk that is known to be gone are ignored.
     pub(crate) fn observe_incarnation(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         from: Peer,
     ) {
-        if common.is_other_disk(from) {
+        if state.is_other_disk(from) {
             return;
         }
         let Some(progress) = self.progress.get_mut(&from.node) else { return };
         if !progress.observe_incarnation(from.incarnation) || self.has_left_with_another_disk(from)
         {
             mark!("other-disk-in-session");
-            self.forget_disk(common, from.node, common.log.last().index.next());
+            self.forget_disk(state, from.node, state.log.last().index.next());
             match self.progress.get_mut(&from.node) {
                 Some(progress) => _ = progress.observe_incarnation(from.incarnation),
                 None => out.notice(Notice::RosterChanged),
@@ -367,7 +361,7 @@ impl Leader {
     /// The answer to an offer of a snapshot, of this epoch or an earlier one.
     pub(crate) fn on_snapshot_response(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         (from, epoch): (NodeId, Epoch),
         response: InstallSnapshotResponse,
@@ -379,121 +373,121 @@ impl Leader {
             return out.dropped("ended conversation");
         }
         let index = response.match_index;
-        if index > common.log.last().index {
+        if index > state.log.last().index {
             return out.violation(Violation::UnsentAcknowledged { index, from });
         }
-        progress.record_contact(common.now);
-        if progress.on_snapshot_response(&common.log, response.round, index) {
+        progress.record_contact(state.now);
+        if progress.on_snapshot_response(&state.log, response.round, index) {
             progress.matched_in(self.round);
-            self.commit(common, out);
+            self.commit(state, out);
         }
-        self.confirm_rounds(common, out);
-        self.maybe_send_timeout_now(common, out);
+        self.confirm_rounds(state, out);
+        self.maybe_send_timeout_now(state, out);
     }
 
     /// The entry after which followers that answer still need the log.
-    pub(crate) fn pinned(&self, common: &ServerState) -> Option<Index> {
-        let answers = |progress: &&Progress| progress.is_recently_active(common);
+    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Index> {
+        let answers = |progress: &&Progress| progress.is_recently_active(state);
         self.progress.values().filter(answers).map(Progress::needs_after).min()
     }
 
     /// The disk of this node wrote something: its own log counts up to there.
-    pub(crate) fn on_persisted(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        self.commit(common, out);
-        self.confirm_rounds(common, out);
+    pub(crate) fn on_persisted(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        self.commit(state, out);
+        self.confirm_rounds(state, out);
     }
 
     /// §5.3 and §5.4.2: an entry of our term that a quorum holds durably is committed, with
     /// everything before it.
-    fn commit(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        let before = common.commit_index();
-        let index = common.membership.committed_index(|node| self.match_index(common, node));
-        let ours = common.log.term_at(index) == Some(common.term());
+    fn commit(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let before = state.commit_index();
+        let index = state.membership.committed_index(|node| self.match_index(state, node));
+        let ours = state.log.term_at(index) == Some(state.term());
         mark!("quorum-on-earlier-term", index > before && !ours);
         if index <= before || !ours {
             return;
         }
-        let committed = common.log.cost(before, index);
+        let committed = state.log.cost(before, index);
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(committed);
-        common.advance_commit(index, out);
-        self.leave_joint_if_committed(common, out);
+        state.advance_commit(index, out);
+        self.leave_joint_if_committed(state, out);
     }
 
-    fn match_index(&self, common: &ServerState, node: NodeId) -> Index {
-        if node == common.me.node {
-            return common.log.durable();
+    fn match_index(&self, state: &ServerState, node: NodeId) -> Index {
+        if node == state.me.node {
+            return state.log.durable();
         }
-        let counted = self.progress.get(&node).filter(|progress| progress.counts(common));
+        let counted = self.progress.get(&node).filter(|progress| progress.counts(state));
         counted.map_or(Index::ZERO, Progress::match_index)
     }
 
     /// The newest round that a quorum answered: no other node led when it began.
-    fn confirmed_round(&self, common: &ServerState) -> Round {
+    fn confirmed_round(&self, state: &ServerState) -> Round {
         let echoed = |node| match self.progress.get(&node) {
-            Some(progress) if progress.counts(common) => progress.round_echoed(),
-            None if node == common.me.node => self.round,
+            Some(progress) if progress.counts(state) => progress.round_echoed(),
+            None if node == state.me.node => self.round,
             Some(_) | None => Round::ZERO,
         };
-        common.membership.quorum_value(echoed).unwrap_or(Round::ZERO)
+        state.membership.quorum_value(echoed).unwrap_or(Round::ZERO)
     }
 
-    fn confirm_rounds(&mut self, common: &ServerState, out: &mut Outbox) {
-        let confirmed = self.confirmed_round(common);
+    fn confirm_rounds(&mut self, state: &ServerState, out: &mut Outbox) {
+        let confirmed = self.confirmed_round(state);
         let mut is_news = false;
         while self.rounds.get(1).is_some_and(|(round, _)| *round <= confirmed) {
             self.rounds.pop_front();
             is_news = true;
         }
         if let (true, Some((_, sent))) = (is_news, self.rounds.front()) {
-            self.broadcast.add(common.now.since(*sent));
+            self.broadcast.add(state.now.since(*sent));
         }
         for (reader, index) in self.reads.confirmed(confirmed) {
-            self.answer_read(common, out, reader, index);
+            self.answer_read(state, out, reader, index);
         }
     }
 
     /// A round begins: it is sent when the network lane is drained.
-    fn begin_round(&mut self, common: &ServerState) {
+    fn begin_round(&mut self, state: &ServerState) {
         self.round = self.round.next();
-        self.rounds.push_back((self.round, common.now));
+        self.rounds.push_back((self.round, state.now));
     }
 
     /// Begins the periodic round (§5.2, heartbeats).
-    fn heartbeat(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        self.begin_round(common);
-        self.heartbeat_at = self.next_heartbeat(common);
-        let patience = common.config.rounds_per_timeout();
+    fn heartbeat(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        self.begin_round(state);
+        self.heartbeat_at = self.next_heartbeat(state);
+        let patience = state.config.rounds_per_timeout();
         for progress in self.progress.values_mut() {
             progress.on_heartbeat(self.round, patience);
         }
-        self.confirm_rounds(common, out);
+        self.confirm_rounds(state, out);
     }
 
     /// What is due: a heartbeat round, unless contact to a quorum was lost (thesis §6.2).
-    pub(crate) fn on_timeout(&mut self, common: &mut ServerState, out: &mut Outbox) -> Transition {
-        if common.now < self.heartbeat_at {
+    pub(crate) fn on_timeout(&mut self, state: &mut ServerState, out: &mut Outbox) -> Transition {
+        if state.now < self.heartbeat_at {
             return Transition::Stay;
         }
-        self.look_for_work(common);
-        let contact = self.rounds.front().map_or(common.now, |(_, sent)| *sent);
-        let silence = common.now.since(contact.max(self.idle.ended_at));
-        if silence >= common.election_timeout().1 {
+        self.look_for_work(state);
+        let contact = self.rounds.front().map_or(state.now, |(_, sent)| *sent);
+        let silence = state.now.since(contact.max(self.idle.ended_at));
+        if silence >= state.election_timeout().1 {
             mark!("leader-without-quorum");
             return Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
         }
-        if common.is_disk_stalled() {
+        if state.is_disk_stalled() {
             mark!("leader-with-stalled-disk");
             out.notice(Notice::DiskStalled);
-            self.resign(common, out);
+            self.resign(state, out);
             return Transition::Follow { leader: None, cause: RoleCause::DiskStalled };
         }
-        common.broadcast_time = self.broadcast_time(common);
-        common.note_heartbeat();
-        self.end_transfer(common, out);
-        self.maintain_membership(common, out);
-        self.transfer_if_unfit(common, out);
-        self.transfer_to_preferred(common, out);
-        self.heartbeat(common, out);
+        state.broadcast_time = self.broadcast_time(state);
+        state.note_heartbeat();
+        self.end_transfer(state, out);
+        self.maintain_membership(state, out);
+        self.transfer_if_unfit(state, out);
+        self.transfer_to_preferred(state, out);
+        self.heartbeat(state, out);
         Transition::Stay
     }
 
@@ -503,18 +497,18 @@ impl Leader {
     }
 
     /// The round time that is sent to followers, if their timeouts adapt.
-    fn broadcast_time(&self, common: &ServerState) -> Duration {
-        let adapts = common.config.adaptive_election_timeout_max.is_some();
+    fn broadcast_time(&self, state: &ServerState) -> Duration {
+        let adapts = state.config.adaptive_election_timeout_max.is_some();
         if adapts { self.broadcast.bound() } else { Duration::ZERO }
     }
 
-    fn append_context(&self, common: &ServerState) -> AppendContext {
-        let limits = &common.config.limits;
+    fn append_context(&self, state: &ServerState) -> AppendContext {
+        let limits = &state.config.limits;
         AppendContext {
-            commit: common.commit_index(),
+            commit: state.commit_index(),
             is_commit_due: true,
             round: self.round,
-            broadcast_time: self.broadcast_time(common),
+            broadcast_time: self.broadcast_time(state),
             message_bytes_max: limits.message_bytes_max,
             inflight_bytes_max: limits.inflight_bytes_max,
             inflight_entries_max: limits.inflight_entries_max,
@@ -523,43 +517,43 @@ impl Leader {
 
     /// Network lane: heartbeats of the newest round, entries, and the commit index for followers
     /// that lack it.
-    pub(crate) fn drain(&mut self, common: &ServerState, out: &mut Outbox) {
-        if self.is_idle(common) && self.is_busy(common) {
-            self.wake(common);
+    pub(crate) fn drain(&mut self, state: &ServerState, out: &mut Outbox) {
+        if self.is_idle(state) && self.is_busy(state) {
+            self.wake(state);
         }
-        let knows = common.commit_index() >= self.term_start;
+        let knows = state.commit_index() >= self.term_start;
         mark!("read-before-first-commit", self.reads.want_round() && !knows);
         let mut has_news = self.reads.want_round();
         if self.reads.want_round() && knows {
-            self.begin_round(common);
-            self.reads.attach(self.round, common.commit_index());
-            self.confirm_rounds(common, out);
+            self.begin_round(state);
+            self.reads.attach(self.round, state.commit_index());
+            self.confirm_rounds(state, out);
         }
-        self.introduce(common, out);
-        let mut context = self.append_context(common);
+        self.introduce(state, out);
+        let mut context = self.append_context(state);
         let round_trip = self.broadcast.bound();
-        context.is_commit_due = !self.notice.waits(common.now, context.commit, round_trip);
+        context.is_commit_due = !self.notice.waits(state.now, context.commit, round_trip);
         mark!("commit-waits-for-entries", !context.is_commit_due);
         let mut has_entries = false;
         for (peer, progress) in &mut self.progress {
-            if let Some(heartbeat) = progress.heartbeat(&common.log, context) {
-                common.send(out, *peer, progress.epoch(), Body::AppendEntries(heartbeat));
+            if let Some(heartbeat) = progress.heartbeat(&state.log, context) {
+                state.send(out, *peer, progress.epoch(), Body::AppendEntries(heartbeat));
             }
             loop {
-                let step = progress.step(&common.log, context);
+                let step = progress.step(&state.log, context);
                 has_news |= step.has_news() && !progress.is_unreachable();
                 match step {
                     Step::Send(request) => {
                         has_entries |= !request.slice.is_empty();
-                        common.send(out, *peer, progress.epoch(), Body::AppendEntries(request));
+                        state.send(out, *peer, progress.epoch(), Body::AppendEntries(request));
                     }
                     // The state of this node may be wrong, and must not spread.
-                    Step::Offer(_) if common.avoids_leading => {}
+                    Step::Offer(_) if state.avoids_leading => {}
                     Step::Offer(offer) => {
-                        common.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
+                        state.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
                     }
                     Step::Load(first) => out.load(Load {
-                        range: first..common.log.last().index.next(),
+                        range: first..state.log.last().index.next(),
                         bytes_max: context.message_bytes_max,
                         purpose: LoadPurpose::Replicate { to: *peer, epoch: progress.epoch() },
                     }),
@@ -567,70 +561,70 @@ impl Leader {
                 }
             }
         }
-        self.notice.built(common.now, has_entries);
+        self.notice.built(state.now, has_entries);
         if has_news {
-            self.wake(common);
+            self.wake(state);
         }
     }
 
     /// See [`RaftNode::answers_awaited`](crate::RaftNode::answers_awaited).
-    pub(crate) fn answers_awaited(&self, common: &ServerState) -> usize {
-        let (commit, last) = (common.commit_index(), common.log.last().index);
+    pub(crate) fn answers_awaited(&self, state: &ServerState) -> usize {
+        let (commit, last) = (state.commit_index(), state.log.last().index);
         // Everything but the replication of entries takes each answer as it comes.
         let only_replicates = self.reads.len() == 0
             && self.transfer.is_none()
-            && !common.is_changing()
-            && common.membership.promotions().is_empty()
+            && !state.is_changing()
+            && state.membership.promotions().is_empty()
             && self.departing().next().is_none()
             && self.progress.values().all(|progress| progress.has_been_sent(last));
-        if !only_replicates || self.is_idle(common) {
+        if !only_replicates || self.is_idle(state) {
             return 1;
         }
         if commit == last {
             return usize::MAX;
         }
-        let voters = common.membership.voters();
-        let have = voters.iter().filter(|voter| self.match_index(common, **voter) > commit);
+        let voters = state.membership.voters();
+        let have = voters.iter().filter(|voter| self.match_index(state, **voter) > commit);
         quorum::majority(voters.len()).saturating_sub(have.count()).max(1)
     }
 
     /// Entries for a follower came from the disk.
     pub(crate) fn on_loaded(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         (to, epoch): (NodeId, Epoch),
         entries: Entries,
     ) {
-        let context = self.append_context(common);
+        let context = self.append_context(state);
         let Some(progress) = self.progress.get_mut(&to).filter(|p| p.epoch() == epoch) else {
             mark!("load-came-too-late");
             return;
         };
         let is_reachable = !progress.is_unreachable();
-        if let Some(request) = progress.on_loaded(&common.log, context, entries) {
-            common.send(out, to, epoch, Body::AppendEntries(request));
+        if let Some(request) = progress.on_loaded(&state.log, context, entries) {
+            state.send(out, to, epoch, Body::AppendEntries(request));
             if is_reachable {
-                self.wake(common);
+                self.wake(state);
             }
         }
     }
 
     /// The transport lost its connection to a peer, and perhaps messages.
-    pub(crate) fn on_unreachable(&mut self, common: &ServerState, peer: NodeId) {
+    pub(crate) fn on_unreachable(&mut self, state: &ServerState, peer: NodeId) {
         let Some(progress) = self.progress.get_mut(&peer) else { return };
         let is_known = progress.is_unreachable();
         progress.on_unreachable();
         // With thousands of groups, none is woken for a member that it can do without.
-        let can_rest = self.is_idle(common) && self.reaches_quorum(common);
+        let can_rest = self.is_idle(state) && self.reaches_quorum(state);
         if !is_known && !can_rest {
-            self.wake(common);
+            self.wake(state);
         }
     }
 
     /// Leadership ends. Proposals keep their tickets: their entries may still commit.
-    pub(super) fn leave(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        for ticket in common.log.drop_held() {
+    pub(super) fn leave(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        for ticket in state.log.drop_held() {
             out.counters.proposals_failed += 1;
             out.notice(Notice::Dropped { ticket });
         }

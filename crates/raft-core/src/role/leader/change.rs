@@ -54,15 +54,15 @@ impl Leader {
     /// Begins a membership change. `ticket` comes back when its last entry is applied.
     pub(crate) fn on_change(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         request: &ChangeRequest,
         ticket: Ticket,
     ) -> Result<EntryId, ChangeError> {
-        let target = self.target_membership(common, request)?;
-        let next = common.membership.toward(target);
+        let target = self.target_membership(state, request)?;
+        let next = state.membership.toward(target);
         let joint = next.is_joint();
-        let id = self.change(common, out, &next, (!joint).then_some(ticket));
+        let id = self.change(state, out, &next, (!joint).then_some(ticket));
         if joint {
             self.changes.ticket = Some(ticket);
         }
@@ -72,17 +72,17 @@ impl Leader {
     /// The membership aimed at, if the moment is right and the guard rails allow it.
     fn target_membership(
         &self,
-        common: &ServerState,
+        state: &ServerState,
         request: &ChangeRequest,
     ) -> Result<Membership, ChangeError> {
-        let present = &common.membership;
-        if common.commit_index() < self.term_start {
+        let present = &state.membership;
+        if state.commit_index() < self.term_start {
             return Err(ChangeError::NotReady);
         }
         if self.transfer.is_some() {
             return Err(ChangeError::Transferring);
         }
-        if common.is_changing() {
+        if state.is_changing() {
             return Err(ChangeError::InProgress { id: present.id() });
         }
         if request.expected.is_some_and(|expected| !present.is_unchanged_since(expected)) {
@@ -92,10 +92,10 @@ impl Leader {
         let behind_max = if request.availability_at_risk {
             u64::MAX
         } else {
-            self.check_contact(common, &target)?;
+            self.check_contact(state, &target)?;
             BEHIND_MAX
         };
-        self.check_caught_up(common, &target, behind_max)?;
+        self.check_caught_up(state, &target, behind_max)?;
         Ok(target)
     }
 
@@ -104,23 +104,23 @@ impl Leader {
         self.progress.get(&node).and_then(Progress::incarnation)
     }
 
-    fn is_in_contact(&self, common: &ServerState, node: NodeId) -> bool {
+    fn is_in_contact(&self, state: &ServerState, node: NodeId) -> bool {
         let counts =
-            |progress: &Progress| progress.is_recently_active(common) && progress.counts(common);
-        node == common.me.node || self.progress.get(&node).is_some_and(counts)
+            |progress: &Progress| progress.is_recently_active(state) && progress.counts(state);
+        node == state.me.node || self.progress.get(&node).is_some_and(counts)
     }
 
-    fn check_contact(&self, common: &ServerState, target: &Membership) -> Result<(), ChangeError> {
-        if target.voters() == common.membership.voters() {
+    fn check_contact(&self, state: &ServerState, target: &Membership) -> Result<(), ChangeError> {
+        if target.voters() == state.membership.voters() {
             return Ok(());
         }
         let voters = target.voters().iter();
         let recorded = voters.filter(|node| !target.awaits_record(**node));
-        let in_contact = recorded.filter(|node| self.is_in_contact(common, **node)).count();
+        let in_contact = recorded.filter(|node| self.is_in_contact(state, **node)).count();
         let needed = quorum::majority(target.voters().len());
         if in_contact < needed {
             // Right after an election it is unknown which voters will answer.
-            let is_new = common.now.since(self.elected_at) < common.config.election_timeout_max;
+            let is_new = state.now.since(self.elected_at) < state.config.election_timeout_max;
             let lost = ChangeError::QuorumLost { in_contact, needed };
             return Err(if is_new { ChangeError::NotReady } else { lost });
         }
@@ -131,14 +131,14 @@ impl Leader {
     /// its vote before it had the log could never elect a leader again.
     fn check_caught_up(
         &self,
-        common: &ServerState,
+        state: &ServerState,
         target: &Membership,
         behind_max: u64,
     ) -> Result<(), ChangeError> {
-        for node in target.voters().difference(common.membership.voters()) {
+        for node in target.voters().difference(state.membership.voters()) {
             let progress = self.progress.get(node);
             let matched = progress.map_or(Index::ZERO, Progress::match_index);
-            let behind = common.commit_index().since(matched);
+            let behind = state.commit_index().since(matched);
             if behind > behind_max || matched == Index::ZERO {
                 return Err(ChangeError::NotCaughtUp { node: *node, behind });
             }
@@ -149,31 +149,31 @@ impl Leader {
     /// Appends a membership: it is in force at once.
     fn change(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         next: &Membership,
         ticket: Option<Ticket>,
     ) -> EntryId {
-        let before = common.membership.clone();
+        let before = state.membership.clone();
         let mut next = next.clone();
         next.restates = None;
-        let id = self.append(common, Payload::membership(&next), ticket);
-        common.adopt_membership(out);
+        let id = self.append(state, Payload::membership(&next), ticket);
+        state.adopt_membership(out);
         let has_new_disk = |(node, member): (&NodeId, &Member)| {
             let is_new = match before.members().get(node) {
                 Some(old) => old.incarnation.is_some() && member.incarnation != old.incarnation,
                 None => true,
             };
-            (is_new && *node != common.me.node).then_some(*node)
+            (is_new && *node != state.me.node).then_some(*node)
         };
         let fresh: Vec<NodeId> =
-            common.membership.members().iter().filter_map(has_new_disk).collect();
+            state.membership.members().iter().filter_map(has_new_disk).collect();
         for node in fresh {
-            self.forget_disk(common, node, id.index);
+            self.forget_disk(state, node, id.index);
         }
         for (node, member) in before.members() {
-            if !common.membership.members().contains_key(node) && *node != common.me.node {
-                let until = common.now.after(4 * common.config.election_timeout_max);
+            if !state.membership.members().contains_key(node) && *node != state.me.node {
+                let until = state.now.after(4 * state.config.election_timeout_max);
                 let (node, member, last) = (*node, member.clone(), id.index);
                 self.changes.departing.push(Departing { node, member, last, until });
             }
@@ -184,16 +184,11 @@ impl Leader {
     /// Discards all state of the disk of a node, because the node was added or has another disk:
     /// what the old disk acknowledged, how well it kept up, and a pending notification of its
     /// removal. A member begins a new replication session at `next_index`.
-    pub(super) fn forget_disk(
-        &mut self,
-        common: &mut ServerState,
-        node: NodeId,
-        next_index: Index,
-    ) {
+    pub(super) fn forget_disk(&mut self, state: &mut ServerState, node: NodeId, next_index: Index) {
         self.progress.remove(&node);
         self.changes.departing.retain(|left| left.node != node);
-        if common.membership.members().contains_key(&node) {
-            self.progress.insert(node, Progress::new(common.next_epoch(), next_index));
+        if state.membership.members().contains_key(&node) {
+            self.progress.insert(node, Progress::new(state.next_epoch(), next_index));
         }
     }
 
@@ -205,68 +200,68 @@ impl Leader {
     }
 
     /// Leaves the joint membership once it is committed.
-    pub(super) fn leave_joint_if_committed(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        let present = &common.membership;
-        if common.commit_index() < self.term_start || present.id().index > common.commit_index() {
+    pub(super) fn leave_joint_if_committed(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let present = &state.membership;
+        if state.commit_index() < self.term_start || present.id().index > state.commit_index() {
             return;
         }
         if present.is_joint() {
             mark!("joint-left");
             let ticket = self.changes.ticket.take();
             let next = present.left();
-            self.change(common, out, &next, ticket);
+            self.change(state, out, &next, ticket);
         }
     }
 
     /// Automatic changes, at every heartbeat.
-    pub(super) fn maintain_membership(&mut self, common: &mut ServerState, out: &mut Outbox) {
-        self.drop_departed(common, out);
+    pub(super) fn maintain_membership(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        self.drop_departed(state, out);
         for progress in self.progress.values_mut() {
-            progress.update_catch_up_round(common);
+            progress.update_catch_up_round(state);
         }
-        let waits = self.changes.retry_at.is_some_and(|at| common.now < at);
-        if !self.may_change(common)
-            || common.config.record_incarnations && self.record(common, out)
+        let waits = self.changes.retry_at.is_some_and(|at| state.now < at);
+        if !self.may_change(state)
+            || state.config.record_incarnations && self.record(state, out)
             || waits
         {
             return;
         }
-        self.promote(common, out);
+        self.promote(state, out);
     }
 
     /// Whether the leader may begin a change of its own.
-    fn may_change(&self, common: &ServerState) -> bool {
+    fn may_change(&self, state: &ServerState) -> bool {
         // The target of a transfer has all entries. With one more, the other voters would refuse
         // it.
-        self.transfer.is_none() && !common.is_changing() && common.commit_index() >= self.term_start
+        self.transfer.is_none() && !state.is_changing() && state.commit_index() >= self.term_start
     }
 
     /// A voter that was not there when the group was founded has acknowledged entries. The group
     /// has no spare voter until it is recorded, so that does not wait for a heartbeat.
     pub(super) fn record_late_founder(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         node: NodeId,
     ) {
-        let membership = &common.membership;
-        if membership.awaits_record(node) && membership.is_voter(node) && self.may_change(common) {
-            self.record(common, out);
+        let membership = &state.membership;
+        if membership.awaits_record(node) && membership.is_voter(node) && self.may_change(state) {
+            self.record(state, out);
         }
     }
 
     /// Records the observed incarnations of voters: from now on messages of another disk under the
     /// same id are refused. Gives a group of version 0.1 its history once all members can read it.
-    fn record(&mut self, common: &mut ServerState, out: &mut Outbox) -> bool {
-        let mut next = common.membership.clone();
-        for node in common.membership.voters() {
-            let observed = if *node == common.me.node {
-                Some(common.me.incarnation)
+    fn record(&mut self, state: &mut ServerState, out: &mut Outbox) -> bool {
+        let mut next = state.membership.clone();
+        for node in state.membership.voters() {
+            let observed = if *node == state.me.node {
+                Some(state.me.incarnation)
             } else {
                 // A replica votes only once it has been admitted, which its entries prove.
                 let has_entries = |it: &Progress| it.match_index() > Index::ZERO;
                 let is_admitted =
-                    !common.compares() || self.progress.get(node).is_some_and(has_entries);
+                    !state.compares() || self.progress.get(node).is_some_and(has_entries);
                 self.observed(*node).filter(|_| is_admitted)
             };
             let member = next.members.get_mut(node).expect("a voter is a member");
@@ -275,60 +270,60 @@ impl Leader {
         let knows_all = next.voters().iter().all(|node| next.recorded(*node).is_some());
         if next.history.is_none()
             && knows_all
-            && common.accepts_history()
-            && common.all_accept_history(out)
+            && state.accepts_history()
+            && state.all_accept_history(out)
         {
-            next.history = Some(common.new_history());
+            next.history = Some(state.new_history());
         }
-        let is_news = next != common.membership;
+        let is_news = next != state.membership;
         if is_news {
             mark!("incarnations-recorded");
-            self.change(common, out, &next, None);
+            self.change(state, out, &next, None);
         }
         is_news
     }
 
     /// Promotes learners that have caught up and stay so.
-    fn promote(&mut self, common: &mut ServerState, out: &mut Outbox) {
+    fn promote(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let is_ready = |node: &NodeId| {
-            common.membership.promotions().contains_key(node)
+            state.membership.promotions().contains_key(node)
                 && self
                     .progress
                     .get(node)
                     .is_some_and(|progress| progress.catch_up_rounds() >= CATCH_UP_ROUNDS)
         };
-        let ready = common.membership.learners().filter(is_ready);
+        let ready = state.membership.learners().filter(is_ready);
         let changes: Vec<Change> = ready.map(|node| Change::Promote { node }).collect();
         if changes.is_empty() {
             return;
         }
         // A learner that may not be promoted, or is to replace another one, does not block the
         // others.
-        let all = self.target_membership(common, &ChangeRequest::new(changes.clone()));
+        let all = self.target_membership(state, &ChangeRequest::new(changes.clone()));
         let mut each = changes.into_iter().map(|change| ChangeRequest::new([change]));
         let target =
-            all.ok().or_else(|| each.find_map(|alone| self.target_membership(common, &alone).ok()));
+            all.ok().or_else(|| each.find_map(|alone| self.target_membership(state, &alone).ok()));
         let Some(target) = target else {
             mark!("promotion-refused");
-            self.changes.retry_at = Some(common.now.after(common.config.election_timeout_max));
+            self.changes.retry_at = Some(state.now.after(state.config.election_timeout_max));
             return;
         };
         mark!("learner-promoted");
-        let next = common.membership.toward(target);
-        self.change(common, out, &next, None);
+        let next = state.membership.toward(target);
+        self.change(state, out, &next, None);
     }
 
     /// Drops removed members that know of their removal or could not be notified in time.
-    fn drop_departed(&mut self, common: &ServerState, out: &mut Outbox) {
+    fn drop_departed(&mut self, state: &ServerState, out: &mut Outbox) {
         let before = self.changes.departing.len();
-        let (progress, now, commit) = (&self.progress, common.now, common.commit_index());
+        let (progress, now, commit) = (&self.progress, state.now, state.commit_index());
         let knows = |left: &Departing| {
             let progress = progress.get(&left.node);
             commit >= left.last && progress.is_none_or(|progress| progress.knows(left.last))
         };
         self.changes.departing.retain(|left| now < left.until && !knows(left));
         let departing = &self.changes.departing;
-        let members = common.membership.members();
+        let members = state.membership.members();
         self.progress.retain(|node, _| {
             members.contains_key(node) || departing.iter().any(|left| left.node == *node)
         });

@@ -30,81 +30,81 @@ const LEADER_ROUNDS: u64 = FOLLOWER_ROUNDS as u64 + 2;
 pub(crate) const FOLLOWER_ROUNDS: u32 = 2;
 
 impl Leader {
-    pub(super) fn is_idle(&self, common: &ServerState) -> bool {
-        common.config.idle_interval().is_some() && self.idle.rounds > 0
+    pub(super) fn is_idle(&self, state: &ServerState) -> bool {
+        state.config.idle_interval().is_some() && self.idle.rounds > 0
     }
 
     /// When the next heartbeats are due. Where groups may be idle there are many of them: all that
     /// are due within a sixteenth of the interval send theirs together, which takes fewer packets
     /// and fewer wake-ups of the node and its peers.
-    pub(super) fn next_heartbeat(&self, common: &mut ServerState) -> Time {
-        let usual = common.config.heartbeat_interval;
-        let Some(idle) = common.config.idle_interval() else { return common.now.after(usual) };
+    pub(super) fn next_heartbeat(&self, state: &mut ServerState) -> Time {
+        let usual = state.config.heartbeat_interval;
+        let Some(idle) = state.config.idle_interval() else { return state.now.after(usual) };
         let interval = match self.idle.rounds {
             // Answers that are late become later with each heartbeat.
             0 => {
                 let unanswered = u32::try_from(self.rounds.len()).unwrap_or(u32::MAX);
-                let longest = usual.max(common.config.election_timeout_min / 3);
+                let longest = usual.max(state.config.election_timeout_min / 3);
                 usual.saturating_mul(unanswered.saturating_sub(1).max(1)).min(longest)
             }
             // Groups that became idle together do not stay together for ever.
-            1 => usual.max(common.rng.span(idle / 4, idle)),
+            1 => usual.max(state.rng.span(idle / 4, idle)),
             _ => idle,
         };
         let window = (interval / 16).as_nanos().max(1);
-        let at = common.now.after(interval).as_nanos();
+        let at = state.now.after(interval).as_nanos();
         let early = u64::try_from(u128::from(at) % window).unwrap_or_default();
         Time::from_nanos(at - early)
     }
 
     /// Whether something is to be done that takes more than one round.
-    pub(super) fn is_busy(&self, common: &ServerState) -> bool {
-        let last = common.log.last().index;
-        common.commit_index() < last
+    pub(super) fn is_busy(&self, state: &ServerState) -> bool {
+        let last = state.log.last().index;
+        state.commit_index() < last
             || self.reads.want_round()
             || self.transfer.is_some()
-            || !common.is_fit_to_lead()
-            || !common.membership.promotions().is_empty()
+            || !state.is_fit_to_lead()
+            || !state.membership.promotions().is_empty()
             || self.departing().next().is_some()
             || !self.progress.values().all(|progress| progress.is_idle(last))
     }
 
     /// Before a round: whether the ones before were answered and left nothing to do.
-    pub(super) fn look_for_work(&mut self, common: &ServerState) {
-        let was_idle = self.is_idle(common);
+    pub(super) fn look_for_work(&mut self, state: &ServerState) {
+        let was_idle = self.is_idle(state);
         if was_idle {
-            self.idle.ended_at = common.now;
+            self.idle.ended_at = state.now;
         }
-        if self.is_busy(common) {
+        if self.is_busy(state) {
             (self.idle.quiet_after, self.idle.rounds) = (None, 0);
             return;
         }
         let quiet_after = *self.idle.quiet_after.get_or_insert(self.round);
         let awaited =
             if was_idle { self.round } else { Round::new(quiet_after.get() + LEADER_ROUNDS) };
-        let is_answered = self.confirmed_round(common) >= awaited
+        let is_answered = self.confirmed_round(state) >= awaited
             && self.progress.values().all(|progress| progress.has_answered(awaited));
         self.idle.rounds = if is_answered { self.idle.rounds.saturating_add(1) } else { 0 };
         if was_idle && !is_answered {
             self.idle.quiet_after = None;
         }
-        mark!("leader-idle", self.is_idle(common));
+        mark!("leader-idle", self.is_idle(state));
     }
 
     /// Whether the members that can be reached are a quorum.
-    pub(super) fn reaches_quorum(&self, common: &ServerState) -> bool {
+    pub(super) fn reaches_quorum(&self, state: &ServerState) -> bool {
         let is_reached = |node| self.progress.get(&node).is_none_or(|it| !it.is_unreachable());
-        common.membership.has_quorum(is_reached)
+        state.membership.has_quorum(is_reached)
     }
 
     /// There is or was something to do: the next round is due after the usual interval, and rounds
     /// without work are counted anew, as followers count them.
-    pub(crate) fn wake(&mut self, common: &ServerState) {
-        if self.is_idle(common) {
+    pub(crate) fn wake(&mut self, state: &ServerState) {
+        if self.is_idle(state) {
             mark!("leader-woken");
-            let soon = common.now.after(common.config.heartbeat_interval);
+            let soon = state.now.after(state.config.heartbeat_interval);
             self.heartbeat_at = self.heartbeat_at.min(soon);
-            self.idle.ended_at = common.now;
+            self.idle.ended_at = state.now;
         }
         (self.idle.quiet_after, self.idle.rounds) = (None, 0);
     }

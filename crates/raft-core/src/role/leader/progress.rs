@@ -163,11 +163,11 @@ impl Progress {
     }
 
     /// Whether this follower answered within the last election timeout.
-    pub(crate) fn is_recently_active(&self, common: &ServerState) -> bool {
-        let limit = common.config.election_timeout_max;
-        let idle = common.config.idle_interval().filter(|_| !self.is_unreachable);
+    pub(crate) fn is_recently_active(&self, state: &ServerState) -> bool {
+        let limit = state.config.election_timeout_max;
+        let idle = state.config.idle_interval().filter(|_| !self.is_unreachable);
         let limit = limit + idle.unwrap_or_default();
-        self.heard.is_some_and(|heard| common.now.since(heard) < limit)
+        self.heard.is_some_and(|heard| state.now.since(heard) < limit)
     }
 
     /// Whether this follower needs nothing: it has all of the log and knows that it is committed,
@@ -209,10 +209,10 @@ impl Progress {
 
     /// A heartbeat: a lap is over when the follower has what the log ended with when it began; in
     /// time if that took no longer than the lower election timeout.
-    pub(crate) fn update_catch_up_round(&mut self, common: &ServerState) {
-        let (now, last) = (common.now, common.log.last().index);
-        let limit = common.config.election_timeout_min;
-        self.in_contact = self.is_recently_active(common);
+    pub(crate) fn update_catch_up_round(&mut self, state: &ServerState) {
+        let (now, last) = (state.now, state.log.last().index);
+        let limit = state.config.election_timeout_min;
+        self.in_contact = self.is_recently_active(state);
         let is_heard = self.heard.is_some_and(|heard| now.since(heard) <= limit);
         let (target, began) = *self.catch_up_round.get_or_insert((last, now));
         let is_late = now.since(began) > limit;

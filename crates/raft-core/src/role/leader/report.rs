@@ -13,23 +13,23 @@ impl Leader {
     /// A node asks for the report. Returns the offer to it, if this leader sends it entries.
     pub(crate) fn on_question(
         &mut self,
-        common: &mut ServerState,
+        state: &mut ServerState,
         out: &mut Outbox,
         asker: Peer,
     ) -> Option<(Epoch, Offer)> {
-        self.observe_incarnation(common, out, asker);
+        self.observe_incarnation(state, out, asker);
         let progress = self.progress.get_mut(&asker.node)?;
         if progress.incarnation() != Some(asker.incarnation) {
             return None;
         }
         // The follower has dropped what it was sent so far.
         progress.send_again();
-        Some(progress.to_offer(common))
+        Some(progress.to_offer(state))
     }
 
     /// Readmits a follower that says that its disk went back. That disk may have voted in a later
     /// term, so the other voters have to commit an entry before it counts again.
-    pub(crate) fn on_report(&mut self, common: &mut ServerState, from: Peer, report: &Report) {
+    pub(crate) fn on_report(&mut self, state: &mut ServerState, from: Peer, report: &Report) {
         let is_known = |progress: &Progress| {
             progress.incarnation() != Some(from.incarnation)
                 || progress.readmission.is_some_and(|it| it.nonce == report.nonce)
@@ -40,27 +40,27 @@ impl Leader {
         {
             return;
         }
-        let entry = self.append(common, Payload::no_op(), None);
-        let mut progress = Progress::new(common.next_epoch(), entry.index);
+        let entry = self.append(state, Payload::no_op(), None);
+        let mut progress = Progress::new(state.next_epoch(), entry.index);
         progress.observe_incarnation(from.incarnation);
         progress.readmission = Some(Readmission { nonce: report.nonce, entry });
         self.progress.insert(from.node, progress);
-        self.wake(common);
+        self.wake(state);
     }
 
     /// Begins new replication sessions with the report, so that followers need not ask for it.
-    pub(super) fn introduce(&mut self, common: &ServerState, out: &mut Outbox) {
+    pub(super) fn introduce(&mut self, state: &ServerState, out: &mut Outbox) {
         for (peer, progress) in &mut self.progress {
-            if progress.take_is_new() && (common.compares() || progress.readmission.is_some()) {
-                common.send_report(out, *peer, Term::ZERO, Some(progress.to_offer(common)));
+            if progress.take_is_new() && (state.compares() || progress.readmission.is_some()) {
+                state.send_report(out, *peer, Term::ZERO, Some(progress.to_offer(state)));
             }
         }
     }
 
     /// The followers whose disks went back, until they have caught up.
-    pub(crate) fn set_back(&self, common: &ServerState) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn set_back(&self, state: &ServerState) -> impl Iterator<Item = NodeId> {
         let is_behind = move |progress: &Progress, entry: EntryId| {
-            progress.match_index().min(common.commit_index()) < entry.index
+            progress.match_index().min(state.commit_index()) < entry.index
         };
         self.progress.iter().filter_map(move |(node, progress)| {
             is_behind(progress, progress.readmission?.entry).then_some(*node)
@@ -69,14 +69,14 @@ impl Leader {
 }
 
 impl Progress {
-    fn to_offer(&self, common: &ServerState) -> (Epoch, Offer) {
+    fn to_offer(&self, state: &ServerState) -> (Epoch, Offer) {
         let index = self.match_index();
-        let acknowledged = EntryId::new(common.log.term_at(index).unwrap_or_default(), index);
+        let acknowledged = EntryId::new(state.log.term_at(index).unwrap_or_default(), index);
         (self.epoch(), Offer { acknowledged, readmission: self.readmission })
     }
 
     /// Whether the answers of this follower count in quorums.
-    pub(super) fn counts(&self, common: &ServerState) -> bool {
-        self.readmission.is_none_or(|it| it.entry.index <= common.commit_index())
+    pub(super) fn counts(&self, state: &ServerState) -> bool {
+        self.readmission.is_none_or(|it| it.entry.index <= state.commit_index())
     }
 }

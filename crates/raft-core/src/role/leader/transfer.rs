@@ -25,7 +25,7 @@ impl Leader {
     /// Begins to hand over to a voter; without one named, to the one that lacks least.
     pub(crate) fn on_transfer(
         &mut self,
-        common: &ServerState,
+        state: &ServerState,
         out: &mut Outbox,
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferError> {
@@ -34,106 +34,106 @@ impl Leader {
         }
         let to = match to {
             Some(to) => to,
-            None => self.best_successor(common).ok_or(TransferError::NoSuccessor)?,
+            None => self.best_successor(state).ok_or(TransferError::NoSuccessor)?,
         };
-        if to == common.me.node {
+        if to == state.me.node {
             return Err(TransferError::AlreadyLeader);
         }
-        if !common.membership.voters().contains(&to) {
+        if !state.membership.voters().contains(&to) {
             return Err(TransferError::NotAVoter { node: to });
         }
         mark!("transfer-begun");
-        let until = common.now.after(common.config.election_timeout_max);
+        let until = state.now.after(state.config.election_timeout_max);
         self.transfer = Some(Transfer { to, until, is_sent: false });
-        self.maybe_send_timeout_now(common, out);
+        self.maybe_send_timeout_now(state, out);
         Ok(to)
     }
 
     /// The most up-to-date voter that answers, preferably one whose disk has space.
-    fn best_successor(&self, common: &ServerState) -> Option<NodeId> {
-        let voters = common.membership.voters().iter();
+    fn best_successor(&self, state: &ServerState) -> Option<NodeId> {
+        let voters = state.membership.voters().iter();
         let known = voters.filter_map(|node| Some((*node, self.progress.get(node)?)));
-        let fit = known.filter(|(_, progress)| progress.is_recently_active(common));
+        let fit = known.filter(|(_, progress)| progress.is_recently_active(state));
         let best = fit.max_by_key(|(_, progress)| (progress.has_room, progress.match_index()));
         best.map(|(node, _)| node)
     }
 
     /// A leader whose disk is full, or whose host wants it not to lead, transfers leadership to a
     /// voter that is fit to lead, if there is one.
-    pub(super) fn transfer_if_unfit(&mut self, common: &ServerState, out: &mut Outbox) {
-        if common.is_fit_to_lead() || self.is_transfer_blocked(common) {
+    pub(super) fn transfer_if_unfit(&mut self, state: &ServerState, out: &mut Outbox) {
+        if state.is_fit_to_lead() || self.is_transfer_blocked(state) {
             return;
         }
         let has_room = |node: &NodeId| self.progress.get(node).is_some_and(|it| it.has_room);
-        if let Some(to) = self.best_successor(common).filter(has_room) {
+        if let Some(to) = self.best_successor(state).filter(has_room) {
             mark!("full-leader-transferred");
             // It is refused only during another transfer, which was ruled out above.
-            let _ = self.on_transfer(common, out, Some(to));
+            let _ = self.on_transfer(state, out, Some(to));
         }
     }
 
     /// Whether an automatic transfer has to wait.
-    fn is_transfer_blocked(&self, common: &ServerState) -> bool {
-        let waits = self.transfer_not_before.is_some_and(|at| common.now < at);
-        waits || self.transfer.is_some() || common.is_changing()
+    fn is_transfer_blocked(&self, state: &ServerState) -> bool {
+        let waits = self.transfer_not_before.is_some_and(|at| state.now < at);
+        waits || self.transfer.is_some() || state.is_changing()
     }
 
     /// Sends `TimeoutNow` once the target has the whole log.
-    pub(super) fn maybe_send_timeout_now(&mut self, common: &ServerState, out: &mut Outbox) {
+    pub(super) fn maybe_send_timeout_now(&mut self, state: &ServerState, out: &mut Outbox) {
         let Some(transfer) = &mut self.transfer else { return };
         let matched = self.progress.get(&transfer.to).map(Progress::match_index);
-        let has_all = matched == Some(common.log.last().index);
+        let has_all = matched == Some(state.log.last().index);
         if transfer.is_sent || !has_all {
             return;
         }
         transfer.is_sent = true;
         self.is_lease_void = true;
-        common.send(out, transfer.to, common.epoch(), Body::TimeoutNow);
+        state.send(out, transfer.to, state.epoch(), Body::TimeoutNow);
     }
 
     /// The transfer timed out, or its target lost its vote: this leader keeps leading.
-    pub(super) fn end_transfer(&mut self, common: &ServerState, out: &mut Outbox) {
+    pub(super) fn end_transfer(&mut self, state: &ServerState, out: &mut Outbox) {
         let Some(transfer) = self.transfer else { return };
-        let is_void = !common.membership.voters().contains(&transfer.to);
-        if is_void || common.now >= transfer.until {
+        let is_void = !state.membership.voters().contains(&transfer.to);
+        if is_void || state.now >= transfer.until {
             mark!("transfer-given-up");
             self.transfer = None;
-            let again = common.now.after(10 * common.config.election_timeout_max);
+            let again = state.now.after(10 * state.config.election_timeout_max);
             self.transfer_not_before = Some(again);
             out.notice(Notice::TransferFailed { to: transfer.to });
         }
     }
 
     /// Steps down immediately: the best successor receives `TimeoutNow`, if there is one.
-    pub(crate) fn resign(&mut self, common: &ServerState, out: &mut Outbox) {
+    pub(crate) fn resign(&mut self, state: &ServerState, out: &mut Outbox) {
         self.is_lease_void = true;
-        if let Some(to) = self.best_successor(common) {
-            common.send(out, to, common.epoch(), Body::TimeoutNow);
+        if let Some(to) = self.best_successor(state) {
+            state.send(out, to, state.epoch(), Body::TimeoutNow);
         }
     }
 
     /// Transfers leadership to a preferred node once that node answers and has kept up for a while.
-    pub(super) fn transfer_to_preferred(&mut self, common: &ServerState, out: &mut Outbox) {
-        let preferred = &common.config.preferred_leaders;
-        let me = common.me.node.get();
+    pub(super) fn transfer_to_preferred(&mut self, state: &ServerState, out: &mut Outbox) {
+        let preferred = &state.config.preferred_leaders;
+        let me = state.me.node.get();
         let rank = preferred.iter().position(|node| *node == me).unwrap_or(preferred.len());
-        if rank == 0 || self.is_transfer_blocked(common) {
+        if rank == 0 || self.is_transfer_blocked(state) {
             return;
         }
         let fits = |node: &NodeId| {
             let progress = self.progress.get(node);
             let is_steady = progress.is_some_and(|progress| {
                 progress.has_room
-                    && progress.is_recently_active(common)
+                    && progress.is_recently_active(state)
                     && progress.catch_up_rounds() >= STEADY_CATCH_UP_ROUNDS
             });
-            is_steady && common.membership.voters().contains(node)
+            is_steady && state.membership.voters().contains(node)
         };
         let better = preferred[..rank].iter().filter_map(|node| NodeId::new(*node)).find(fits);
         if let Some(to) = better {
             mark!("preferred-leader");
             // It is refused only during another transfer, which was ruled out above.
-            let _ = self.on_transfer(common, out, Some(to));
+            let _ = self.on_transfer(state, out, Some(to));
         }
     }
 
