@@ -165,14 +165,14 @@ impl Replica {
         self.showed_data.insert(by);
     }
 
-    fn of(&self, peer: Peer) -> Option<&Known> {
+    fn known_of(&self, peer: Peer) -> Option<&Known> {
         self.known.get(&peer.node).filter(|known| known.incarnation == peer.incarnation)
     }
 }
 
 impl ServerState {
     /// Whether this replica compares histories. Otherwise it behaves as version 0.1 did.
-    pub(crate) fn compares(&self) -> bool {
+    pub(crate) fn compares_histories(&self) -> bool {
         self.config.founding.is_some() || self.history().is_some()
     }
 
@@ -280,9 +280,9 @@ impl ServerState {
 
     fn is_of_our_history(&self, peer: Peer) -> bool {
         let is_recorded = || self.membership.recorded(peer.node) == Some(peer.incarnation);
-        match self.replica.of(peer) {
+        match self.replica.known_of(peer) {
             Some(known) => !known.is_foreign,
-            None => !self.compares() || is_recorded(),
+            None => !self.compares_histories() || is_recorded(),
         }
     }
 
@@ -295,16 +295,16 @@ impl ServerState {
         }
         self.replica.asked_at.insert(to, now);
         self.send_report(out, to, Term::ZERO, None);
-        let question = FetchEntry { id: EntryId::new(self.replica.nonce, Index::ZERO) };
-        self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(question));
+        let request = FetchEntry { id: EntryId::new(self.replica.nonce, Index::ZERO) };
+        self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(request));
     }
 
     /// Asks all peers, because this replica has heard no leader for a while. They may know why.
     pub(crate) fn inquire(&mut self, out: &mut Outbox) {
-        let patience = self.config.election_timeout_max;
+        let timeout = self.config.election_timeout_max;
         // One timeout after a leader was heard is a usual election, which needs no questions.
         let since = self.replica.inquired_at.max(self.heard_leader);
-        if self.compares() && since.is_none_or(|since| self.now.since(since) >= patience) {
+        if self.compares_histories() && since.is_none_or(|since| self.now.since(since) >= timeout) {
             self.replica.inquired_at = Some(self.now);
             self.peers().into_iter().for_each(|peer| self.ask_for_report(out, peer));
         }
@@ -361,7 +361,7 @@ impl ServerState {
         let may_take = self.may_take(report);
         let is_foreign = !may_take && (leads || !self.may_give(report));
         mark!("other-history", is_foreign);
-        let before = self.replica.of(from);
+        let before = self.replica.known_of(from);
         let was_founder = before.is_some_and(|known| known.may_found);
         let known = Known {
             incarnation: from.incarnation,

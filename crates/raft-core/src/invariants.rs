@@ -7,7 +7,7 @@ use crate::{EntryId, HardState, Index, NodeId, RoleName, Term};
 
 /// The part of a state that a later state is compared with.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct Summary {
     hard: HardState,
     commit_index: Index,
     last_applied: Index,
@@ -16,8 +16,8 @@ pub(crate) struct Snapshot {
     leader: Option<NodeId>,
 }
 
-impl Snapshot {
-    pub(crate) fn of(state: &RaftState) -> Self {
+impl Summary {
+    pub(crate) fn new(state: &RaftState) -> Self {
         let server = &state.server;
         Self {
             hard: HardState {
@@ -66,7 +66,7 @@ pub(crate) fn check(state: &RaftState) {
 }
 
 /// Checks a step.
-pub(crate) fn check_step(before: &Snapshot, after: &Snapshot) {
+pub(crate) fn check_step(before: &Summary, after: &Summary) {
     assert!(after.hard.term >= before.hard.term, "terms only grow");
     assert!(after.commit_index >= before.commit_index, "commit_index only grows");
     assert!(after.last_applied >= before.last_applied, "last_applied only grows");

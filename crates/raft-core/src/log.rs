@@ -118,18 +118,25 @@ impl Log {
     }
 
     /// Entries that are unreadable on this disk, ascending.
-    pub fn holes(&self) -> &[MissingEntry] {
+    pub fn missing_entries(&self) -> &[MissingEntry] {
         self.missing.open()
+    }
+
+    /// Earlier name of [`missing_entries`](Self::missing_entries).
+    #[must_use]
+    #[deprecated(note = "use `missing_entries`")]
+    pub fn holes(&self) -> &[MissingEntry] {
+        self.missing_entries()
     }
 
     /// Whether the entry at this index is missing.
     pub(crate) fn is_missing(&self, index: Index) -> bool {
-        self.holes().iter().any(|missing| missing.id.index == index)
+        self.missing_entries().iter().any(|missing| missing.id.index == index)
     }
 
     /// The last entry before the first missing one, or the last entry.
     pub(crate) fn intact(&self) -> Index {
-        let first = self.holes().first();
+        let first = self.missing_entries().first();
         first.map_or_else(|| self.last().index, |missing| missing.id.index.prev())
     }
 
@@ -420,7 +427,7 @@ impl Log {
     pub(crate) fn drop_covered_missing(&mut self) -> Option<Base> {
         let snapshot = self.snapshot.clone()?;
         let is_covered = |missing: &&MissingEntry| missing.id.index <= snapshot.last_included.index;
-        let upto = self.holes().iter().take_while(is_covered).last()?.id;
+        let upto = self.missing_entries().iter().take_while(is_covered).last()?.id;
         mark!("missing-behind-the-snapshot");
         self.drop_front(upto);
         Some(Base::Compacted { snapshot, upto })

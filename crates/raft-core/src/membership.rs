@@ -54,7 +54,7 @@ pub(crate) enum Standing {
 
 impl Standing {
     /// The standing that two flags of a format mean.
-    pub(crate) const fn of(is_set_back: bool, has_diverged: bool) -> Self {
+    pub(crate) const fn from_flags(is_set_back: bool, has_diverged: bool) -> Self {
         match (is_set_back, has_diverged) {
             (_, true) => Self::Diverged,
             (true, false) => Self::SetBack,

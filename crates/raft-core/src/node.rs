@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 pub use self::commands::{Proposed, ReadMode};
 
-use crate::invariants::{self, Snapshot};
+use crate::invariants::{self, Summary};
 use crate::outbox::Outbox;
 use crate::output::LoadPurpose;
 use crate::role::Role;
@@ -41,7 +41,7 @@ use crate::{
 pub struct RaftNode {
     state: RaftState,
     out: Outbox,
-    last_reported: Snapshot,
+    last_reported: Summary,
     /// Why the role changed in the present step, if it did.
     cause: Option<RoleCause>,
 }
@@ -67,7 +67,7 @@ impl RaftNode {
         server.review_removal();
         let role = Role::Follower(Follower::at_start(&mut server));
         let state = RaftState { server, role };
-        let last_reported = Snapshot::of(&state);
+        let last_reported = Summary::new(&state);
         Ok(Self { state, out: Outbox::default(), last_reported, cause: None })
     }
 
@@ -101,7 +101,7 @@ impl RaftNode {
     /// everything else: elections, memberships, replication, and snapshots, which free space.
     pub fn handle_room(&mut self, now: Time, has_room: bool) {
         self.advance(now);
-        self.state.server.has_disk_room = has_room;
+        self.state.server.has_disk_space = has_room;
         self.finish();
     }
 
@@ -182,7 +182,7 @@ impl RaftNode {
             (LoadPurpose::Apply, _) => state.loaded_for_apply(entries),
             (LoadPurpose::Repair { to }, _) => {
                 if let Some(entry) = entries.first() {
-                    state.give_entry(&mut self.out, to, entry.clone());
+                    state.send_entry(&mut self.out, to, entry.clone());
                 }
             }
             (LoadPurpose::Replicate { to, epoch }, Role::Leader(leader)) => {
@@ -222,11 +222,15 @@ impl RaftNode {
             mark!("fetch-failed");
         } else if !state.may_install(&fetched.snapshot) {
             self.out.dropped("snapshot of another history");
-        } else if state.log.holes().first().is_some_and(|missing| missing.id.index <= covered.index)
+        } else if state
+            .log
+            .missing_entries()
+            .first()
+            .is_some_and(|missing| missing.id.index <= covered.index)
             && state.log.holds(covered)
             && covered.index <= state.log.durable()
         {
-            state.overtake(fetched.snapshot, &mut self.out);
+            state.install_over_missing(fetched.snapshot, &mut self.out);
         } else if covered.index <= state.commit_index() || state.log.holds(covered) {
             // Entries came faster (Figure 13, step 6: what the log holds is kept).
             mark!("fetch-outrun");
@@ -379,7 +383,7 @@ impl RaftNode {
 
     fn status_with(&self, membership: Membership) -> Status {
         let state = &self.state.server;
-        let (term, role, leader) = Snapshot::of(&self.state).reported();
+        let (term, role, leader) = Summary::new(&self.state).reported();
         let (progress, uncommitted_bytes) = match &self.state.role {
             Role::Leader(leader) => (leader.progress(), leader.uncommitted_bytes()),
             Role::Follower(_) | Role::Candidate(_) => (Vec::new(), 0),
@@ -417,25 +421,32 @@ impl RaftNode {
     /// until the current one is committed, and removed members until they have been notified. An
     /// incarnation is given where the transport refuses every other one: see
     /// [`admits`](Self::admits).
-    pub fn roster(&self) -> BTreeMap<NodeId, Member> {
+    pub fn peer_list(&self) -> BTreeMap<NodeId, Member> {
         let state = &self.state.server;
         let commit = state.commit_index();
         let stack = state.log.memberships();
         let committed = stack.iter().rposition(|membership| membership.id().index <= commit);
-        let mut roster = BTreeMap::new();
+        let mut peers = BTreeMap::new();
         if let Role::Leader(leader) = &self.state.role {
-            roster.extend(leader.departing().map(|(node, member)| (node, member.clone())));
+            peers.extend(leader.departing().map(|(node, member)| (node, member.clone())));
         }
         for membership in &stack[committed.unwrap_or(0)..] {
             let members = membership.members().iter();
-            roster.extend(members.map(|(node, member)| (*node, member.clone())));
+            peers.extend(members.map(|(node, member)| (*node, member.clone())));
         }
-        if !self.judges_disks() {
-            for member in roster.values_mut() {
+        if !self.checks_incarnations() {
+            for member in peers.values_mut() {
                 member.incarnation = None;
             }
         }
-        roster
+        peers
+    }
+
+    /// Earlier name of [`peer_list`](Self::peer_list).
+    #[must_use]
+    #[deprecated(note = "use `peer_list`")]
+    pub fn roster(&self) -> BTreeMap<NodeId, Member> {
+        self.peer_list()
     }
 
     /// Whether the transport accepts connections of a peer; its messages are then checked one by
@@ -445,10 +456,10 @@ impl RaftNode {
     /// membership is the newest. That of a follower, or of a node that joins by a snapshot, may be
     /// older than the disk of its leader.
     pub fn admits(&self, peer: Peer) -> bool {
-        !self.judges_disks() || !self.state.server.is_other_disk(peer)
+        !self.checks_incarnations() || !self.state.server.is_other_disk(peer)
     }
 
-    fn judges_disks(&self) -> bool {
+    fn checks_incarnations(&self) -> bool {
         matches!(self.state.role, Role::Leader(_))
     }
 
@@ -486,7 +497,7 @@ impl RaftNode {
             self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
         }
         invariants::check(&self.state);
-        let now = Snapshot::of(&self.state);
+        let now = Summary::new(&self.state);
         // Without a transition, only a membership makes a learner of a follower, or the reverse.
         let cause = self.cause.take().unwrap_or(RoleCause::Membership);
         invariants::check_step(&self.last_reported, &now);

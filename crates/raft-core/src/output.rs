@@ -384,7 +384,7 @@ pub enum Notice {
         /// The membership, with the entry that brought it.
         membership: Membership,
     },
-    /// The nodes to connect to changed: see [`roster`](crate::RaftNode::roster).
+    /// The nodes to connect to changed: see [`peer_list`](crate::RaftNode::peer_list).
     RosterChanged,
     /// Leadership was not transferred in time: this node keeps leading.
     TransferFailed {

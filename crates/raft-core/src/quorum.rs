@@ -58,7 +58,7 @@ mod tests {
 
     /// Without voters there is no quorum: an empty membership commits nothing and elects no leader.
     #[test]
-    fn nobody_is_never_a_quorum() {
+    fn an_empty_set_of_voters_has_no_quorum() {
         assert_eq!(nth_reached(&voters(0), |_| 7), None);
         assert!(!has_majority(&voters(0), |_| true));
     }

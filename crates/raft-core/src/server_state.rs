@@ -54,7 +54,7 @@ pub(crate) struct ServerState {
     /// The round time of the current leader, from its messages.
     pub(crate) broadcast_time: Duration,
     /// Whether the disk has more free space than the group needs to keep running.
-    pub(crate) has_disk_room: bool,
+    pub(crate) has_disk_space: bool,
     /// Selects the commands that a leader appends also without that space.
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Whether the host wants this node not to lead.
@@ -111,7 +111,7 @@ impl ServerState {
             heard_leader: None,
             unreachable: BTreeSet::new(),
             broadcast_time: Duration::ZERO,
-            has_disk_room: true,
+            has_disk_space: true,
             uses_reserve: None,
             avoids_leading: false,
             declined_at: None,
@@ -234,8 +234,8 @@ impl ServerState {
     }
 
     /// Whether a leader may append this command, as far as its disk is concerned.
-    pub(crate) fn has_disk_room_for(&self, command: &[u8]) -> bool {
-        self.has_disk_room || self.uses_reserve.is_some_and(|uses_reserve| uses_reserve(command))
+    pub(crate) fn has_disk_space_for(&self, command: &[u8]) -> bool {
+        self.has_disk_space || self.uses_reserve.is_some_and(|uses_reserve| uses_reserve(command))
     }
 
     /// Whether this node leaves elections to the other voters. A lone voter has no others.
@@ -246,14 +246,14 @@ impl ServerState {
     /// Whether this node lets one more election timeout pass. If the others elect no leader for two
     /// of the longest timeouts, it may have the only complete log: then it campaigns to hand over.
     pub(crate) fn waits_for_others(&mut self) -> bool {
-        let patience = 2 * self.config.election_timeout_max;
+        let wait_max = 2 * self.config.election_timeout_max;
         self.declines_to_campaign()
-            && self.now.since(*self.declined_at.get_or_insert(self.now)) < patience
+            && self.now.since(*self.declined_at.get_or_insert(self.now)) < wait_max
     }
 
     /// Whether this node is a good choice for a leader that hands over. Its answers say so.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.has_disk_room && !self.avoids_leading && !self.replica.is_set_back()
+        self.has_disk_space && !self.avoids_leading && !self.replica.is_set_back()
     }
 
     /// Whether a committed change took the vote of this node (thesis §4.2.2).
@@ -284,7 +284,7 @@ impl ServerState {
     /// another disk than the recorded one, whose promises it does not know.
     pub(crate) fn may_campaign(&self) -> bool {
         let is_unknown = self.is_other_disk(self.me) || self.membership.awaits_record(self.me.node);
-        if is_unknown || !self.has_voice() || !self.log.holes().is_empty() {
+        if is_unknown || !self.has_voice() || !self.log.missing_entries().is_empty() {
             return false;
         }
         let stack = self.log.memberships();
@@ -437,7 +437,10 @@ impl ServerState {
         let before = core::mem::replace(&mut self.membership, self.log.membership());
         self.review_removal();
         let takes_snapshots = self.config.snapshots.entries > 0;
-        if self.log.memberships().len() > MEMBERSHIPS_MAX && self.compares() && takes_snapshots {
+        if self.log.memberships().len() > MEMBERSHIPS_MAX
+            && self.compares_histories()
+            && takes_snapshots
+        {
             self.compaction.want();
         }
         let is_restated = before.restates.or(self.membership.restates).is_some()

@@ -30,10 +30,10 @@ pub(crate) fn is_from_removed_member(
     from: NodeId,
     body: &Body,
 ) -> bool {
-    let is_answer =
+    let is_response =
         matches!(body, Body::AppendEntriesResponse(_) | Body::InstallSnapshotResponse(_));
     let is_removed = !state.membership.members().contains_key(&from);
-    is_answer && is_removed && matches!(role, Role::Leader(_))
+    is_response && is_removed && matches!(role, Role::Leader(_))
 }
 
 /// Whether this node may grant votes: it has a membership or a log. Only the candidate knows
@@ -55,12 +55,12 @@ pub(crate) fn refuse(
     (to, epoch): (NodeId, Epoch),
     body: &Body,
 ) {
-    let answer = if matches!(body, Body::PreVote(_)) {
+    let response = if matches!(body, Body::PreVote(_)) {
         Body::PreVoteResponse(PreVoteResponse { granted: false })
     } else {
         Body::RequestVoteResponse(RequestVoteResponse { granted: false })
     };
-    state.send(out, to, epoch, answer);
+    state.send(out, to, epoch, response);
 }
 
 /// Answers a pre-vote of our term: would we vote for this log in the next one?
@@ -73,8 +73,8 @@ pub(crate) fn on_pre_vote(
     let granted =
         is_voting_member(state) && is_up_to_date(state, last) && state.may_vote(from, last);
     mark!("pre-vote-outdated", is_voting_member(state) && !granted);
-    let answer = Body::PreVoteResponse(PreVoteResponse { granted });
-    state.send(out, from, epoch, answer);
+    let response = Body::PreVoteResponse(PreVoteResponse { granted });
+    state.send(out, from, epoch, response);
 }
 
 /// Answers a vote request of our term; returns whether the vote was granted.
@@ -87,14 +87,14 @@ pub(crate) fn on_request_vote(
     mark!("vote-already-given", !state.may_vote_for(from));
     let free = state.may_vote_for(from) && state.may_vote(from, last);
     let granted = is_voting_member(state) && free && is_up_to_date(state, last);
-    let answer = Body::RequestVoteResponse(RequestVoteResponse { granted });
+    let response = Body::RequestVoteResponse(RequestVoteResponse { granted });
     if granted {
         state.vote_for(from);
     }
     if granted && !state.is_hard_state_durable() {
-        state.promise(out, Index::ZERO, (from, epoch), answer);
+        state.promise(out, Index::ZERO, (from, epoch), response);
     } else {
-        state.send(out, from, epoch, answer);
+        state.send(out, from, epoch, response);
     }
     granted
 }

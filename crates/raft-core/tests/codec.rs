@@ -232,12 +232,12 @@ fn encoded(message: &Message) -> Bytes {
 }
 
 /// Runs a story over messages of every kind.
-fn for_messages(count: u64, mut story: impl FnMut(&Message, Bytes, &mut Random)) {
+fn for_messages(count: u64, mut check: impl FnMut(&Message, Bytes, &mut Random)) {
     let mut random = Random(0xc0dec);
     for i in 0..count {
         let message = random.message(i % KINDS);
         let bytes = encoded(&message);
-        story(&message, bytes, &mut random);
+        check(&message, bytes, &mut random);
     }
 }
 
@@ -302,7 +302,7 @@ fn a_tampered_message_is_refused_or_canonical() {
             accepted += 1;
         }
     });
-    assert!(accepted > 1000, "only {accepted} were accepted: the story tells nothing");
+    assert!(accepted > 1000, "only {accepted} were accepted: the test shows nothing");
 }
 
 /// Pure noise never makes a decoder panic, whatever it is taken for.
@@ -351,8 +351,8 @@ fn what_is_unknown_is_named() {
     let kind = decode(&[1, 16, 1, 2, 0, 0]).unwrap_err();
     assert_eq!(kind, CodecError::Invalid("message kind", 16));
     assert_eq!(kind.to_string(), "message kind cannot be 16");
-    let nobody = decode(&[1, 13, 0, 2, 0, 0]).unwrap_err();
-    assert_eq!(nobody, CodecError::Invalid("message from", 0));
+    let node_zero = decode(&[1, 13, 0, 2, 0, 0]).unwrap_err();
+    assert_eq!(node_zero, CodecError::Invalid("message from", 0));
 }
 
 /// A varint has one form: the shortest. Its length is known beforehand, and every number fits.

@@ -3,6 +3,7 @@
 
 use raft_core::Consistency::Linearizable;
 use raft_core::{Checksum, Consistency, Departure, EntryId, Fill, Halt, Hole};
+use raft_core::{Incarnation, RaftConfig, RaftNode, Restored, Time};
 
 #[test]
 fn earlier_names_are_the_same_types() {
@@ -14,4 +15,12 @@ fn earlier_names_are_the_same_types() {
     assert_eq!((hole.id, fill.bytes, mode), (EntryId::ZERO, 1, Linearizable));
     assert_eq!(kind, Departure::Removed);
     assert_eq!(halt.to_string(), "state machine halted: broken");
+}
+
+#[test]
+fn earlier_names_are_the_same_methods() {
+    let config = RaftConfig::new(1, vec![2, 3]);
+    let node = RaftNode::new(config, Incarnation::new(7), Restored::default(), Time::ZERO).unwrap();
+    assert_eq!(node.roster(), node.peer_list());
+    assert_eq!(node.state().log().holes(), node.state().log().missing_entries());
 }

@@ -94,13 +94,13 @@ impl Applier {
     ) -> Result<Self, FatalError> {
         let mut applier = Self::new(machine);
         if let Some((meta, source)) = snapshot {
-            applier.become_snapshot(meta, source)?;
+            applier.load_snapshot(meta, source)?;
         }
         Ok(applier)
     }
 
     /// Goes on from a snapshot that covers more than was reached.
-    fn become_snapshot(
+    fn load_snapshot(
         &mut self,
         meta: &SnapshotMeta,
         source: &mut dyn SnapshotSource,
@@ -149,7 +149,7 @@ impl Applier {
         source: &mut dyn SnapshotSource,
     ) -> Result<(Applied, Vec<Answer>), FatalError> {
         if restore.snapshot().last_included.index > self.reached.index {
-            self.become_snapshot(restore.snapshot(), source)?;
+            self.load_snapshot(restore.snapshot(), source)?;
         }
         let mut answers = Vec::new();
         self.answer_reads(&mut answers);

@@ -29,12 +29,12 @@ pub trait Subject {
 ///
 /// If the storage breaks the contract; the message names the rule and the difference.
 pub fn check(subject: &mut dyn Subject) {
-    for law in LAWS {
-        law(subject);
+    for requirement in REQUIREMENTS {
+        requirement(subject);
     }
 }
 
-const LAWS: &[fn(&mut dyn Subject)] = &[
+const REQUIREMENTS: &[fn(&mut dyn Subject)] = &[
     a_blank_disk_remembers_nothing,
     an_identity_is_written_once,
     nothing_is_written_before_the_identity,
@@ -293,22 +293,22 @@ fn owned(subject: &mut dyn Subject) -> Box<dyn Storage> {
 
 /// The storage after a restart, or as it is if it does not survive one.
 fn reopen(subject: &mut dyn Subject, mut storage: Box<dyn Storage>) -> Box<dyn Storage> {
-    let facts = [GROUP, OTHER].map(|group| restored(&mut *storage, group));
+    let states = [GROUP, OTHER].map(|group| restored(&mut *storage, group));
     // A storage that does not outlive its process is examined once more, as a copy would be.
     let Some(mut storage) = subject.reopen(storage) else {
-        return replayed(subject, &facts);
+        return replayed(subject, &states);
     };
-    for (group, facts) in [GROUP, OTHER].into_iter().zip(facts) {
-        assert_eq!(restored(&mut *storage, group), facts, "a restart changes nothing");
+    for (group, stored) in [GROUP, OTHER].into_iter().zip(states) {
+        assert_eq!(restored(&mut *storage, group), stored, "a restart changes nothing");
     }
     storage
 }
 
 /// A new storage with the same content, for storages that do not survive a restart.
-fn replayed(subject: &mut dyn Subject, facts: &[raft_core::Restored; 2]) -> Box<dyn Storage> {
+fn replayed(subject: &mut dyn Subject, states: &[raft_core::Restored; 2]) -> Box<dyn Storage> {
     let mut storage = owned(subject);
-    for (group, facts) in [GROUP, OTHER].into_iter().zip(facts) {
-        let created = facts.created.clone().map(Base::Created);
+    for (group, stored) in [GROUP, OTHER].into_iter().zip(states) {
+        let created = stored.created.clone().map(Base::Created);
         if created.is_some() {
             persist(
                 &mut *storage,
@@ -317,20 +317,20 @@ fn replayed(subject: &mut dyn Subject, facts: &[raft_core::Restored; 2]) -> Box<
             );
         }
         // The log from its base on, then the snapshot that covers more of it.
-        let begins = (facts.base != EntryId::ZERO).then(|| Base::Installed(snapshot(facts.base)));
-        let covers = facts.snapshot.clone().map(|snapshot| {
-            if facts.base == facts.covered() {
+        let begins = (stored.base != EntryId::ZERO).then(|| Base::Installed(snapshot(stored.base)));
+        let covers = stored.snapshot.clone().map(|snapshot| {
+            if stored.base == stored.covered() {
                 Base::Installed(snapshot)
             } else {
-                Base::Compacted { snapshot, upto: facts.base }
+                Base::Compacted { snapshot, upto: stored.base }
             }
         });
         let (first, second) = match covers {
             Some(Base::Installed(snapshot)) => (Some(Base::Installed(snapshot)), None),
             covers => (begins, covers),
         };
-        let write = |base, entries| Persist::unnumbered(facts.hard_state, base, entries);
-        persist(&mut *storage, group, write(first, facts.tail.clone()));
+        let write = |base, entries| Persist::unnumbered(stored.hard_state, base, entries);
+        persist(&mut *storage, group, write(first, stored.tail.clone()));
         persist(&mut *storage, group, write(second, vec![]));
     }
     storage

@@ -210,14 +210,17 @@ impl FileStorage {
             Err(error) => return Err(StorageError::io("open", path, error)),
         };
         let file = sync_super(disk.as_ref(), &self.root, file)?;
-        let facts = Super::read(file.as_ref(), &path)?;
-        if environment.as_ref().is_some_and(|found| facts.may_have_lost(found.boot_id)) {
-            return Err(StorageError::Unsynced { path: self.root.clone(), mode: facts.sync_mode });
+        let superblock = Super::read(file.as_ref(), &path)?;
+        if environment.as_ref().is_some_and(|found| superblock.may_have_lost(found.boot_id)) {
+            return Err(StorageError::Unsynced {
+                path: self.root.clone(),
+                mode: superblock.sync_mode,
+            });
         }
         let recovered = if self.options.accepts_loss {
-            recover_with_loss(disk.as_ref(), &wal, &facts)?
+            recover_with_loss(disk.as_ref(), &wal, &superblock)?
         } else {
-            recover(disk.as_ref(), &wal, &facts, Reading::after(&facts))?
+            recover(disk.as_ref(), &wal, &superblock, Reading::after(&superblock))?
         };
         check_repairable(&recovered.groups, &recovered.report)?;
         let stats = StorageStats {
@@ -233,7 +236,7 @@ impl FileStorage {
             environment: *environment,
             super_path: path,
             super_file: file,
-            facts,
+            superblock,
             segments: recovered.segments,
             reusable: recovered.reusable,
             unused: recovered.unused,
@@ -253,7 +256,7 @@ impl FileStorage {
         self.report = recovered.report;
         wal.record_durable_end()?;
         let scrub = Scrub::new(recovered.passed_over);
-        self.own(wal, scrub, facts.identity, process)
+        self.own(wal, scrub, superblock.identity, process)
     }
 
     /// The directory has an owner now; the lock file names it for operators.
@@ -280,10 +283,10 @@ impl FileStorage {
         let io = StorageError::io;
         disk.create_directory(&directory).map_err(|error| io("create", &directory, error))?;
         sync_directories(disk.as_ref(), &self.root)?;
-        let facts = Super::blank(identity);
+        let superblock = Super::blank(identity);
         let mut file =
             disk.open(&new, OpenMode::Create).map_err(|error| io("create", &new, error))?;
-        facts.write(file.as_mut()).map_err(|error| io("write", &new, error))?;
+        superblock.write(file.as_mut()).map_err(|error| io("write", &new, error))?;
         disk.rename(&new, &path).map_err(|error| io("rename", &new, error))?;
         disk.sync_directory(&self.root).map_err(|error| io("sync", &self.root, error))?;
         let environment = environment.take().expect("taken once, when the owner is known");
@@ -294,7 +297,7 @@ impl FileStorage {
             environment: *environment,
             super_path: path,
             super_file: file,
-            facts,
+            superblock,
             segments: std::collections::BTreeMap::new(),
             reusable: Vec::new(),
             unused: Vec::new(),

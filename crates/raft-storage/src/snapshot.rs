@@ -34,7 +34,7 @@ use raft_core::{
 pub use self::compression::SnapshotCompression;
 use self::compression::unpack;
 use self::files::{Writer, failed, read_file, read_verified, write_file};
-use self::manifest::{ChunkFacts, Manifest};
+use self::manifest::{ChunkMeta, Manifest};
 pub use self::receive::Receiver;
 pub use self::stats::{NewestSnapshot, SnapshotStats, SnapshotWork};
 use crate::disk::{Disk, MemoryDisk, OpenMode};
@@ -358,7 +358,7 @@ impl SnapshotManager {
         &self,
         source: &mut dyn SnapshotSource,
         piece: &Path,
-    ) -> Result<(Vec<ChunkFacts>, [u8; 32]), SnapshotError> {
+    ) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
         let file = self.disk.open(piece, OpenMode::Create);
         let file = file.map_err(|error| failed("create", piece, &error))?;
         let mut writer = Writer::new(file, piece.into(), self.compression);
@@ -600,11 +600,11 @@ impl SnapshotManager {
         place: usize,
     ) -> Result<Bytes, SnapshotError> {
         let manifest = &published.manifest;
-        let facts = *manifest.chunks.get(place).ok_or(SnapshotError::Gone)?;
+        let chunk_meta = *manifest.chunks.get(place).ok_or(SnapshotError::Gone)?;
         let path = self.path(&name(manifest.group, manifest.last_included.index.get(), id), "data");
         let file = self.disk.open(&path, OpenMode::Read);
         let file = file.map_err(|error| failed("open", &path, &error))?;
-        let read = read_verified(file.as_ref(), &path, facts);
+        let read = read_verified(file.as_ref(), &path, chunk_meta);
         if let Err(SnapshotError::Malformed(why)) = &read {
             // It is no longer listed, so that a fetch or a build of the same snapshot may replace
             // it.

@@ -19,7 +19,7 @@ fn machine() -> InMemoryStateMachine {
     machine
 }
 
-fn found_at(root: &Path, node: u64) -> SnapshotMeta {
+fn bootstrap_at(root: &Path, node: u64) -> SnapshotMeta {
     let mut storage = FileStorage::open(root).unwrap();
     let snapshot = bootstrap(&mut storage, identity(node), &membership(3), &machine()).unwrap();
     storage.close().unwrap();
@@ -30,7 +30,7 @@ fn found_at(root: &Path, node: u64) -> SnapshotMeta {
 #[test]
 fn a_node_finds_the_state_it_was_founded_with() {
     let directory = tempfile::tempdir().unwrap();
-    let snapshot = found_at(directory.path(), 1);
+    let snapshot = bootstrap_at(directory.path(), 1);
     let mut storage = FileStorage::open(directory.path()).unwrap();
     assert_eq!(storage.identity(), Some(identity(1)));
     let restored = storage.restore(GroupId::ZERO).unwrap();
@@ -57,7 +57,7 @@ fn a_node_finds_the_state_it_was_founded_with() {
 fn all_members_begin_with_the_same_snapshot() {
     let founded = [1, 2, 3].map(|node| {
         let directory = tempfile::tempdir().unwrap();
-        found_at(directory.path(), node)
+        bootstrap_at(directory.path(), node)
     });
     assert_eq!(founded[0], founded[1]);
     assert_eq!(founded[1], founded[2]);

@@ -170,7 +170,7 @@ fn an_unknown_codec_is_refused_by_name() {
 /// The newest snapshot is told with its sizes, its age and how long the work took; one of an
 /// earlier process is at least as old as this one.
 #[test]
-fn the_newest_snapshot_is_told() {
+fn the_statistics_describe_the_newest_snapshot() {
     let at = |seconds| Time::ZERO.after(Duration::from_secs(seconds));
     let disk = blank();
     let manager = packing(&disk);

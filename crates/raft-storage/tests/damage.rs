@@ -101,9 +101,13 @@ fn assert_only_missing(
     for ((group, found), all) in GROUPS.iter().zip(found).zip(all) {
         let named = lost.iter().filter(|(of, _)| of == group).map(|(_, range)| *range.start());
         let named: Vec<Index> = named.collect();
-        let holes: Vec<Index> = found.holes.iter().map(|hole| hole.id.index).collect();
-        assert!(holes.iter().all(|hole| named.contains(hole)), "later writes may have cut others");
-        let behind = all.tail.iter().filter(|entry| Some(&entry.id.index) > holes.last());
+        let missing_entries: Vec<Index> =
+            found.holes.iter().map(|missing| missing.id.index).collect();
+        assert!(
+            missing_entries.iter().all(|missing| named.contains(missing)),
+            "later writes may have cut others"
+        );
+        let behind = all.tail.iter().filter(|entry| Some(&entry.id.index) > missing_entries.last());
         let expected = Restored { tail: behind.cloned().collect(), holes: vec![], ..all.clone() };
         assert_eq!(Restored { holes: vec![], ..found.clone() }, expected);
     }
@@ -162,7 +166,7 @@ fn a_flipped_byte_is_refused_unless_it_is_in_the_undecidable_last_batch() {
         let history = history(options, false);
         let whole = history.disk.read(SEGMENT);
         let (all, before) = (history.batches() - 1, history.batches() - 2);
-        let mut verdicts = [0, 0, 0, 0];
+        let mut outcomes = [0, 0, 0, 0];
         for at in 0..usize::try_from(*history.offsets.last().unwrap()).unwrap() {
             if whole[at] == 0 && at % 61 != 0 {
                 continue; // Of the zeros a sample is enough.
@@ -178,29 +182,29 @@ fn a_flipped_byte_is_refused_unless_it_is_in_the_undecidable_last_batch() {
                         assert_eq!(damage.offset, history.offsets[batch], "byte {at}");
                         assert_eq!(missing.len(), 1, "byte {at}");
                         assert_only_missing(&found, &history.states[all], &damage.lost);
-                        verdicts[3] += 1;
+                        outcomes[3] += 1;
                     } else if found == history.states[all] {
                         // A copy of the header, or padding, which carries nothing.
                         assert!(at < 8192 || whole[at] == 0, "byte {at} is not noticed");
-                        verdicts[0] += 1;
+                        outcomes[0] += 1;
                     } else {
                         assert_eq!(found, history.states[before], "byte {at}");
                         assert_eq!(batch, history.batches() - 1, "byte {at} was promised");
                         // With another salt it looks like an older life of the file.
                         let salt = (40..48).contains(&(at as u64 - history.offsets[batch]));
                         assert_eq!(storage.stats().torn_tails, u64::from(!salt), "byte {at}");
-                        verdicts[1] += 1;
+                        outcomes[1] += 1;
                     }
                 }
                 Err(error) => {
                     let corruption = corruption(error);
                     assert_eq!(corruption.path, PathBuf::from(SEGMENT));
                     assert_eq!(corruption.offset, history.offsets[batch], "byte {at}");
-                    verdicts[2] += 1;
+                    outcomes[2] += 1;
                 }
             }
         }
-        assert!(verdicts.iter().all(|count| *count > 10), "each verdict happened: {verdicts:?}");
+        assert!(outcomes.iter().all(|count| *count > 10), "each outcome happened: {outcomes:?}");
     }
 }
 

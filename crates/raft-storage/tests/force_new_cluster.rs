@@ -169,12 +169,12 @@ fn what_does_not_fit_is_refused() {
     refused(&mut source, after(identity(1).peer.incarnation.get()), 8);
     let other = Peer { node: NodeId::new(2).unwrap(), ..after(9).peer };
     refused(&mut source, Identity { peer: other, ..after(9) }, 8);
-    let mut stranger = MemoryStorage::new();
-    stranger.initialize(identity(5)).unwrap();
+    let mut non_member = MemoryStorage::new();
+    non_member.initialize(identity(5)).unwrap();
     let write = Persist::unnumbered(state(1, 0, 0), Some(Base::Created(membership(3))), Vec::new());
-    stranger.persist(&[(GroupId::ZERO, write)]).unwrap();
+    non_member.persist(&[(GroupId::ZERO, write)]).unwrap();
     let other = Peer { node: NodeId::new(5).unwrap(), ..after(9).peer };
-    refused(&mut stranger, Identity { peer: other, ..after(9) }, 8);
+    refused(&mut non_member, Identity { peer: other, ..after(9) }, 8);
 
     let mut owned = MemoryStorage::new();
     owned.initialize(identity(1)).unwrap();

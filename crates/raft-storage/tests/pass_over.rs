@@ -62,7 +62,7 @@ fn rot(disk: &MemoryDisk) {
 /// Truncations, snapshots of both kinds and a second group: what is told of a segment and what is
 /// read in it come to the same log.
 #[test]
-fn a_log_is_the_same_whether_its_segments_are_read_or_told() {
+fn a_log_is_the_same_whether_its_segments_are_read_or_skipped() {
     let (disk, mut storage, _) = history();
     let write = Persist::unnumbered;
     for index in 1..=12 {
@@ -121,15 +121,18 @@ fn what_rotted_unseen_is_missing_after_it_was_asked_for() {
     drop(storage);
     for disk in [killed, disk] {
         let mut storage = open(&disk, 5, options()).unwrap();
-        let holes = storage.restore(GROUPS[0]).unwrap().holes;
-        assert_eq!(holes.iter().map(|hole| hole.id).collect::<Vec<_>>(), [id(1, 1)]);
+        let missing_entries = storage.restore(GROUPS[0]).unwrap().holes;
+        assert_eq!(
+            missing_entries.iter().map(|missing| missing.id).collect::<Vec<_>>(),
+            [id(1, 1)]
+        );
     }
 }
 
 /// Data that is never requested is read between jobs, a little at a time: damage is counted, does
 /// not stop the node, and is repaired by the next start.
 #[test]
-fn the_scrub_finds_what_nobody_asks_for() {
+fn the_scrub_finds_damage_that_is_never_read() {
     let (disk, storage, now) = history();
     drop(storage);
     let mut storage = open_at(&disk, &now);

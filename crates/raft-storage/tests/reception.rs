@@ -56,7 +56,7 @@ fn pieces(disk: &MemoryDisk) -> Vec<PathBuf> {
 /// The parts of a fetch are removed at the next start if there is a later snapshot; those of one
 /// that may continue are kept, and so are foreign files.
 #[test]
-fn pieces_that_nobody_wants_are_removed() {
+fn parts_of_obsolete_fetches_are_removed() {
     let (meta, all) = offered();
     let disk = blank();
     let broken = |manager: &Arc<SnapshotManager>| {

@@ -139,7 +139,7 @@ fn a_copy_that_rots_is_missing_again() {
 
 /// Truncating the log removes the missing entry; one that is written there later is not missing.
 #[test]
-fn a_new_suffix_takes_the_hole_with_it() {
+fn a_new_suffix_replaces_a_missing_entry() {
     let disk = damaged(3);
     let mut storage = open(&disk, 2, options()).unwrap();
     // The commit hint is 4; a log whose hole is above it is made by damaging the last entry.
@@ -159,7 +159,7 @@ fn a_new_suffix_takes_the_hole_with_it() {
 /// A snapshot that covers the hole ends it, and the damaged segment is kept for people when nothing
 /// needs it any more.
 #[test]
-fn a_snapshot_takes_the_hole_with_it() {
+fn a_snapshot_covers_a_missing_entry() {
     let disk = damaged(3);
     let mut storage = open(&disk, 2, options()).unwrap();
     let upto = id(1, 5);

@@ -53,15 +53,16 @@ fn start_once(disk: &Arc<WornDisk>, root: &Path) -> Result<(FileStorage, Restore
 fn without(log: &ModelGroup, missing: &[Index]) -> Restored {
     let mut restored = log.restored();
     restored.tail.retain(|entry| missing.last().is_none_or(|last| entry.id.index > *last));
-    let holes = missing.iter().map(|index| &log.entries[index]);
-    restored.holes =
-        holes.map(|entry| MissingEntry { id: entry.id, seal: entry.payload.checksum() }).collect();
+    let entries = missing.iter().map(|index| &log.entries[index]);
+    restored.holes = entries
+        .map(|entry| MissingEntry { id: entry.id, seal: entry.payload.checksum() })
+        .collect();
     restored
 }
 
 /// The log is as expected. Copies of missing entries come from other members; then the node
 /// continues, and its next start finds everything.
-fn go_on(
+fn check_and_continue(
     directory: &Directory,
     root: &Path,
     (mut storage, found): (FileStorage, Restored),
@@ -102,12 +103,12 @@ fn go_on(
 fn bring_back(
     directory: &Directory,
     root: &Path,
-    (fault, offset, said): (&Fault, Option<u64>, &str),
+    (fault, offset, message): (&Fault, Option<u64>, &str),
 ) -> Result<Outcome, String> {
     let path = root.join(&fault.file);
     let place = offset.map_or_else(String::new, |offset| format!("at byte {offset}"));
-    if !said.contains(path.to_str().unwrap()) || !said.contains(&place) {
-        return Err(format!("a refusal does not name {} {place} {said}", path.display()));
+    if !message.contains(path.to_str().unwrap()) || !message.contains(&place) {
+        return Err(format!("a refusal does not name {} {place} {message}", path.display()));
     }
     fs::write(&path, &directory.files[&fault.file]).unwrap();
     let mut after = read_files(root);
@@ -143,12 +144,14 @@ fn suffer(directory: &Directory, fault: &Fault) -> Result<Outcome, String> {
         }
     };
     match (start(&Arc::new(disk), root.path()), directory.expected(fault)) {
-        (Ok(started), Expected::Opens(opens)) => go_on(directory, root.path(), started, &opens),
-        (Err(said), Expected::Refused(offset)) => {
-            bring_back(directory, root.path(), (fault, offset, &said))
+        (Ok(started), Expected::Opens(opens)) => {
+            check_and_continue(directory, root.path(), started, &opens)
+        }
+        (Err(message), Expected::Refused(offset)) => {
+            bring_back(directory, root.path(), (fault, offset, &message))
         }
         (Ok(_), Expected::Refused(_)) => Err("it is not refused".into()),
-        (Err(said), Expected::Opens(_)) => Err(format!("it is refused: {said}")),
+        (Err(message), Expected::Opens(_)) => Err(format!("it is refused: {message}")),
     }
 }
 

@@ -140,7 +140,7 @@ fn take_additions(
     let history = (flags & HAS_HISTORY != 0).then(|| take_history(reader)).transpose()?;
     membership.history = history.map(Arc::new);
     membership.restates = (flags & RESTATES != 0).then(|| take_id(reader)).transpose()?;
-    membership.standing = Standing::of(flags & WENT_BACK != 0, flags & DIVERGED != 0);
+    membership.standing = Standing::from_flags(flags & WENT_BACK != 0, flags & DIVERGED != 0);
     Ok(membership)
 }
 

@@ -79,11 +79,11 @@ const fn kind(body: &Body) -> u8 {
 
 fn put_body(body: &Body, out: &mut BytesMut) {
     match body {
-        Body::PreVote(ask) => put_id(out, ask.last),
+        Body::PreVote(request) => put_id(out, request.last),
         Body::PreVoteResponse(vote) => out.put_u8(u8::from(vote.granted)),
-        Body::RequestVote(ask) => {
-            put_id(out, ask.last);
-            out.put_u8(u8::from(ask.transfer));
+        Body::RequestVote(request) => {
+            put_id(out, request.last);
+            out.put_u8(u8::from(request.transfer));
         }
         Body::RequestVoteResponse(vote) => out.put_u8(u8::from(vote.granted)),
         Body::AppendEntries(request) => put_append(request, out),
@@ -96,11 +96,11 @@ fn put_body(body: &Body, out: &mut BytesMut) {
             put_varint(out, response.match_index.get());
             put_varint(out, response.round.get());
         }
-        Body::ReadIndex(ask) => put_varint(out, ask.batch),
-        Body::ReadIndexResponse(answer) => {
-            put_varint(out, answer.batch);
+        Body::ReadIndex(request) => put_varint(out, request.batch),
+        Body::ReadIndexResponse(response) => {
+            put_varint(out, response.batch);
             // Zero is "cannot answer"; an index is shifted by one.
-            put_varint(out, answer.index.map_or(0, |index| index.next().get()));
+            put_varint(out, response.index.map_or(0, |index| index.next().get()));
         }
         Body::Propose(propose) => {
             out.put_u64_le(propose.boot);
@@ -124,8 +124,8 @@ fn put_body(body: &Body, out: &mut BytesMut) {
             }
         }
         Body::TimeoutNow => {}
-        Body::FetchEntry(ask) => put_id(out, ask.id),
-        Body::FetchEntryResponse(answer) => put_fetched(answer, out),
+        Body::FetchEntry(request) => put_id(out, request.id),
+        Body::FetchEntryResponse(response) => put_fetched(response, out),
     }
 }
 
@@ -206,11 +206,11 @@ fn take_append(reader: &mut Reader) -> Result<AppendEntries, CodecError> {
 const ENTRY_MIN: usize = 7;
 
 /// In the byte with the result of an append: the disk has no space for proposals.
-const NO_ROOM: u8 = 2;
+const UNFIT_TO_LEAD: u8 = 2;
 
 fn put_append_response(response: AppendEntriesResponse, out: &mut BytesMut) {
     put_varint(out, response.round.get());
-    let full = if response.has_room { 0 } else { NO_ROOM };
+    let full = if response.has_room { 0 } else { UNFIT_TO_LEAD };
     match response.result {
         AppendResult::Matched { match_index, accepted } => {
             out.put_u8(full);
@@ -228,7 +228,7 @@ fn put_append_response(response: AppendEntriesResponse, out: &mut BytesMut) {
 fn take_append_response(reader: &mut Reader) -> Result<AppendEntriesResponse, CodecError> {
     let round = Round::new(reader.varint("round")?);
     let flags = reader.byte("append result")?;
-    let result = match flags & !NO_ROOM {
+    let result = match flags & !UNFIT_TO_LEAD {
         0 => AppendResult::Matched {
             match_index: Index::new(reader.varint("match index")?),
             accepted: Index::new(reader.varint("accepted index")?),
@@ -239,7 +239,7 @@ fn take_append_response(reader: &mut Reader) -> Result<AppendEntriesResponse, Co
         },
         _ => return Err(CodecError::Invalid("append result", u64::from(flags))),
     };
-    Ok(AppendEntriesResponse { round, result, has_room: flags & NO_ROOM == 0 })
+    Ok(AppendEntriesResponse { round, result, has_room: flags & UNFIT_TO_LEAD == 0 })
 }
 
 fn put_snapshot(snapshot: &SnapshotMeta, out: &mut BytesMut) {
@@ -287,9 +287,9 @@ fn take_propose_response(reader: &mut Reader) -> Result<ProposeResponse, CodecEr
     Ok(ProposeResponse { boot, refused })
 }
 
-fn put_fetched(answer: &FetchEntryResponse, out: &mut BytesMut) {
-    put_id(out, answer.id);
-    match &answer.found {
+fn put_fetched(response: &FetchEntryResponse, out: &mut BytesMut) {
+    put_id(out, response.id);
+    match &response.found {
         Found::Absent => out.put_u8(0),
         Found::Entry(payload) => {
             out.put_u8(1);

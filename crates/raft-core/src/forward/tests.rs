@@ -157,7 +157,7 @@ fn tickets_move_beside_the_entries_that_this_process_forwarded() {
 /// Only new entries are considered: one whose caller is gone, or that was seen before, attaches
 /// nothing.
 #[test]
-fn an_entry_that_nobody_waits_for_gets_no_ticket() {
+fn an_entry_without_a_waiting_caller_gets_no_ticket() {
     let mut proposer = proposer();
     let ours = forward(&mut proposer, 3, &[1, 2, 3]);
     proposer.forget(t(2));
@@ -283,7 +283,7 @@ fn the_memory_of_messages_ends_with_the_term() {
 /// Messages of this node do not depend on the term: waiting callers keep waiting, and serials
 /// continue.
 #[test]
-fn a_new_term_takes_nothing_from_whoever_waits() {
+fn waiting_callers_keep_waiting_in_a_new_term() {
     let mut proposer = proposer();
     let payloads = forward(&mut proposer, 3, &[1]);
     let bytes = proposer.waiting_bytes();

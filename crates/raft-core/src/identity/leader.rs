@@ -26,7 +26,7 @@ impl ServerState {
             return true;
         }
         let is_earlier_version = session.is_some_and(|session| session.epoch.is_none());
-        let must_ask = self.compares() || self.replica.has_returned && self.is_empty();
+        let must_ask = self.compares_histories() || self.replica.has_returned && self.is_empty();
         if !is_earlier_version && must_ask {
             return false;
         }
@@ -37,7 +37,7 @@ impl ServerState {
             Body::InstallSnapshot(offer) => offer.snapshot.last_included.index,
             _ => Index::ZERO,
         };
-        let is_unasked_founder = !self.compares() && !self.membership.is_empty();
+        let is_unasked_founder = !self.compares_histories() && !self.membership.is_empty();
         if self.is_empty() && !is_unasked_founder && committed > Index::ZERO {
             self.raise_floor(EntryId::new(term, committed));
         }

@@ -119,7 +119,7 @@ impl Report {
             last: take_id(&mut reader)?,
             membership: take_membership(&mut reader)?,
             offer: flag(7).then(|| take_offer(&mut reader)).transpose()?,
-            standing: Standing::of(flag(8), flag(9)),
+            standing: Standing::from_flags(flag(8), flag(9)),
             is_bound: flag(0),
             accepts_history: flag(1),
             may_found: flag(2),

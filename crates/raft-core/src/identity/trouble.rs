@@ -208,9 +208,10 @@ impl ServerState {
         } else if has_leader {
             None
         } else {
-            self.empty_majority().or_else(|| self.waiting())
+            self.empty_majority().or_else(|| self.founding_trouble())
         };
-        let known = self.replica.known.iter().filter(|(node, known)| self.matters(**node, known));
+        let known =
+            self.replica.known.iter().filter(|(node, known)| self.is_relevant(**node, known));
         let of_peers = known.filter_map(|(peer, known)| {
             let (peer, theirs) = (*peer, known.extent);
             if known.is_foreign {
@@ -224,7 +225,7 @@ impl ServerState {
     }
 
     /// Whether a report still describes a member, or is recent.
-    fn matters(&self, node: NodeId, known: &Known) -> bool {
+    fn is_relevant(&self, node: NodeId, known: &Known) -> bool {
         let is_member = self.membership.members().get(&node).is_some_and(|member| {
             member.incarnation.is_none_or(|recorded| recorded == known.incarnation)
         });
@@ -233,7 +234,7 @@ impl ServerState {
     }
 
     /// Why an empty initial member does not found. It says so once an election would have begun.
-    fn waiting(&self) -> Option<Trouble> {
+    fn founding_trouble(&self) -> Option<Trouble> {
         let waited = self.now.since(self.replica.founder.started_at);
         if !self.is_founder() || self.may_found() || waited < self.config.election_timeout_max {
             return None;

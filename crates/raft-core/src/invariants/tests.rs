@@ -193,7 +193,7 @@ fn a_leader_that_voted_for_another_is_noticed() {
 /// The same for a leader that remembers no vote at all.
 #[test]
 #[should_panic(expected = "a leader voted for itself")]
-fn a_leader_that_voted_for_nobody_is_noticed() {
+fn a_leader_without_a_vote_is_noticed() {
     let mut state = leader();
     state.server.overwrite(state.server.term(), None);
     check(&state);
@@ -258,9 +258,9 @@ fn a_follower_of_itself_is_noticed() {
 }
 
 /// A follower of node 2 in term 5.
-fn follower() -> Snapshot {
+fn follower() -> Summary {
     let hard = HardState { term: Term::new(5), voted_for: Some(n(2)), commit: Index::new(4) };
-    Snapshot {
+    Summary {
         hard,
         commit_index: Index::new(4),
         last_applied: Index::new(3),
@@ -270,26 +270,26 @@ fn follower() -> Snapshot {
     }
 }
 
-fn leading() -> Snapshot {
+fn leading() -> Summary {
     let hard = HardState { voted_for: Some(n(1)), ..follower().hard };
-    Snapshot { hard, role: RoleName::Leader, leader: Some(n(1)), ..follower() }
+    Summary { hard, role: RoleName::Leader, leader: Some(n(1)), ..follower() }
 }
 
 /// The same in the next term.
-fn later(snapshot: &Snapshot) -> Snapshot {
-    let hard = HardState { term: snapshot.hard.term.next(), ..snapshot.hard };
-    Snapshot { hard, ..*snapshot }
+fn later(summary: &Summary) -> Summary {
+    let hard = HardState { term: summary.hard.term.next(), ..summary.hard };
+    Summary { hard, ..*summary }
 }
 
-fn voted(snapshot: &Snapshot, voted_for: Option<NodeId>) -> Snapshot {
-    Snapshot { hard: HardState { voted_for, ..snapshot.hard }, ..*snapshot }
+fn voted(summary: &Summary, voted_for: Option<NodeId>) -> Summary {
+    Summary { hard: HardState { voted_for, ..summary.hard }, ..*summary }
 }
 
 /// A snapshot of the state holds what later ones are compared with, and reports term, role and
 /// leader.
 #[test]
 fn a_snapshot_shows_the_state_it_was_taken_of() {
-    let shown = Snapshot::of(&started(disk_with_snapshot()));
+    let shown = Summary::new(&started(disk_with_snapshot()));
     assert_eq!(shown.hard, disk_with_snapshot().hard_state);
     assert_eq!((shown.commit_index, shown.last_applied), (Index::new(5), Index::new(5)));
     assert_eq!(
@@ -297,7 +297,7 @@ fn a_snapshot_shows_the_state_it_was_taken_of() {
         (at(5, 2), (Term::new(3), RoleName::Follower, None))
     );
 
-    let shown = Snapshot::of(&leader());
+    let shown = Summary::new(&leader());
     assert_eq!((shown.last, shown.hard.voted_for), (at(6, 4), Some(n(1))));
     assert_eq!((shown.commit_index, shown.last_applied), (Index::new(4), Index::ZERO));
     assert_eq!(shown.reported(), (Term::new(4), RoleName::Leader, Some(n(1))));
@@ -308,7 +308,7 @@ fn a_snapshot_shows_the_state_it_was_taken_of() {
 fn steps_may_stand_still_or_go_forward() {
     for before in [follower(), leading()] {
         check_step(&before, &before);
-        let after = Snapshot {
+        let after = Summary {
             commit_index: Index::new(5),
             last_applied: Index::new(5),
             last: at(7, 5),
@@ -329,14 +329,14 @@ fn a_term_that_falls_is_noticed() {
 #[test]
 #[should_panic(expected = "commit_index only grows")]
 fn a_commit_index_that_falls_is_noticed() {
-    check_step(&follower(), &later(&Snapshot { commit_index: Index::new(3), ..follower() }));
+    check_step(&follower(), &later(&Summary { commit_index: Index::new(3), ..follower() }));
 }
 
 /// What is applied stays applied, in a later term too.
 #[test]
 #[should_panic(expected = "last_applied only grows")]
 fn an_applied_index_that_falls_is_noticed() {
-    check_step(&follower(), &later(&Snapshot { last_applied: Index::new(2), ..follower() }));
+    check_step(&follower(), &later(&Summary { last_applied: Index::new(2), ..follower() }));
 }
 
 /// §5.1, §5.3: a new term has a new vote and another leader, and the log may be truncated, even
@@ -344,7 +344,7 @@ fn an_applied_index_that_falls_is_noticed() {
 #[test]
 fn a_new_term_begins_with_a_clean_slate() {
     let other = voted(&later(&follower()), Some(n(3)));
-    let other = Snapshot { leader: Some(n(3)), last: at(5, 5), ..other };
+    let other = Summary { leader: Some(n(3)), last: at(5, 5), ..other };
     for before in [follower(), leading()] {
         check_step(&before, &later(&voted(&before, None)));
         check_step(&before, &other);
@@ -354,9 +354,9 @@ fn a_new_term_begins_with_a_clean_slate() {
 /// §5.2: a vote is given once a term. To give it is sound, to keep it too.
 #[test]
 fn a_vote_may_be_given() {
-    let nobody = voted(&follower(), None);
-    check_step(&nobody, &nobody);
-    check_step(&nobody, &voted(&nobody, Some(n(2))));
+    let none = voted(&follower(), None);
+    check_step(&none, &none);
+    check_step(&none, &voted(&none, Some(n(2))));
 }
 
 /// §5.2: a vote is not given twice in the same term.
@@ -377,15 +377,15 @@ fn a_vote_that_is_forgotten_is_noticed() {
 #[test]
 #[should_panic(expected = "a leader only appends (Leader Append-Only)")]
 fn a_leader_whose_log_is_cut_is_noticed() {
-    check_step(&leading(), &Snapshot { last: at(5, 5), ..leading() });
+    check_step(&leading(), &Summary { last: at(5, 5), ..leading() });
 }
 
 /// Leader Append-Only applies to a node that leads before and after the step: a follower truncates
 /// its log where it differs.
 #[test]
 fn only_a_leader_must_not_lose_entries() {
-    let cut = |snapshot: Snapshot| Snapshot { last: at(5, 5), ..snapshot };
-    let retired = Snapshot { role: RoleName::Follower, leader: None, ..leading() };
+    let cut = |summary: Summary| Summary { last: at(5, 5), ..summary };
+    let retired = Summary { role: RoleName::Follower, leader: None, ..leading() };
     check_step(&follower(), &cut(follower()));
     check_step(&leading(), &cut(retired));
     check_step(&retired, &cut(leading()));
@@ -394,15 +394,15 @@ fn only_a_leader_must_not_lose_entries() {
 /// A term without a known leader may get to know one, and a leader may step down within its term.
 #[test]
 fn a_leader_may_become_known_and_unknown() {
-    let nobody = Snapshot { leader: None, ..follower() };
-    check_step(&nobody, &nobody);
-    check_step(&nobody, &follower());
-    check_step(&follower(), &nobody);
+    let none = Summary { leader: None, ..follower() };
+    check_step(&none, &none);
+    check_step(&none, &follower());
+    check_step(&follower(), &none);
 }
 
 /// §5.2, Figure 3, Election Safety: at most one leader can be elected in a given term.
 #[test]
 #[should_panic(expected = "a term has one leader (Election Safety)")]
 fn a_second_leader_of_a_term_is_noticed() {
-    check_step(&follower(), &Snapshot { leader: Some(n(3)), ..follower() });
+    check_step(&follower(), &Summary { leader: Some(n(3)), ..follower() });
 }

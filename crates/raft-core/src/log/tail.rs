@@ -40,16 +40,16 @@ impl Tail {
 
     pub(crate) fn push(&mut self, entry: Entry) {
         self.bytes += entry.payload.cost();
-        let (mut entry, mut room) = (Some(entry), 1);
+        let (mut entry, mut capacity) = (Some(entry), 1);
         if let Some(piece) = self.pieces.back_mut() {
             // Rounds resemble each other.
-            room = piece.len();
+            capacity = piece.len();
             if piece.cost() < PIECE_BYTES_MAX {
                 entry = entry.and_then(|entry| piece.push(entry));
             }
         }
         if let Some(entry) = entry {
-            let mut piece = Vec::with_capacity(room);
+            let mut piece = Vec::with_capacity(capacity);
             piece.push(entry);
             self.pieces.push_back(piece.into());
         }
@@ -121,14 +121,14 @@ impl Tail {
             return first.part(0..count);
         }
         let mut together = first.to_vec();
-        let mut room = bytes_max.saturating_sub(first.cost());
+        let mut bytes_left = bytes_max.saturating_sub(first.cost());
         for part in parts {
-            let count = fitting(&part, room);
+            let count = fitting(&part, bytes_left);
             together.extend_from_slice(&part[..count]);
             if count < part.len() {
                 break;
             }
-            room -= part.cost();
+            bytes_left -= part.cost();
         }
         together.into()
     }

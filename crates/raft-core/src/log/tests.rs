@@ -258,7 +258,7 @@ fn random_histories_agree_with_a_plain_vector() {
 /// Handed out entries are shared: later changes of the log do not affect them, and the log stays
 /// complete.
 #[test]
-fn whoever_was_given_entries_keeps_them() {
+fn entries_that_were_handed_out_do_not_change() {
     let mut log = Log::new(Restored::default(), None);
     let append = |log: &mut Log, id: EntryId| log.append(id.term, entry(id).payload, None);
     let ids = [at(1, 1), at(2, 1), at(3, 1)].map(|id| append(&mut log, id));

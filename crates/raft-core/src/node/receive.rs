@@ -49,7 +49,7 @@ impl RaftNode {
         }
         // Term (§5.1).
         if term < state.term() {
-            return self.answer_stale(sender, &body);
+            return self.on_stale_message(sender, &body);
         }
         if term > state.term() && vote::is_from_removed_member(state, role, from.node, &body) {
             mark!("term-of-a-removed-node");
@@ -86,10 +86,10 @@ impl RaftNode {
     }
 
     /// A message of an earlier term: a leader or a pre-candidate that is stuck there learns ours.
-    fn answer_stale(&mut self, (to, epoch): (NodeId, Epoch), body: &Body) {
+    fn on_stale_message(&mut self, (to, epoch): (NodeId, Epoch), body: &Body) {
         self.out.dropped("earlier term");
         let state = &self.state.server;
-        let answer = match body {
+        let response = match body {
             Body::AppendEntries(request) => {
                 let (hint, rejected) = (EntryId::ZERO, request.slice.prev().index);
                 let result = AppendResult::Conflict { hint, rejected };
@@ -108,7 +108,7 @@ impl RaftNode {
                 Body::RequestVoteResponse(RequestVoteResponse { granted: false })
             }
             // True in every term.
-            Body::FetchEntry(ask) => return state.on_fetch_entry(&mut self.out, to, *ask),
+            Body::FetchEntry(request) => return state.on_fetch_entry(&mut self.out, to, *request),
             // Answers to questions of an earlier term, and askers that find out by themselves.
             Body::PreVoteResponse(_)
             | Body::RequestVoteResponse(_)
@@ -121,7 +121,7 @@ impl RaftNode {
             | Body::FetchEntryResponse(_)
             | Body::TimeoutNow => return,
         };
-        state.send(&mut self.out, to, epoch, answer);
+        state.send(&mut self.out, to, epoch, response);
     }
 
     /// Follows the node that appends in our term. `false` if that is impossible: a term has one
@@ -149,9 +149,9 @@ impl RaftNode {
         let out = &mut self.out;
         let (state, role) = self.state.split();
         match (role, body) {
-            (_, Body::PreVote(ask)) => vote::on_pre_vote(state, out, from, ask.last),
-            (role, Body::RequestVote(ask)) => {
-                if vote::on_request_vote(state, out, from, ask.last) {
+            (_, Body::PreVote(request)) => vote::on_pre_vote(state, out, from, request.last),
+            (role, Body::RequestVote(request)) => {
+                if vote::on_request_vote(state, out, from, request.last) {
                     return on_vote_given(role, state);
                 }
             }
@@ -173,19 +173,21 @@ impl RaftNode {
             (Role::Leader(leader), Body::AppendEntriesResponse(response)) => {
                 leader.on_append_response(state, out, from, response);
             }
-            (Role::Leader(leader), Body::ReadIndex(ask)) => {
-                leader.on_read_index(state, out, from, ask.batch);
+            (Role::Leader(leader), Body::ReadIndex(request)) => {
+                leader.on_read_index(state, out, from, request.batch);
             }
-            (Role::Follower(follower), Body::ReadIndexResponse(answer)) => {
-                follower.on_read_index_response(out, from.1, answer);
+            (Role::Follower(follower), Body::ReadIndexResponse(response)) => {
+                follower.on_read_index_response(out, from.1, response);
             }
             (role, Body::Propose(propose)) => on_propose(role, state, out, from.0, propose),
             (_, Body::ProposeResponse(response)) => on_propose_response(state, out, response),
-            (_, Body::FetchEntry(ask)) => state.on_fetch_entry(out, from.0, ask),
-            (_, Body::FetchEntryResponse(answer)) => state.on_fetched_entry(out, from.0, answer),
-            (Role::Follower(_) | Role::Candidate(_), Body::ReadIndex(ask)) => {
-                let answer = ReadIndexResponse { batch: ask.batch, index: None };
-                state.send(out, from.0, from.1, Body::ReadIndexResponse(answer));
+            (_, Body::FetchEntry(request)) => state.on_fetch_entry(out, from.0, request),
+            (_, Body::FetchEntryResponse(response)) => {
+                state.on_fetched_entry(out, from.0, response)
+            }
+            (Role::Follower(_) | Role::Candidate(_), Body::ReadIndex(request)) => {
+                let response = ReadIndexResponse { batch: request.batch, index: None };
+                state.send(out, from.0, from.1, Body::ReadIndexResponse(response));
             }
             (Role::Follower(follower), Body::TimeoutNow) => {
                 return follower.on_timeout_now(state, out, from.0);
@@ -272,8 +274,8 @@ fn on_propose(
             let origins = propose.payloads.iter().filter_map(Payload::origin);
             let refused =
                 origins.map(|origin| (origin.ticket, RefusedProposal::NotLeader)).collect();
-            let answer = ProposeResponse { boot: propose.boot, refused };
-            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
+            let response = ProposeResponse { boot: propose.boot, refused };
+            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(response));
         }
     }
 }

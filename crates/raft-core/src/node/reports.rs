@@ -13,10 +13,12 @@ impl RaftNode {
     pub(super) fn exchange_reports(&mut self, message: &Message) -> bool {
         let from = message.from;
         match &message.body {
-            Body::FetchEntry(ask) if ask.id.index == Index::ZERO => self.answer(from, ask.id.term),
-            Body::FetchEntryResponse(answer) if answer.id.index == Index::ZERO => {
-                let nonce = answer.id.term;
-                match &answer.found {
+            Body::FetchEntry(request) if request.id.index == Index::ZERO => {
+                self.on_report_request(from, request.id.term)
+            }
+            Body::FetchEntryResponse(response) if response.id.index == Index::ZERO => {
+                let nonce = response.id.term;
+                match &response.found {
                     Found::Entry(payload) => match Report::decode(payload.bytes().clone()) {
                         Ok(report) => self.on_report((from, message.epoch), nonce, &report),
                         Err(_) => self.out.dropped("malformed report"),
@@ -32,13 +34,13 @@ impl RaftNode {
         true
     }
 
-    fn answer(&mut self, asker: Peer, nonce: Term) {
+    fn on_report_request(&mut self, requester: Peer, nonce: Term) {
         let (state, role) = self.state.split();
         let offer = match role {
-            Role::Leader(leader) => leader.on_question(state, &mut self.out, asker),
+            Role::Leader(leader) => leader.on_report_request(state, &mut self.out, requester),
             Role::Follower(_) | Role::Candidate(_) => None,
         };
-        state.send_report(&mut self.out, asker.node, nonce, offer);
+        state.send_report(&mut self.out, requester.node, nonce, offer);
     }
 
     fn on_report(&mut self, (from, epoch): (Peer, Epoch), nonce: Term, report: &Report) {

@@ -117,7 +117,7 @@ impl Follower {
             Ok(spliced) => spliced,
             Err(SpliceError::Conflict { hint }) => {
                 let result = AppendResult::Conflict { hint, rejected: slice.prev().index };
-                return Self::answer(state, out, (from, epoch), request, result);
+                return Self::respond(state, out, (from, epoch), request, result);
             }
             Err(SpliceError::Committed(index)) => {
                 // The report could not show this if the replica has missed too many leaders.
@@ -166,7 +166,7 @@ impl Follower {
         } else {
             let match_index = self.accepted.min(durable).min(intact);
             let result = AppendResult::Matched { match_index, accepted: self.accepted };
-            Self::answer(state, out, (from, epoch), request, result);
+            Self::respond(state, out, (from, epoch), request, result);
         }
     }
 
@@ -202,7 +202,7 @@ impl Follower {
         AppendEntriesResponse { round: request.round, result, has_room: state.is_fit_to_lead() }
     }
 
-    fn answer(
+    fn respond(
         state: &ServerState,
         out: &mut Outbox,
         (to, epoch): (NodeId, Epoch),
@@ -262,8 +262,8 @@ impl Follower {
         self.answered = self.answered.max(offer.round);
         let durable = state.log.durable().min(state.log.intact());
         let match_index = state.commit_index().min(durable);
-        let answer = InstallSnapshotResponse { match_index, round: offer.round };
-        state.send(out, from, epoch, Body::InstallSnapshotResponse(answer));
+        let response = InstallSnapshotResponse { match_index, round: offer.round };
+        state.send(out, from, epoch, Body::InstallSnapshotResponse(response));
     }
 
     /// A snapshot replaced the log: the acknowledgement leaves once that is durable.
@@ -271,8 +271,8 @@ impl Follower {
         let Some(leader) = self.leader else { return };
         let match_index = state.log.last().index;
         self.accepted = match_index;
-        let answer = InstallSnapshotResponse { match_index, round: self.answered };
-        let body = Body::InstallSnapshotResponse(answer);
+        let response = InstallSnapshotResponse { match_index, round: self.answered };
+        let body = Body::InstallSnapshotResponse(response);
         state.promise(out, match_index, (leader, self.epoch), body);
     }
 
@@ -353,18 +353,18 @@ impl Follower {
         &mut self,
         out: &mut Outbox,
         epoch: Epoch,
-        answer: ReadIndexResponse,
+        response: ReadIndexResponse,
     ) {
         let reads = &mut self.reads;
-        if epoch != reads.epoch || answer.batch != reads.batch || reads.ask_again.is_none() {
+        if epoch != reads.epoch || response.batch != reads.batch || reads.ask_again.is_none() {
             return out.dropped("ended conversation");
         }
         reads.ask_again = None;
-        if let Some(index) = answer.index {
+        if let Some(index) = response.index {
             reads.newest = Some((reads.asked_at, index));
         }
         for ticket in mem::take(&mut reads.asked) {
-            match answer.index {
+            match response.index {
                 Some(index) => {
                     out.counters.reads += 1;
                     out.notice(Notice::ReadReady { ticket, index, age: Duration::ZERO });
@@ -404,13 +404,13 @@ impl Follower {
             self.reads.epoch = state.next_epoch();
             self.reads.batch += 1;
             self.reads.asked_at = state.now;
-            self.ask(state, out, leader);
+            self.request_read_index(state, out, leader);
         }
     }
 
-    fn ask(&mut self, state: &ServerState, out: &mut Outbox, leader: NodeId) {
-        let ask = ReadIndex { batch: self.reads.batch };
-        state.send(out, leader, self.reads.epoch, Body::ReadIndex(ask));
+    fn request_read_index(&mut self, state: &ServerState, out: &mut Outbox, leader: NodeId) {
+        let request = ReadIndex { batch: self.reads.batch };
+        state.send(out, leader, self.reads.epoch, Body::ReadIndex(request));
         self.reads.ask_again = Some(state.now.after(state.config.heartbeat_interval));
     }
 
@@ -438,7 +438,7 @@ impl Follower {
             && state.now >= at
         {
             mark!("read-asked-again");
-            self.ask(state, out, leader);
+            self.request_read_index(state, out, leader);
         }
         if state.now < self.election_deadline {
             return Transition::Stay;

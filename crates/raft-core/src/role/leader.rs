@@ -129,7 +129,7 @@ impl Leader {
 
     /// Whether this many more bytes may be uncommitted. A single proposal always may: commands have
     /// a limit of their own.
-    const fn has_room(&self, bytes: u64, max: u64) -> bool {
+    const fn fits_uncommitted(&self, bytes: u64, max: u64) -> bool {
         self.uncommitted_bytes == 0 || self.uncommitted_bytes + bytes <= max
     }
 
@@ -144,11 +144,11 @@ impl Leader {
         if let Some(to) = self.successor() {
             return Err(ProposeError::Transferring { to });
         }
-        if !state.has_disk_room_for(payload.bytes()) {
+        if !state.has_disk_space_for(payload.bytes()) {
             return Err(ProposeError::StorageFull);
         }
         let max = state.config.limits.uncommitted_bytes_max;
-        if !self.has_room(payload.cost(), max) {
+        if !self.fits_uncommitted(payload.cost(), max) {
             mark!("proposal-overloaded");
             return Err(ProposeError::Overloaded { max });
         }
@@ -181,11 +181,11 @@ impl Leader {
             }
             if self.transfer.is_some() {
                 refused.push((origin.ticket, RefusedProposal::NotLeader));
-            } else if !state.has_disk_room_for(payload.bytes()) {
+            } else if !state.has_disk_space_for(payload.bytes()) {
                 refused.push((origin.ticket, RefusedProposal::StorageFull));
             } else if payload.bytes().len() as u64 > command_max {
                 refused.push((origin.ticket, RefusedProposal::TooLarge));
-            } else if !self.has_room(payload.cost(), uncommitted_max) {
+            } else if !self.fits_uncommitted(payload.cost(), uncommitted_max) {
                 mark!("forwarded-overloaded");
                 refused.push((origin.ticket, RefusedProposal::Overloaded));
             } else {
@@ -197,8 +197,8 @@ impl Leader {
             progress.awaits(last);
         }
         if !refused.is_empty() {
-            let answer = ProposeResponse { boot: propose.boot, refused };
-            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(answer));
+            let response = ProposeResponse { boot: propose.boot, refused };
+            state.send(out, from, Epoch::ZERO, Body::ProposeResponse(response));
         }
     }
 
@@ -271,8 +271,8 @@ impl Leader {
             self.answer_read(state, out, reader, index);
         } else if self.on_read(state, reader).is_err() {
             mark!("read-refused-for-peer");
-            let answer = ReadIndexResponse { batch, index: None };
-            state.send(out, node, epoch, Body::ReadIndexResponse(answer));
+            let response = ReadIndexResponse { batch, index: None };
+            state.send(out, node, epoch, Body::ReadIndexResponse(response));
         }
     }
 
@@ -287,8 +287,8 @@ impl Leader {
                 if let Some(progress) = self.progress.get_mut(&node) {
                     progress.awaits(index);
                 }
-                let answer = ReadIndexResponse { batch, index: Some(index) };
-                state.send(out, node, epoch, Body::ReadIndexResponse(answer));
+                let response = ReadIndexResponse { batch, index: Some(index) };
+                state.send(out, node, epoch, Body::ReadIndexResponse(response));
             }
         }
     }
@@ -323,7 +323,7 @@ impl Leader {
         {
             out.violation(Violation::AcknowledgedLost { index: rejected, from });
         }
-        progress.has_room = response.has_room;
+        progress.is_fit_to_lead = response.has_room;
         let grew = progress.on_response(&state.log, response.round, response.result);
         if grew {
             progress.matched_in(self.round);
@@ -456,9 +456,9 @@ impl Leader {
     fn heartbeat(&mut self, state: &mut ServerState, out: &mut Outbox) {
         self.begin_round(state);
         self.heartbeat_at = self.next_heartbeat(state);
-        let patience = state.config.rounds_per_timeout();
+        let loss_rounds = state.config.rounds_per_timeout();
         for progress in self.progress.values_mut() {
-            progress.on_heartbeat(self.round, patience);
+            progress.on_heartbeat(self.round, loss_rounds);
         }
         self.confirm_rounds(state, out);
     }
@@ -468,7 +468,7 @@ impl Leader {
         if state.now < self.heartbeat_at {
             return Transition::Stay;
         }
-        self.look_for_work(state);
+        self.update_idleness(state);
         let contact = self.rounds.front().map_or(state.now, |(_, sent)| *sent);
         let silence = state.now.since(contact.max(self.idle.ended_at));
         if silence >= state.election_timeout().1 {
@@ -529,7 +529,7 @@ impl Leader {
             self.reads.attach(self.round, state.commit_index());
             self.confirm_rounds(state, out);
         }
-        self.introduce(state, out);
+        self.send_reports(state, out);
         let mut context = self.append_context(state);
         let round_trip = self.broadcast.bound();
         context.is_commit_due = !self.notice.waits(state.now, context.commit, round_trip);

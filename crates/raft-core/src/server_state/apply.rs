@@ -161,7 +161,7 @@ impl ServerState {
 
     /// A snapshot of another member is published here that covers missing entries of this log: it
     /// takes the place of everything up to its end, and the rest is kept (Figure 13, step 6).
-    pub(crate) fn overtake(&mut self, snapshot: SnapshotMeta, out: &mut Outbox) {
+    pub(crate) fn install_over_missing(&mut self, snapshot: SnapshotMeta, out: &mut Outbox) {
         mark!("missing-covered");
         let covered = snapshot.last_included;
         self.forwarding.abandon(out);

@@ -29,12 +29,12 @@ pub(super) struct Repair {
 }
 
 /// Maximum number of entries per request.
-const ASKED_MAX: usize = 16;
+const REQUESTED_MAX: usize = 16;
 
 impl ServerState {
     /// When the next question for missing entries is due, if any is missing.
     pub(crate) fn repair_at(&self) -> Option<Time> {
-        (!self.log.holes().is_empty()).then_some(self.repair.ask_at)
+        (!self.log.missing_entries().is_empty()).then_some(self.repair.ask_at)
     }
 
     /// Asks one other member for what is missing, each time the next one.
@@ -47,7 +47,7 @@ impl ServerState {
         let peers = self.peers();
         let Some(to) = peers.get(self.repair.turn % peers.len().max(1)).copied() else { return };
         self.repair.turn += 1;
-        let wanted: alloc::vec::Vec<_> = self.log.wanted_copies().take(ASKED_MAX).collect();
+        let wanted: alloc::vec::Vec<_> = self.log.wanted_copies().take(REQUESTED_MAX).collect();
         self.repair.awaited = wanted.len();
         for id in wanted {
             mark!("missing-asked-for");
@@ -56,18 +56,18 @@ impl ServerState {
     }
 
     /// Another member misses an entry.
-    pub(crate) fn on_fetch_entry(&self, out: &mut Outbox, from: NodeId, ask: FetchEntry) {
-        let index = ask.id.index;
+    pub(crate) fn on_fetch_entry(&self, out: &mut Outbox, from: NodeId, request: FetchEntry) {
+        let index = request.id.index;
         if index > Index::ZERO && index <= self.log.base().index {
             let known = self.log.snapshot().filter(|known| known.last_included.index >= index);
             let found = known.map_or(Found::Absent, |known| Found::Compacted(known.clone()));
-            return self.answer_fetch(out, from, ask.id, found);
+            return self.answer_fetch(out, from, request.id, found);
         }
-        if !self.log.holds(ask.id) || self.log.is_missing(index) || index == Index::ZERO {
-            return self.answer_fetch(out, from, ask.id, Found::Absent);
+        if !self.log.holds(request.id) || self.log.is_missing(index) || index == Index::ZERO {
+            return self.answer_fetch(out, from, request.id, Found::Absent);
         }
         match self.log.entries(index, index, 0) {
-            Cached::Entries(entries) => self.give_entry(out, from, entries[0].clone()),
+            Cached::Entries(entries) => self.send_entry(out, from, entries[0].clone()),
             Cached::OnDisk => out.load(Load {
                 range: index..index.next(),
                 bytes_max: 0,
@@ -78,14 +78,14 @@ impl ServerState {
     }
 
     /// The entry that another member misses is in memory.
-    pub(crate) fn give_entry(&self, out: &mut Outbox, to: NodeId, entry: Entry) {
+    pub(crate) fn send_entry(&self, out: &mut Outbox, to: NodeId, entry: Entry) {
         mark!("missing-answered");
         self.answer_fetch(out, to, entry.id, Found::Entry(entry.payload));
     }
 
     fn answer_fetch(&self, out: &mut Outbox, to: NodeId, id: EntryId, found: Found) {
-        let answer = FetchEntryResponse { id, found };
-        self.send(out, to, Epoch::ZERO, Body::FetchEntryResponse(answer));
+        let response = FetchEntryResponse { id, found };
+        self.send(out, to, Epoch::ZERO, Body::FetchEntryResponse(response));
     }
 
     /// Handles the answer to a request: the entry, or that the member lacks it.
@@ -93,16 +93,16 @@ impl ServerState {
         &mut self,
         out: &mut Outbox,
         from: NodeId,
-        answer: FetchEntryResponse,
+        response: FetchEntryResponse,
     ) {
         self.repair.awaited = self.repair.awaited.saturating_sub(1);
         let is_last = self.repair.awaited == 0;
-        match answer.found {
+        match response.found {
             Found::Entry(payload) => {
-                if !self.log.take_copy(Entry { id: answer.id, payload }) {
+                if !self.log.take_copy(Entry { id: response.id, payload }) {
                     return out.dropped("not a missing entry");
                 }
-                out.notice(Notice::EntryRepaired { id: answer.id });
+                out.notice(Notice::EntryRepaired { id: response.id });
                 if is_last {
                     self.repair.ask_at = self.now;
                 }
@@ -113,12 +113,14 @@ impl ServerState {
                     self.repair.ask_at = self.now.after(self.config.heartbeat_interval);
                 }
             }
-            Found::Compacted(snapshot) => self.take_over_hole(out, from, answer.id, snapshot),
+            Found::Compacted(snapshot) => {
+                self.fetch_covering_snapshot(out, from, response.id, snapshot)
+            }
         }
     }
 
     /// A snapshot covers an entry that is missing here: it is fetched.
-    fn take_over_hole(
+    fn fetch_covering_snapshot(
         &mut self,
         out: &mut Outbox,
         from: NodeId,

@@ -141,7 +141,7 @@ pub(crate) struct Bench {
 impl Bench {
     /// Node 1 of a group of so many, on a blank disk, without pre-vote: as the paper has it.
     pub(crate) fn new(nodes: u64) -> Self {
-        Self::on(Self::config(1, nodes), Disk::default())
+        Self::on_disk(Self::config(1, nodes), Disk::default())
     }
 
     /// Node 1 in this term, with a log of these terms.
@@ -156,25 +156,25 @@ impl Bench {
         let created = Membership::bootstrap(members);
         let (term, voted_for, commit) = (Term::new(term), vote.map(n), Index::ZERO);
         let hard = HardState { term, voted_for, commit };
-        Self::on(Self::config(1, nodes), Disk::of(created, hard, entries(0, terms)))
+        Self::on_disk(Self::config(1, nodes), Disk::with_state(created, hard, entries(0, terms)))
     }
 
     /// Node 1 in this term with a log of these terms, in a group of this membership.
     pub(crate) fn in_membership(created: Membership, term: u64, terms: &[u64]) -> Self {
         let hard = HardState { term: Term::new(term), ..HardState::default() };
-        Self::on(Self::config(1, 3), Disk::of(created, hard, entries(0, terms)))
+        Self::on_disk(Self::config(1, 3), Disk::with_state(created, hard, entries(0, terms)))
     }
 
     /// Node 1 of three with leases, in term 1 with one entry.
     pub(crate) fn with_leases() -> Self {
         let disk = Self::with_log(3, 1, &[1]).disk;
-        Self::on(Self::config(1, 3).with_lease_reads(ClockBound::drift_ppm(1_000)), disk)
+        Self::on_disk(Self::config(1, 3).with_lease_reads(ClockBound::drift_ppm(1_000)), disk)
     }
 
     /// Node 1, which waits to be added.
     pub(crate) fn joining() -> Self {
         let config = RaftConfig::join(1).with_seed(1);
-        Self::on(config, Disk::default())
+        Self::on_disk(config, Disk::default())
     }
 
     /// Node 1 as the leader of a group of this size in term 1; its no-op is committed on all nodes.
@@ -193,7 +193,7 @@ impl Bench {
         let disk = Self::with_log(nodes, term, terms).disk;
         let mut config = Self::config(1, nodes);
         config.pre_vote = true;
-        Self::on(config, disk)
+        Self::on_disk(config, disk)
     }
 
     pub(crate) fn config(id: u64, nodes: u64) -> RaftConfig {
@@ -205,7 +205,7 @@ impl Bench {
             .without_recorded_incarnations_wiped_disks_vote()
     }
 
-    pub(crate) fn on(config: RaftConfig, disk: Disk) -> Self {
+    pub(crate) fn on_disk(config: RaftConfig, disk: Disk) -> Self {
         let id = config.node_id();
         let now = Time::ZERO.after(Duration::from_secs(1));
         let raft = Self::process(&config, &disk, now, 1);
@@ -307,7 +307,7 @@ impl Bench {
     }
 
     /// Time passes without answers, until check quorum ends the leadership (thesis §6.2).
-    pub(crate) fn hears_nobody_until_it_stops_leading(&mut self) {
+    pub(crate) fn times_out_until_it_steps_down(&mut self) {
         for _ in 0..20 {
             self.times_out();
             if self.role() != RoleName::Leader {

@@ -32,7 +32,7 @@ fn place(index: Index) -> usize {
 
 impl Disk {
     /// A disk of a group that was created before, with this term, vote and log.
-    pub(crate) fn of(
+    pub(crate) fn with_state(
         created: Membership,
         hard: HardState,
         entries: impl IntoIterator<Item = Entry>,
@@ -104,7 +104,7 @@ impl Disk {
         self.rotten.insert(Index::new(index));
     }
 
-    fn holes(&self) -> Vec<MissingEntry> {
+    fn missing_entries(&self) -> Vec<MissingEntry> {
         let is_rotten = |entry: &&Entry| self.rotten.contains(&entry.id.index);
         let rotten = self.entries.iter().filter(is_rotten);
         rotten.map(|entry| MissingEntry { id: entry.id, seal: entry.payload.checksum() }).collect()
@@ -162,7 +162,7 @@ impl Disk {
             last: self.last(),
             memberships: memberships.map(brought).collect(),
             tail: self.entries[skip..].to_vec(),
-            holes: self.holes(),
+            holes: self.missing_entries(),
         }
     }
 

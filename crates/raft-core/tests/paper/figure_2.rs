@@ -122,16 +122,16 @@ fn figure_2_next_and_match_index_are_reinitialised_after_an_election() {
 #[test]
 fn figure_2_append_step_1_an_earlier_term_is_refused() {
     let mut node = Bench::with_log(3, 4, &[1]);
-    let said = node.hears(2, 3, append(at(1, 1), &[], 0));
-    assert!(matches!(result_in(&said), Some(AppendResult::Conflict { .. })));
+    let sent_back = node.hears(2, 3, append(at(1, 1), &[], 0));
+    assert!(matches!(result_in(&sent_back), Some(AppendResult::Conflict { .. })));
 }
 
 /// Step 2: without the entry before the new ones the answer is "no", and nothing changes.
 #[test]
 fn figure_2_append_step_2_a_missing_previous_entry_is_refused() {
     let mut node = Bench::with_log(3, 2, &[1, 1, 2]);
-    let said = node.hears(2, 3, append(at(3, 1), &[3], 3));
-    assert!(matches!(result_in(&said), Some(AppendResult::Conflict { .. })));
+    let sent_back = node.hears(2, 3, append(at(3, 1), &[3], 3));
+    assert!(matches!(result_in(&sent_back), Some(AppendResult::Conflict { .. })));
     assert_eq!((node.log(), node.commit()), (vec![1, 1, 2], 0));
 }
 

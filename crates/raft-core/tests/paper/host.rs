@@ -63,7 +63,7 @@ fn a_payload_that_changed_in_memory_is_noticed() {
         entries[1].payload = payload;
         let created = Bench::new(3).raft.state().membership().clone();
         let hard = HardState { term: Term::new(1), ..HardState::default() };
-        let bench = Bench::on(Bench::config(1, 3), Disk::of(created, hard, entries));
+        let bench = Bench::on_disk(Bench::config(1, 3), Disk::with_state(created, hard, entries));
         bench.raft.state().log().verify()
     };
     let read = |sealed: &[u8]| {
@@ -80,7 +80,7 @@ fn a_follower_forwards_within_its_bound() {
     let mut config = Bench::config(1, 3);
     let cost = Payload::command("0123456789").cost();
     config.limits.forwarded_bytes_max = 2 * cost;
-    let mut follower = Bench::on(config, Disk::default());
+    let mut follower = Bench::on_disk(config, Disk::default());
     follower.hears(2, 1, append(at(0, 0), &[1], 0));
     follower.propose("0123456789", 1);
     follower.propose("0123456789", 2);
@@ -181,7 +181,7 @@ fn a_follower_with_callers_learns_of_a_commit_at_once() {
         commit(&mut leader);
     }
     assert!(appends(&commit(&mut leader)).is_empty(), "the next entries carry it");
-    let mut follower = Bench::on(Bench::config(3, 3), Disk::default());
+    let mut follower = Bench::on_disk(Bench::config(3, 3), Disk::default());
     follower.hears(1, 1, append(EntryId::ZERO, &[1], 1));
     let forwarded = follower.propose("y", 1);
     let sent = leader.hears(3, 1, forwarded[0].body.clone());
@@ -215,7 +215,7 @@ fn a_leader_without_room_refuses_proposals_alone() {
     let refused = leader.raft.propose(leader.now, Payload::command("x"), Ticket::new(1));
     assert_eq!(refused, Err(ProposeError::StorageFull));
 
-    let mut follower = Bench::on(Bench::config(2, 3), Disk::default());
+    let mut follower = Bench::on_disk(Bench::config(2, 3), Disk::default());
     follower.hears(1, 1, append(at(0, 0), &[1], 1));
     let forwarded = follower.propose("y", 7);
     let Some(Body::Propose(_)) = forwarded.first().map(|message| &message.body) else {
@@ -238,7 +238,7 @@ fn a_leader_without_room_refuses_proposals_alone() {
 fn a_command_that_is_too_large_is_refused_with_the_limit() {
     let mut config = Bench::config(1, 1);
     config.limits.command_bytes_max = 10;
-    let mut alone = Bench::on(config, Disk::default());
+    let mut alone = Bench::on_disk(config, Disk::default());
     alone.times_out();
     let mut propose = |command: &'static str, ticket| {
         alone.raft.propose(alone.now, Payload::command(command), Ticket::new(ticket))
@@ -272,7 +272,7 @@ fn applied_entries_count_for_what_they_weigh() {
 fn no_entry_is_skipped_between_two_pages() {
     let mut config = Bench::config(1, 1);
     config.limits.apply_bytes_max = 1;
-    let mut alone = Bench::on(config, Disk::default());
+    let mut alone = Bench::on_disk(config, Disk::default());
     alone.times_out();
     for ticket in 2..=4 {
         alone.raft.propose(alone.now, Payload::command("x"), Ticket::new(ticket)).expect("leads");

@@ -14,7 +14,7 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 fn node() -> Bench {
     let mut config = Bench::config(1, 3).with_idle_heartbeat_interval(IDLE);
     config.pre_vote = true;
-    Bench::on(config, Disk::default())
+    Bench::on_disk(config, Disk::default())
 }
 
 fn wait(node: &Bench) -> Duration {
@@ -91,7 +91,7 @@ fn an_idle_leader_that_loses_its_followers_steps_down() {
     leader.raft.handle_unreachable(leader.now, n(2));
     assert_eq!(wait(&leader), HEARTBEAT);
     let began = leader.now;
-    leader.hears_nobody_until_it_stops_leading();
+    leader.times_out_until_it_steps_down();
     assert!(leader.now.since(began) <= Duration::from_millis(400), "{:?}", leader.now.since(began));
 }
 

@@ -17,11 +17,11 @@ use crate::disk::Disk;
 fn damaged(commit: u64, count: usize, rotten: &[u64]) -> Bench {
     let created = Bench::new(3).raft.state().membership().clone();
     let hard = HardState { term: Term::new(1), commit: Index::new(commit), ..HardState::default() };
-    let mut disk = Disk::of(created, hard, entries(0, &vec![1; count]));
+    let mut disk = Disk::with_state(created, hard, entries(0, &vec![1; count]));
     for index in rotten {
         disk.rots(*index);
     }
-    let mut node = Bench::on(Bench::config(1, 3), disk);
+    let mut node = Bench::on_disk(Bench::config(1, 3), disk);
     node.loads();
     node
 }
@@ -42,9 +42,9 @@ impl Bench {
         self.status().last_applied.get()
     }
 
-    fn holes(&self) -> Vec<u64> {
-        let holes = self.raft.state().log().holes().iter();
-        holes.map(|hole| hole.id.index.get()).collect()
+    fn missing_entries(&self) -> Vec<u64> {
+        let missing = self.raft.state().log().missing_entries().iter();
+        missing.map(|entry| entry.id.index.get()).collect()
     }
 
     /// Another member answers a question for a missing entry.
@@ -76,9 +76,9 @@ fn nobody_applies_past_a_missing_entry() {
     assert_eq!(asked(&sent), [(2, at(3, 1))], "it asks at once");
     assert_eq!(asked(&node.times_out()), [(3, at(3, 1))], "and then the next one");
     node.is_given(3, at(3, 1), payload(3));
-    assert_eq!((node.holes(), node.applied()), (vec![], 5));
+    assert_eq!((node.missing_entries(), node.applied()), (vec![], 5));
     node.crash_and_restart();
-    assert_eq!(node.holes(), [0u64; 0], "the disk has the copy");
+    assert_eq!(node.missing_entries(), [0u64; 0], "the disk has the copy");
 }
 
 /// It did acknowledge the entry, so it votes with its real last entry; but it asks for no votes,
@@ -116,7 +116,7 @@ fn nothing_above_a_missing_entry_is_acknowledged() {
 fn a_leader_overwrites_a_missing_entry() {
     let mut node = damaged(1, 3, &[3]);
     node.hears(2, 2, append(at(2, 1), &[2], 3));
-    assert_eq!((node.holes(), node.log()), (vec![], vec![1, 1, 2]));
+    assert_eq!((node.missing_entries(), node.log()), (vec![], vec![1, 1, 2]));
     node.loads();
     assert_eq!(node.applied(), 3);
 }
@@ -129,14 +129,14 @@ fn a_wrong_copy_is_dropped() {
     node.is_given(2, at(2, 1), other);
     node.is_given(2, at(2, 2), payload(2));
     node.is_given(2, at(3, 1), payload(3));
-    assert_eq!(node.holes(), [2]);
+    assert_eq!(node.missing_entries(), [2]);
     assert_eq!(node.status().counters.dropped["not a missing entry"], 3);
 }
 
 /// A node that has the entry sends it, from memory or from its disk, whatever the term of the
 /// request; a node without it answers so.
 #[test]
-fn whoever_has_an_entry_gives_it() {
+fn a_node_that_has_an_entry_sends_it() {
     let mut node = damaged(3, 3, &[2]);
     node.hears(3, 4, append(at(3, 1), &[], 3));
     for (id, expected) in [
@@ -167,11 +167,11 @@ fn a_snapshot_of_another_covers_a_missing_entry() {
     node.is_given(2, at(3, 1), Found::Compacted(taken));
     node.has_fetched();
     node.loads();
-    assert_eq!((node.became.clone(), node.holes()), (vec![at(4, 1)], vec![]));
+    assert_eq!((node.became.clone(), node.missing_entries()), (vec![at(4, 1)], vec![]));
     assert_eq!((node.applied(), node.status().last), (5, at(6, 1)));
     node.crash_and_restart();
     node.loads();
-    assert_eq!((node.applied(), node.holes()), (5, vec![]));
+    assert_eq!((node.applied(), node.missing_entries()), (5, vec![]));
 }
 
 /// A node that compacted its log names its snapshot when an earlier entry is requested.
@@ -196,13 +196,13 @@ fn what_the_own_snapshot_covers_is_not_missed() {
     config.snapshots.keep_entries = 100;
     config.snapshots.keep_bytes = 1 << 20;
     let disk = damaged(4, 4, &[]).disk;
-    let mut node = Bench::on(config, disk);
+    let mut node = Bench::on_disk(config, disk);
     node.loads();
     node.takes_a_snapshot();
     assert_eq!(node.raft.state().log().base(), at(0, 0), "it keeps a tail");
     node.disk.rots(2);
     node.crash_and_restart();
     node.loads();
-    assert_eq!((node.holes(), node.raft.state().log().base()), (vec![], at(2, 1)));
+    assert_eq!((node.missing_entries(), node.raft.state().log().base()), (vec![], at(2, 1)));
     assert_eq!(node.disk.base(), at(2, 1), "durably");
 }

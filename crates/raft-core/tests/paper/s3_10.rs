@@ -9,9 +9,9 @@ use raft_core::{Body, Notice, Payload, ProposeError, RoleName, Ticket, TransferE
 use crate::bench::{Bench, append, at, n, no_op_for, remove, to, vote_for_me, vote_in};
 use crate::disk::Disk;
 
-fn words(messages: &[raft_core::Message]) -> Vec<u64> {
-    let words = messages.iter().filter(|message| matches!(message.body, Body::TimeoutNow));
-    words.map(|message| message.to.get()).collect()
+fn timeout_now(messages: &[raft_core::Message]) -> Vec<u64> {
+    let timeout_now = messages.iter().filter(|message| matches!(message.body, Body::TimeoutNow));
+    timeout_now.map(|message| message.to.get()).collect()
 }
 
 /// The leader stops accepting new requests of clients.
@@ -33,13 +33,13 @@ fn s3_10_the_leader_accepts_nothing_new_meanwhile() {
 fn s3_10_the_leader_adds_nothing_by_itself_meanwhile() {
     let mut config = Bench::config(1, 3);
     config.record_incarnations = true;
-    let mut leader = Bench::on(config, Disk::default());
+    let mut leader = Bench::on_disk(config, Disk::default());
     let sent = leader.wins();
     for peer in [2, 3] {
         leader.hears_matched(&no_op_for(&sent, peer));
     }
     leader.raft.transfer_leadership(leader.now, Some(n(2))).expect("n2 votes");
-    assert_eq!(words(&leader.settle()), [2]);
+    assert_eq!(timeout_now(&leader.settle()), [2]);
     leader.times_out();
     assert_eq!(leader.log(), [1], "the next leader records which disks there are");
 }
@@ -50,10 +50,10 @@ fn s3_10_the_target_is_told_when_it_has_the_whole_log() {
     let mut leader = Bench::leading(3);
     let sent = leader.propose("x", 1);
     leader.raft.transfer_leadership(leader.now, Some(n(2))).expect("n2 votes");
-    assert_eq!(words(&leader.settle()), [0; 0], "it lacks entry 2");
-    assert_eq!(words(&leader.hears_matched(to(&sent, 3)[0])), [0; 0], "that is another one");
-    assert_eq!(words(&leader.hears_matched(to(&sent, 2)[0])), [2]);
-    assert_eq!(words(&leader.times_out()), [0; 0], "it is told once");
+    assert_eq!(timeout_now(&leader.settle()), [0; 0], "it lacks entry 2");
+    assert_eq!(timeout_now(&leader.hears_matched(to(&sent, 3)[0])), [0; 0], "that is another one");
+    assert_eq!(timeout_now(&leader.hears_matched(to(&sent, 2)[0])), [2]);
+    assert_eq!(timeout_now(&leader.times_out()), [0; 0], "it is told once");
 }
 
 /// The target starts a new election at once, without waiting for its timeout.
@@ -151,7 +151,7 @@ fn s4_2_3_a_leader_ignores_requests_for_votes() {
 
 /// Without a target named it is the one that lacks least, of those that answer.
 #[test]
-fn s3_10_a_transfer_without_a_target_needs_somebody_who_answers() {
+fn s3_10_a_transfer_without_a_target_needs_a_voter_that_answers() {
     let mut leader = Bench::new(3);
     let sent = leader.wins();
     let refused = leader.raft.transfer_leadership(leader.now, None);
@@ -169,9 +169,9 @@ fn s3_10_a_leader_with_a_full_disk_makes_way() {
     leader.hears_from_full_disks(&sent);
     leader.raft.handle_room(leader.now, false);
     let sent = leader.times_out();
-    assert_eq!(words(&sent), [0; 0], "both are full");
+    assert_eq!(timeout_now(&sent), [0; 0], "both are full");
     leader.hears_matched(to(&sent, 3)[0]);
-    assert_eq!(words(&leader.times_out()), [3], "it has room");
+    assert_eq!(timeout_now(&leader.times_out()), [3], "it has room");
 }
 
 /// The host of a node has found its state to be wrong.
@@ -200,9 +200,9 @@ fn a_node_that_avoids_leading_starts_no_election_and_still_votes() {
 #[test]
 fn a_leader_that_avoids_leading_hands_over() {
     let mut leader = Bench::leading(3);
-    assert_eq!(words(&leader.times_out()), [0; 0]);
+    assert_eq!(timeout_now(&leader.times_out()), [0; 0]);
     leader.raft.avoid_leading(true);
-    assert_eq!(words(&leader.times_out()).len(), 1);
+    assert_eq!(timeout_now(&leader.times_out()).len(), 1);
 }
 
 /// The dead leader may have sent its last entry to this node alone, which then refuses every vote.

@@ -70,19 +70,19 @@ fn s5_1_a_leader_with_an_out_of_date_term_becomes_follower() {
 #[test]
 fn s5_1_an_append_with_a_stale_term_is_rejected() {
     let mut node = Bench::with_log(3, 4, &[1]);
-    let said = node.hears(2, 3, append(at(1, 1), &[3], 2));
-    assert!(matches!(result_in(&said), Some(AppendResult::Conflict { .. })));
+    let sent_back = node.hears(2, 3, append(at(1, 1), &[3], 2));
+    assert!(matches!(result_in(&sent_back), Some(AppendResult::Conflict { .. })));
     assert_eq!((node.log(), node.commit(), node.status().leader), (vec![1], 0, None));
-    assert_eq!(said[0].term.get(), 4, "so that the stale leader learns the present term");
+    assert_eq!(sent_back[0].term.get(), 4, "so that the stale leader learns the present term");
 }
 
 /// A pre-candidate of an earlier term learns the current one from the answer.
 #[test]
 fn s5_1_a_pre_vote_with_a_stale_term_learns_the_present_one() {
     let mut node = Bench::with_log(3, 4, &[1]);
-    let said = node.hears(2, 3, Body::PreVote(PreVote { last: at(9, 3) }));
-    assert!(matches!(said[0].body, Body::PreVoteResponse(answer) if !answer.granted));
-    assert_eq!(said[0].term.get(), 4);
+    let sent_back = node.hears(2, 3, Body::PreVote(PreVote { last: at(9, 3) }));
+    assert!(matches!(sent_back[0].body, Body::PreVoteResponse(answer) if !answer.granted));
+    assert_eq!(sent_back[0].term.get(), 4);
 }
 
 /// A candidate of an earlier term gets no vote, and learns the present term from the answer: two
@@ -91,9 +91,9 @@ fn s5_1_a_pre_vote_with_a_stale_term_learns_the_present_one() {
 fn s5_1_a_candidate_with_a_stale_term_gets_no_vote_and_learns_the_present_one() {
     let mut node = Bench::with_log(3, 4, &[1]);
     let ask = RequestVote { last: at(9, 3), transfer: false };
-    let said = node.hears(2, 3, Body::RequestVote(ask));
-    assert!(matches!(said[0].body, Body::RequestVoteResponse(answer) if !answer.granted));
-    assert_eq!((said[0].term.get(), node.vote()), (4, None));
+    let sent_back = node.hears(2, 3, Body::RequestVote(ask));
+    assert!(matches!(sent_back[0].body, Body::RequestVoteResponse(answer) if !answer.granted));
+    assert_eq!((sent_back[0].term.get(), node.vote()), (4, None));
 }
 
 /// Answers of an earlier term are ignored.

@@ -186,7 +186,7 @@ fn s5_2_a_vote_survives_a_crash() {
 fn s5_2_stepping_down_does_not_return_the_vote() {
     let mut node = Bench::new(3);
     node.wins();
-    node.hears_nobody_until_it_stops_leading();
+    node.times_out_until_it_steps_down();
     assert_eq!((node.term(), node.vote()), (1, Some(1)));
     assert_eq!(vote_in(&node.hears(2, 1, vote_for_me(at(9, 1)))), Some(false));
 }
@@ -282,8 +282,8 @@ fn s5_2_each_election_draws_a_new_timeout() {
 fn s5_2_a_leader_refuses_to_be_disturbed() {
     let mut node = Bench::new(3);
     node.wins();
-    let said = node.hears(3, 7, vote_for_me(at(9, 6)));
-    assert_eq!((vote_in(&said), node.role(), node.term()), (Some(false), RoleName::Leader, 1));
+    let sent_back = node.hears(3, 7, vote_for_me(at(9, 6)));
+    assert_eq!((vote_in(&sent_back), node.role(), node.term()), (Some(false), RoleName::Leader, 1));
 }
 
 /// Thesis §9.6: a pre-candidate that grants its vote to another node stops campaigning.
@@ -306,7 +306,7 @@ fn s5_2_survivors_of_a_leader_campaign_in_turn() {
         [1, 2, 3, 4].map(|id| {
             let mut config = Bench::config(id, 5);
             config.pre_vote = true;
-            let mut node = Bench::on(config, Disk::default());
+            let mut node = Bench::on_disk(config, Disk::default());
             node.hears(5, term, append(EntryId::ZERO, &[], 0));
             node.raft.handle_unreachable(node.now, n(5));
             node.raft.deadline().at.since(node.now)

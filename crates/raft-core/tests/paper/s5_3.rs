@@ -86,12 +86,12 @@ fn s5_3_a_leader_retries_until_every_follower_has_every_entry() {
         for request in node.times_out() {
             let (to_node, append) = appends(std::slice::from_ref(&request))[0];
             // n3 answers for what it holds, up to 2@2; entries for it are lost on the way.
-            let said = match to_node.get() {
+            let sent_back = match to_node.get() {
                 3 if !append.slice.is_empty() => Vec::new(),
                 3 if append.slice.prev() > at(2, 2) => node.hears_conflict(&request, at(2, 2)),
                 _ => node.hears_matched(&request),
             };
-            let sent = appends(&said).into_iter().filter(|(to, _)| to.get() == 3);
+            let sent = appends(&sent_back).into_iter().filter(|(to, _)| to.get() == 3);
             again += sent.filter(|(_, append)| append.slice.last() == at(3, 2)).count();
         }
     }
@@ -191,9 +191,9 @@ fn s5_3_a_leader_creates_one_entry_with_an_index_in_a_term() {
 fn s5_3_a_follower_refuses_entries_after_one_it_does_not_hold() {
     for prev in [at(3, 2), at(2, 2), at(9, 1)] {
         let mut node = Bench::with_log(3, 2, &[1, 1]);
-        let said = node.hears(2, 2, append(prev, &[2], 0));
+        let sent_back = node.hears(2, 2, append(prev, &[2], 0));
         let rejected = prev.index;
-        match result_in(&said) {
+        match result_in(&sent_back) {
             Some(AppendResult::Conflict { hint, rejected: which }) => {
                 assert_eq!(which, rejected);
                 assert!(hint.index < rejected, "the leader can only go back");
@@ -241,8 +241,8 @@ fn s5_3_figure_7_followers_end_with_the_log_of_the_leader() {
                 0 => EntryId::ZERO,
                 _ => at(prev as u64, terms[prev - 1]),
             };
-            let said = node.hears(2, 8, append(id, &terms[prev..], 0));
-            let Some(AppendResult::Conflict { hint, .. }) = result_in(&said) else { break };
+            let sent_back = node.hears(2, 8, append(id, &terms[prev..], 0));
+            let Some(AppendResult::Conflict { hint, .. }) = result_in(&sent_back) else { break };
             rejections += 1;
             let fits = |i: &usize| terms[i - 1] <= hint.term.get();
             prev = (1..=usize::try_from(hint.index.get()).expect("small"))

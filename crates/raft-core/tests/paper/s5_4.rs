@@ -137,8 +137,8 @@ fn s5_4_3_an_applied_entry_is_never_replaced() {
     let mut node = Bench::new(3);
     node.hears(2, 1, append(EntryId::ZERO, &[1, 1], 2));
     assert_eq!(node.status().last_applied.get(), 2);
-    let said = node.hears(3, 2, append(at(1, 1), &[2], 2));
-    assert!(said.is_empty(), "a broken leader gets no acknowledgement: {said:?}");
+    let sent_back = node.hears(3, 2, append(at(1, 1), &[2], 2));
+    assert!(sent_back.is_empty(), "a broken leader gets no acknowledgement: {sent_back:?}");
     assert_eq!(node.log(), [1, 1]);
     let accused = |notice: &raft_core::Notice| {
         matches!(

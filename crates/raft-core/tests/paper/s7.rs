@@ -38,7 +38,7 @@ fn compaction_keeps_nothing_that_a_snapshot_covers() {
     let disk = follower(&[1, 1, 2, 2], 3).disk;
     let mut config = Bench::config(1, 3);
     config.snapshots.keep_entries = 100;
-    let mut node = Bench::on(config, disk);
+    let mut node = Bench::on_disk(config, disk);
     node.hears(2, 2, append(at(4, 2), &[], 3));
     node.takes_a_snapshot();
     assert_eq!(node.raft.state().log().base(), at(0, 0));

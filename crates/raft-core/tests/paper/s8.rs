@@ -137,7 +137,7 @@ fn read_index(messages: &[Message]) -> Option<Index> {
 fn s6_2_a_leader_without_a_majority_steps_down() {
     let mut leader = Bench::leading(3);
     read(&mut leader, ReadMode::Linearizable, 7);
-    leader.hears_nobody_until_it_stops_leading();
+    leader.times_out_until_it_steps_down();
     let failed = Notice::ReadFailed { ticket: Ticket::new(7), error: ReadError::LeaderChanged };
     assert!(leader.notices.contains(&failed), "{:?}", leader.notices);
 }
@@ -203,7 +203,7 @@ fn s6_4_1_a_last_voter_waits_for_the_lease_of_the_leader_that_left() {
         }
         let hard = HardState { term: Term::new(term), voted_for: Some(n(vote)), ..<_>::default() };
         let config = Bench::config(1, 2).with_lease_reads(ClockBound::drift_ppm(1_000));
-        let node = Bench::on(config, Disk::of(created, hard, log));
+        let node = Bench::on_disk(config, Disk::with_state(created, hard, log));
         node.raft.deadline().at.since(node.now) >= Duration::from_millis(150)
     };
     assert!(waits(2, true, 1), "it voted for the leader that left");

@@ -63,7 +63,7 @@ fn a_timeout_that_was_put_off_begins_no_campaign() {
 fn leader_that_knows_disks() -> Bench {
     let mut config = Bench::config(1, 3);
     config.record_incarnations = true;
-    let mut leader = Bench::on(config, Disk::default());
+    let mut leader = Bench::on_disk(config, Disk::default());
     let mut sent = leader.wins();
     for _ in 0..4 {
         let appends: Vec<Message> =
@@ -100,7 +100,7 @@ fn another_disk_under_a_recorded_id_is_not_heard() {
 fn a_follower_lets_in_a_disk_that_it_does_not_know() {
     let mut node = leader_that_knows_disks();
     let other = Peer { node: n(2), incarnation: Incarnation::new(99) };
-    let is_named = |node: &Bench| node.raft.roster()[&n(2)].incarnation.is_some();
+    let is_named = |node: &Bench| node.raft.peer_list()[&n(2)].incarnation.is_some();
     assert!(!node.raft.admits(other) && is_named(&node));
     let term = node.term() + 1;
     node.hears(3, term, append(at(0, 0), &[], 0));
@@ -192,7 +192,7 @@ fn pre_vote_can_be_switched_on_node_by_node() {
     let node = |id, pre_vote, term, log: &[u64]| {
         let mut config = Bench::config(id, 3);
         config.pre_vote = pre_vote;
-        Bench::on(config, Bench::with_log(3, term, log).disk)
+        Bench::on_disk(config, Bench::with_log(3, term, log).disk)
     };
     for asks in [[true, false], [false, true], [true, true]] {
         let mut pair = [node(1, asks[0], 1, &[1, 1]), node(2, asks[1], 9, &[1])];
@@ -239,7 +239,7 @@ fn entries_loaded_before_an_installation_are_not_applied_after_it() {
     let (group, mut config) = (members(&[1, 2, 3], &[], &[]), Bench::config(1, 3));
     config.limits.log_cache_bytes_max = 1;
     let disk = Bench::with_log(3, 1, &[1, 1, 1]).disk;
-    let mut node = Bench::on(config, disk);
+    let mut node = Bench::on_disk(config, disk);
     node.receive(2, 1, append(at(3, 1), &[1], 3));
     node.begin_writes();
     node.end_writes();

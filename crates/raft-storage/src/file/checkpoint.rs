@@ -42,14 +42,14 @@ pub(super) struct Checkpoint {
     pub(super) chain: u64,
     /// The oldest segment that is still needed.
     pub(super) oldest_seq: u64,
-    pub(super) groups: BTreeMap<GroupId, GroupFacts>,
+    pub(super) groups: BTreeMap<GroupId, GroupSummary>,
     /// The same groups, whole; none in version 1.
     pub(super) states: BTreeMap<GroupId, LogState>,
 }
 
 /// The ends of a group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct GroupFacts {
+pub(super) struct GroupSummary {
     pub(super) hard_state: HardState,
     pub(super) base: EntryId,
     pub(super) last: EntryId,
@@ -57,7 +57,7 @@ pub(super) struct GroupFacts {
     pub(super) snapshot: SnapshotId,
 }
 
-impl From<&LogState> for GroupFacts {
+impl From<&LogState> for GroupSummary {
     fn from(replay: &LogState) -> Self {
         Self {
             hard_state: replay.hard_state(),
@@ -91,10 +91,10 @@ impl Checkpoint {
         out.put_u64_le(self.chain);
         put_varint(&mut out, self.oldest_seq);
         put_varint(&mut out, self.groups.len() as u64);
-        for (group, facts) in &self.groups {
-            let state = facts.hard_state;
+        for (group, summary) in &self.groups {
+            let state = summary.hard_state;
             let vote = state.voted_for.map_or(0, NodeId::get);
-            let (base, last) = (facts.base, facts.last);
+            let (base, last) = (summary.base, summary.last);
             for number in [group.get(), state.term.get(), vote, state.commit.get()] {
                 put_varint(&mut out, number);
             }
@@ -102,7 +102,7 @@ impl Checkpoint {
                 put_varint(&mut out, id.term.get());
                 put_varint(&mut out, id.index.get());
             }
-            out.put_u128_le(facts.snapshot.get());
+            out.put_u128_le(summary.snapshot.get());
         }
         for state in self.states.values() {
             put_state(&state.restored(), &mut out);
@@ -131,11 +131,11 @@ impl Checkpoint {
         let mut groups = BTreeMap::new();
         for _ in 0..count {
             let group = GroupId::new(reader.varint("group")?);
-            groups.insert(group, take_facts(&mut reader)?);
+            groups.insert(group, take_summary(&mut reader)?);
         }
         let mut states = BTreeMap::new();
-        for (group, facts) in groups.iter().filter(|_| found > 1) {
-            states.insert(*group, take_state(&mut reader, facts)?);
+        for (group, summary) in groups.iter().filter(|_| found > 1) {
+            states.insert(*group, take_state(&mut reader, summary)?);
         }
         reader.finish()?;
         Ok(Self { ended, previous_seq, previous_end, last_lsn, chain, oldest_seq, groups, states })
@@ -175,7 +175,7 @@ impl LogState {
 /// Eight varints and a snapshot id.
 const GROUP_BYTES_MIN: usize = 8 + 16;
 
-fn take_facts(reader: &mut Reader) -> Result<GroupFacts, CodecError> {
+fn take_summary(reader: &mut Reader) -> Result<GroupSummary, CodecError> {
     let term = Term::new(reader.varint("term")?);
     let voted_for = NodeId::new(reader.varint("vote")?);
     let commit = Index::new(reader.varint("commit hint")?);
@@ -185,7 +185,7 @@ fn take_facts(reader: &mut Reader) -> Result<GroupFacts, CodecError> {
     };
     let (base, last) = (take_id()?, take_id()?);
     let snapshot = SnapshotId::new(reader.u128("snapshot")?);
-    Ok(GroupFacts { hard_state: HardState { term, voted_for, commit }, base, last, snapshot })
+    Ok(GroupSummary { hard_state: HardState { term, voted_for, commit }, base, last, snapshot })
 }
 
 /// The state of a group that the facts lack: its first membership, its snapshot, the runs of its
@@ -216,7 +216,7 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.put_slice(bytes);
 }
 
-fn take_state(reader: &mut Reader, facts: &GroupFacts) -> Result<LogState, CodecError> {
+fn take_state(reader: &mut Reader, summary: &GroupSummary) -> Result<LogState, CodecError> {
     let created = reader.bytes("first membership")?;
     let created = (!created.is_empty()).then(|| decode_membership(created)).transpose()?;
     let term = Term::new(reader.varint("covered term")?);
@@ -233,7 +233,7 @@ fn take_state(reader: &mut Reader, facts: &GroupFacts) -> Result<LogState, Codec
     for _ in 0..reader.count("memberships", 1)? {
         memberships.push(decode_membership(reader.bytes("membership")?)?);
     }
-    let GroupFacts { hard_state, base, last, .. } = *facts;
+    let GroupSummary { hard_state, base, last, .. } = *summary;
     let tail = Vec::new();
     let state = Restored {
         hard_state,

@@ -52,7 +52,7 @@ struct Usable {
 
 /// What happened to an obsolete segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Disposal {
     Recycled,
     Removed,
     /// It was not there any more.
@@ -99,7 +99,7 @@ impl FreeList {
 
     /// Keeps an obsolete segment as a free file, or removes it if there are enough. The caller
     /// syncs the directory before a free file is written.
-    pub(super) fn recycle(&mut self, segment: &Path) -> Result<Fate, StorageError> {
+    pub(super) fn recycle(&mut self, segment: &Path) -> Result<Disposal, StorageError> {
         if let Some(Usable { file, filled }) = self.usable(segment)? {
             let files = self.listed()?;
             let taken: BTreeSet<u16> = files.iter().map(|free| free.number).collect();
@@ -111,11 +111,11 @@ impl FreeList {
                 .map_err(|error| StorageError::io("rename", segment, error))?;
             mark!("segment-recycled");
             self.insert(Free { number, path, file, filled });
-            return Ok(Fate::Recycled);
+            return Ok(Disposal::Recycled);
         }
         match self.disk.remove(segment) {
-            Ok(()) => Ok(Fate::Removed),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Fate::Gone),
+            Ok(()) => Ok(Disposal::Removed),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Disposal::Gone),
             Err(error) => Err(StorageError::io("remove", segment, error)),
         }
     }

@@ -45,7 +45,7 @@ impl GroupLog {
     /// Everything but term and vote is deleted.
     pub(super) fn remove(&mut self) {
         self.replay.remove();
-        *self = Self::of(core::mem::take(&mut self.replay));
+        *self = Self::from_state(core::mem::take(&mut self.replay));
     }
 
     /// The first membership.
@@ -104,11 +104,11 @@ impl GroupLog {
 
     /// The state of the group without its last entries.
     pub(super) fn restored(&self) -> Restored {
-        Restored { holes: self.holes(), ..self.replay.restored() }
+        Restored { holes: self.missing_entries(), ..self.replay.restored() }
     }
 
     /// The damaged entries, ascending.
-    pub(super) fn holes(&self) -> Vec<MissingEntry> {
+    pub(super) fn missing_entries(&self) -> Vec<MissingEntry> {
         let missing = self.moved.values().filter_map(|moved| match moved {
             Moved::Missing(missing) => Some(*missing),
             Moved::To { .. } => None,
@@ -151,7 +151,7 @@ impl GroupLog {
     }
 
     /// A group as a Checkpoint describes it, without places: what it holds is further on.
-    pub(super) fn of(replay: LogState) -> Self {
+    pub(super) fn from_state(replay: LogState) -> Self {
         Self { replay, ..Self::default() }
     }
 

@@ -133,8 +133,8 @@ impl GroupIndex {
 
 /// The first index and the offset of each place of a segment, as encoded by
 /// [`encode_segment`](GroupIndex::encode_segment).
-pub(super) fn decode_places(told: Bytes) -> Result<Vec<(Index, u64)>, CodecError> {
-    let mut reader = Reader::new(told);
+pub(super) fn decode_places(encoded: Bytes) -> Result<Vec<(Index, u64)>, CodecError> {
+    let mut reader = Reader::new(encoded);
     let count = reader.count("places", 2)?;
     let mut places: Vec<(Index, u64)> = Vec::with_capacity(count);
     let (mut first, mut eighths) = (0u64, 0u64);
@@ -184,7 +184,7 @@ mod tests {
 
     /// The encoded places of a segment are the original ones, however many truncations it saw.
     #[test]
-    fn the_places_of_a_segment_are_told_and_read() {
+    fn the_places_of_a_segment_are_encoded_and_decoded() {
         let mut index = GroupIndex::default();
         index.push(1, 8192, Index::new(1));
         for batch in 0..300 {
@@ -192,11 +192,11 @@ mod tests {
         }
         index.truncate(Index::new(40_000));
         index.push(2, 1 << 30, Index::new(40_000));
-        let told = decode_places(index.encode_segment(2).into()).unwrap();
-        assert_eq!(told.len(), 268);
+        let decoded = decode_places(index.encode_segment(2).into()).unwrap();
+        assert_eq!(decoded.len(), 268);
         let mut read = GroupIndex::default();
         read.push(1, 8192, Index::new(1));
-        for (first, offset) in told {
+        for (first, offset) in decoded {
             read.push(2, offset, first);
         }
         for at in (1..40_010).step_by(7) {
@@ -208,7 +208,7 @@ mod tests {
     /// Invalid content with a valid checksum is an error, not a panic and not a place.
     #[test]
     fn places_that_do_not_ascend_are_refused() {
-        let told = |steps: &[u64]| {
+        let decoded = |steps: &[u64]| {
             let mut out = Vec::new();
             put_varint(&mut out, steps.len() as u64 / 2);
             for step in steps {
@@ -216,12 +216,12 @@ mod tests {
             }
             decode_places(out.into())
         };
-        assert_eq!(told(&[5, 1024, 1, 1]).map(|places| places.len()), Ok(2));
+        assert_eq!(decoded(&[5, 1024, 1, 1]).map(|places| places.len()), Ok(2));
         for wrong in [&[5, 1024, 0, 1][..], &[5, 1024, 1, 0], &[5, 0], &[0, 1], &[1, 1 << 33]] {
-            assert!(told(wrong).is_err(), "{wrong:?}");
+            assert!(decoded(wrong).is_err(), "{wrong:?}");
         }
-        assert!(told(&[1, 1, 1 << 33, 1]).is_err(), "more entries than a segment has bytes");
-        assert!(told(&[1, 1, u64::MAX, 1]).is_err());
+        assert!(decoded(&[1, 1, 1 << 33, 1]).is_err(), "more entries than a segment has bytes");
+        assert!(decoded(&[1, 1, u64::MAX, 1]).is_err());
         assert!(decode_places(Bytes::from_static(&[200, 1])).is_err(), "a lying count");
     }
 

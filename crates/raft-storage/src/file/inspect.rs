@@ -41,14 +41,14 @@ pub struct Inspection {
 /// too if the directory cannot be read or is not a data directory.
 pub fn verify(disk: &dyn Disk, root: &Path) -> Result<Inspection, StorageError> {
     let disk = ReadOnly(disk);
-    let facts = read_super(&disk, root)?;
-    let recovered = recover(&disk, &root.join("wal"), &facts, Reading::Everything)?;
+    let superblock = read_super(&disk, root)?;
+    let recovered = recover(&disk, &root.join("wal"), &superblock, Reading::Everything)?;
     let groups = recovered.groups.iter();
     Ok(Inspection {
-        identity: facts.identity,
-        sync_mode: facts.sync_mode,
-        was_closed: facts.clean,
-        durable_lsn: facts.durable_lsn,
+        identity: superblock.identity,
+        sync_mode: superblock.sync_mode,
+        was_closed: superblock.clean,
+        durable_lsn: superblock.durable_lsn,
         report: recovered.report,
         groups: groups.map(|(group, log)| (*group, log.restored())).collect(),
     })
@@ -60,7 +60,7 @@ pub fn verify(disk: &dyn Disk, root: &Path) -> Result<Inspection, StorageError> 
 ///
 /// If it is not a data directory, or its `SUPER` cannot be read.
 pub fn owner(disk: &dyn Disk, root: &Path) -> Result<Identity, StorageError> {
-    read_super(&ReadOnly(disk), root).map(|facts| facts.identity)
+    read_super(&ReadOnly(disk), root).map(|superblock| superblock.identity)
 }
 
 /// A part of a WAL, in the order of the log.
@@ -121,8 +121,8 @@ pub enum Item {
 /// If it is not a data directory, or a file cannot be read.
 pub fn dump(disk: &dyn Disk, root: &Path, show: &mut dyn FnMut(Item)) -> Result<(), StorageError> {
     let disk = ReadOnly(disk);
-    let facts = read_super(&disk, root)?;
-    visit(&disk, &root.join("wal"), &facts, show)
+    let superblock = read_super(&disk, root)?;
+    visit(&disk, &root.join("wal"), &superblock, show)
 }
 
 fn read_super(disk: &ReadOnly<'_>, root: &Path) -> Result<Super, StorageError> {

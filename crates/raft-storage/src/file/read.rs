@@ -87,7 +87,7 @@ impl BatchReader {
         let mut end = log.replay.last().index.next();
         let mut left = bytes_max;
         let base = log.replay.base().index;
-        let after = log.holes().last().map_or(base, |missing| missing.id.index);
+        let after = log.missing_entries().last().map_or(base, |missing| missing.id.index);
         while end.get() > 1 && end.prev() > after {
             let start = piece_start(log, end).max(after.next());
             let mut piece = self.entries(wal, (group, log), start..end, u64::MAX)?;
@@ -184,11 +184,11 @@ impl Wanted {
         let mut bytes = self.bytes;
         let count = records.iter().take_while(|record| {
             let is_next = next < end && record.id().index == next;
-            let has_room = bytes <= self.bytes_max || next == self.next;
+            let fits = bytes <= self.bytes_max || next == self.next;
             next = next.next();
             bytes =
                 bytes.saturating_add((record.len as u64).saturating_sub(PAYLOAD_HEADER_MAX as u64));
-            is_next && has_room
+            is_next && fits
         });
         &records[..count.count()]
     }

@@ -56,7 +56,7 @@ pub(super) enum HeaderFault {
     /// Nothing was ever written here.
     Zero,
     /// A batch from before the file was recycled.
-    OlderLife,
+    EarlierUse,
     /// Any other content: the header is torn or damaged.
     Damaged { expected: u32, found: u32 },
 }
@@ -103,7 +103,7 @@ impl BatchHeader {
         // A torn header may lack its salt, but only an earlier use of the file has another one.
         let prefix = u64_at(bytes, 40).to_le_bytes();
         if bytes[..4] == MAGIC && prefix != [0; 8] && prefix != salt.to_le_bytes()[..8] {
-            return Err(HeaderFault::OlderLife);
+            return Err(HeaderFault::EarlierUse);
         }
         Err(HeaderFault::Damaged { expected, found })
     }
@@ -455,13 +455,19 @@ impl BatchEncoder {
     }
 
     /// A record without payload.
-    pub(super) fn fact(&mut self, kind: Kind, group: GroupId, (a, b, c): (u64, u64, u64)) {
+    pub(super) fn put_record(&mut self, kind: Kind, group: GroupId, (a, b, c): (u64, u64, u64)) {
         self.line(kind, group, (a, b, c), 0);
         self.before = None;
     }
 
     /// A record with a payload of its own.
-    pub(super) fn fact_with(&mut self, kind: Kind, group: GroupId, id: EntryId, payload: &[u8]) {
+    pub(super) fn put_record_with_payload(
+        &mut self,
+        kind: Kind,
+        group: GroupId,
+        id: EntryId,
+        payload: &[u8],
+    ) {
         let numbers = (id.term.get(), id.index.get(), 0);
         self.line(kind, group, numbers, payload.len());
         self.head.put_u32_le(crc32_iscsi(payload));

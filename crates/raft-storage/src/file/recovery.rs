@@ -42,7 +42,7 @@ pub(super) use self::loss::recover_with_loss;
 use self::loss::{Cut, Quarantined};
 pub(super) use self::pass::Reading;
 pub(super) use self::visit::visit;
-use super::checkpoint::{Checkpoint, Ended, GroupFacts};
+use super::checkpoint::{Checkpoint, Ended, GroupSummary};
 use super::group::{GroupLog, Groups, apply, is_membership};
 use super::record::{BatchHeader, HEADER_BYTES, HeaderFault, Kind, Table, TableFault};
 use super::scrub::Unread;
@@ -122,23 +122,26 @@ pub(super) struct Recovered {
 pub(super) fn recover(
     disk: &dyn Disk,
     wal: &Path,
-    facts: &Super,
+    superblock: &Super,
     reading: Reading,
 ) -> Result<Recovered, StorageError> {
-    recover_before(disk, wal, facts, None, reading)
+    recover_before(disk, wal, superblock, None, reading)
 }
 
 /// The same before a cut, if there is one.
 fn recover_before(
     disk: &dyn Disk,
     wal: &Path,
-    facts: &Super,
+    superblock: &Super,
     cut: Option<Cut>,
     reading: Reading,
 ) -> Result<Recovered, StorageError> {
     // What was durable behind the cut does not prove anything about earlier batches.
-    let facts = &Super { durable_lsn: if cut.is_some() { 0 } else { facts.durable_lsn }, ..*facts };
-    let mut recovery = Recovery::open(disk, wal, facts, cut, reading)?;
+    let superblock = &Super {
+        durable_lsn: if cut.is_some() { 0 } else { superblock.durable_lsn },
+        ..*superblock
+    };
+    let mut recovery = Recovery::open(disk, wal, superblock, cut, reading)?;
     let (links, first) = recovery.links()?;
     recovery.begin_with(first);
     for (number, link) in links.iter().enumerate() {
@@ -173,7 +176,7 @@ fn recover_before(
 
 struct Recovery<'a> {
     wal: &'a Path,
-    facts: &'a Super,
+    superblock: &'a Super,
     segments: BTreeMap<u64, Segment>,
     window: Window,
     groups: Groups,
@@ -216,7 +219,7 @@ impl<'a> Recovery<'a> {
     fn open(
         disk: &dyn Disk,
         wal: &'a Path,
-        facts: &'a Super,
+        superblock: &'a Super,
         cut: Option<Cut>,
         reading: Reading,
     ) -> Result<Self, StorageError> {
@@ -227,7 +230,7 @@ impl<'a> Recovery<'a> {
             match WalFile::from_path(&path) {
                 Some(WalFile::Segment(seq)) => {
                     quarantined.newest_seq = quarantined.newest_seq.max(seq);
-                    match Segment::open(disk, path, seq, facts) {
+                    match Segment::open(disk, path, seq, superblock) {
                         Ok(segment) => drop(segments.insert(seq, segment)),
                         Err(_) if cut.is_some_and(|cut| cut.leaves_out(seq)) => {
                             quarantined.segments.push(seq);
@@ -240,10 +243,10 @@ impl<'a> Recovery<'a> {
                 None => report.foreign.push(path),
             }
         }
-        let is_whole = cut.is_none() && facts.newest_seq > 0;
-        if is_whole && !segments.contains_key(&facts.newest_seq) {
+        let is_whole = cut.is_none() && superblock.newest_seq > 0;
+        if is_whole && !segments.contains_key(&superblock.newest_seq) {
             return Err(StorageError::MissingSegment {
-                path: segment_path(wal, facts.newest_seq),
+                path: segment_path(wal, superblock.newest_seq),
                 named_by: wal.with_file_name("SUPER"),
             });
         }
@@ -256,7 +259,7 @@ impl<'a> Recovery<'a> {
         disk.sync_directory(wal).map_err(|error| StorageError::io("sync", wal, error))?;
         let mut recovery = Self {
             wal,
-            facts,
+            superblock,
             segments,
             window: Window::new(256 << 10),
             groups: Groups::new(),
@@ -311,7 +314,7 @@ impl<'a> Recovery<'a> {
         let Some(first) = first.filter(|first| first.previous_seq > 0) else { return };
         mark!("log-begins-later");
         self.groups =
-            first.states.into_iter().map(|(id, state)| (id, GroupLog::of(state))).collect();
+            first.states.into_iter().map(|(id, state)| (id, GroupLog::from_state(state))).collect();
         self.tail = Tail {
             seq: first.previous_seq,
             end: first.previous_end,
@@ -402,13 +405,13 @@ impl<'a> Recovery<'a> {
             }
         }
         let Some(next) = &link.next else { return Ok(()) };
-        let told = (next.previous_end, next.last_lsn, next.chain);
+        let recorded = (next.previous_end, next.last_lsn, next.chain);
         let found = (self.tail.end, self.tail.last_lsn, self.tail.chain);
-        if told == found {
+        if recorded == found {
             return Ok(());
         }
-        let (told, found) = (format!("{told:?}"), format!("{found:?}"));
-        Err(self.damage(seq, at, "end, last lsn and sum of the segment", &told, &found))
+        let (recorded, found) = (format!("{recorded:?}"), format!("{found:?}"));
+        Err(self.damage(seq, at, "end, last lsn and sum of the segment", &recorded, &found))
     }
 
     /// Checks the place of a batch in the stream and replays its records.
@@ -504,25 +507,27 @@ impl<'a> Recovery<'a> {
         at_front: bool,
     ) -> Result<(), StorageError> {
         let what = "Checkpoint";
-        let told = Checkpoint::decode(Bytes::copy_from_slice(payload)).ok();
-        let Some(told) = told.filter(|_| at_front) else {
+        let recorded = Checkpoint::decode(Bytes::copy_from_slice(payload)).ok();
+        let Some(recorded) = recorded.filter(|_| at_front) else {
             let expected = "one at the front of each segment";
             return Err(self.damage(seq, offset, what, expected, "another"));
         };
         for (group, log) in groups {
-            let found = GroupFacts::from(&log.replay);
-            if told.groups.get(group) != Some(&found) {
-                let told = format!("group {group} at {:?}", told.groups.get(group));
-                return Err(self.damage(seq, offset, what, &told, &format!("{found:?}")));
+            let found = GroupSummary::from(&log.replay);
+            if recorded.groups.get(group) != Some(&found) {
+                let recorded = format!("group {group} at {:?}", recorded.groups.get(group));
+                return Err(self.damage(seq, offset, what, &recorded, &format!("{found:?}")));
             }
-            if let Some(told) = told.states.get(group).filter(|told| **told != log.replay) {
-                let (told, found) = (format!("{told:?}"), format!("{:?}", log.replay));
-                return Err(self.damage(seq, offset, what, &told, &found));
+            if let Some(recorded) =
+                recorded.states.get(group).filter(|recorded| **recorded != log.replay)
+            {
+                let (recorded, found) = (format!("{recorded:?}"), format!("{:?}", log.replay));
+                return Err(self.damage(seq, offset, what, &recorded, &found));
             }
         }
-        if told.groups.len() != groups.len() {
-            let told = format!("{} groups", told.groups.len());
-            return Err(self.damage(seq, offset, what, &told, &groups.len().to_string()));
+        if recorded.groups.len() != groups.len() {
+            let recorded = format!("{} groups", recorded.groups.len());
+            return Err(self.damage(seq, offset, what, &recorded, &groups.len().to_string()));
         }
         Ok(())
     }
@@ -548,10 +553,10 @@ impl<'a> Recovery<'a> {
             }
         }
         let last = self.tail.last_lsn;
-        if self.facts.durable_lsn > last {
+        if self.superblock.durable_lsn > last {
             mark!("proof-super");
             let (seq, end) = (self.tail.seq, self.tail.end);
-            let expected = format!("batches up to {}", self.facts.durable_lsn);
+            let expected = format!("batches up to {}", self.superblock.durable_lsn);
             let found = format!("batches up to {last}");
             let path = segment_path(self.wal, seq.max(1));
             return Err(corruption(path, end, "end of the log", (expected, found), PROOF_SUPER));
@@ -623,12 +628,17 @@ impl<'a> Recovery<'a> {
 }
 
 impl Segment {
-    fn open(disk: &dyn Disk, path: PathBuf, seq: u64, facts: &Super) -> Result<Self, StorageError> {
+    fn open(
+        disk: &dyn Disk,
+        path: PathBuf,
+        seq: u64,
+        superblock: &Super,
+    ) -> Result<Self, StorageError> {
         let file = disk.open(&path, OpenMode::ReadWrite);
         let file = file.map_err(|error| StorageError::io("open", &path, error))?;
         let header = SegmentHeader::read(file.as_ref(), &path)?;
-        if header.identity != facts.identity {
-            let (found, expected) = (Box::new(header.identity), Box::new(facts.identity));
+        if header.identity != superblock.identity {
+            let (found, expected) = (Box::new(header.identity), Box::new(superblock.identity));
             return Err(StorageError::Foreign { path, found, expected });
         }
         if header.seq != seq || header.bytes < BATCHES_AT + TRAILER_BYTES {

@@ -128,9 +128,9 @@ impl SegmentHeader {
         BatchHeader::decode(bytes, self.salt).map_err(|fault| match fault {
             HeaderFault::Damaged { .. } if self.activation > 1 && !has_salt(bytes, self.salt) => {
                 mark!("tail-of-an-older-life");
-                HeaderFault::OlderLife
+                HeaderFault::EarlierUse
             }
-            HeaderFault::Damaged { .. } | HeaderFault::Zero | HeaderFault::OlderLife => fault,
+            HeaderFault::Damaged { .. } | HeaderFault::Zero | HeaderFault::EarlierUse => fault,
         })
     }
 

@@ -28,7 +28,7 @@ const STRIDE: u64 = 4096;
 const COPIES: u64 = 4;
 
 /// Bytes of a copy before its checksum: the fixed part and one stream.
-const FACTS_BYTES: usize = 112;
+const CONTENT_BYTES: usize = 112;
 
 /// The sync mode was below `Full` since the newest segment; a version that does not know this must
 /// not open the disk.
@@ -121,7 +121,7 @@ impl Super {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(FACTS_BYTES + 4);
+        let mut out = Vec::with_capacity(CONTENT_BYTES + 4);
         out.put_slice(&MAGIC);
         out.put_u16_le(FORMAT_VERSION);
         out.put_u16_le(FORMAT_VERSION);
@@ -141,7 +141,7 @@ impl Super {
         out.put_u64_le(self.newest_seq);
         out.put_u64_le(self.durable_lsn);
         out.put_u64_le(0); // no hard states here, so they include no batch
-        debug_assert_eq!(out.len(), FACTS_BYTES, "the drawing in docs/internals/WAL_FORMAT.md");
+        debug_assert_eq!(out.len(), CONTENT_BYTES, "the drawing in docs/internals/WAL_FORMAT.md");
         let crc = crc32_iscsi(&out);
         out.put_u32_le(crc);
         out
@@ -149,7 +149,7 @@ impl Super {
 
     fn decode(copy: &[u8]) -> Option<Self> {
         let valid = copy.starts_with(&MAGIC)
-            && crc32_iscsi(&copy[..FACTS_BYTES]) == u32_at(copy, FACTS_BYTES);
+            && crc32_iscsi(&copy[..CONTENT_BYTES]) == u32_at(copy, CONTENT_BYTES);
         if !valid || [56, 88, 96].iter().any(|at| u64_at(copy, *at) > COUNTER_MAX) {
             return None;
         }
@@ -177,7 +177,7 @@ impl Super {
         let mut best: Option<Self> = None;
         let mut is_everywhere = true;
         let (mut later_version, mut unreadable) = (None, None);
-        let mut copy = vec![0; FACTS_BYTES + 4];
+        let mut copy = vec![0; CONTENT_BYTES + 4];
         for number in 0..COPIES {
             // An unreadable copy counts as torn: there are others.
             if let Err(error) = read_exact(file, &mut copy, number * STRIDE) {

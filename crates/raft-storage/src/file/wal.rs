@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use raft_core::{EntryId, GroupId, Identity, mark};
 
-use super::checkpoint::{Checkpoint, Ended, GroupFacts};
-use super::free::{Fate, FreeList};
+use super::checkpoint::{Checkpoint, Ended, GroupSummary};
+use super::free::{Disposal, FreeList};
 use super::group::{GroupLog, Groups};
 use super::options::FileOptions;
 use super::record::{BatchEncoder, Kind, Place};
@@ -35,7 +35,7 @@ pub(super) struct Wal {
     identity: Identity,
     super_path: PathBuf,
     super_file: Box<dyn DiskFile>,
-    facts: Super,
+    superblock: Super,
     /// Every segment the log is in; readers need salts and alignments.
     segments: BTreeMap<u64, SegmentHeader>,
     /// Segments that are no longer needed: recorded as such by a Checkpoint that waits for its
@@ -120,7 +120,7 @@ pub(super) struct Opened {
     pub(super) environment: Environment,
     pub(super) super_path: PathBuf,
     pub(super) super_file: Box<dyn DiskFile>,
-    pub(super) facts: Super,
+    pub(super) superblock: Super,
     pub(super) segments: BTreeMap<u64, SegmentHeader>,
     pub(super) reusable: Vec<u64>,
     pub(super) unused: Vec<u64>,
@@ -140,10 +140,10 @@ impl Wal {
             directory: opened.directory,
             options: opened.options,
             environment: opened.environment,
-            identity: opened.facts.identity,
+            identity: opened.superblock.identity,
             super_path: opened.super_path,
             super_file: opened.super_file,
-            facts: opened.facts,
+            superblock: opened.superblock,
             segments: opened.segments,
             // The Checkpoint of the next segment passes over those without a batch.
             obsolete: opened.unused,
@@ -191,8 +191,9 @@ impl Wal {
     /// The same for damage found after the start: the next start has to read the whole log.
     pub(super) fn record_damage(&mut self, path: &Path) {
         self.note_damage(path);
-        if !self.facts.damaged {
-            self.facts = Super { update: self.facts.update + 1, damaged: true, ..self.facts };
+        if !self.superblock.damaged {
+            self.superblock =
+                Super { update: self.superblock.update + 1, damaged: true, ..self.superblock };
             // If not even this can be written, the next start finds the damage as late as this one.
             let _ = self.write_super();
         }
@@ -213,7 +214,7 @@ impl Wal {
     /// begins another one. If the disk is full, it can be called again.
     ///
     /// Called before the batch changes the groups: a new segment begins with their state.
-    pub(super) fn make_room(&mut self, bytes: u64, groups: &Groups) -> Result<(), StorageError> {
+    pub(super) fn ensure_space(&mut self, bytes: u64, groups: &Groups) -> Result<(), StorageError> {
         let bytes = bytes.next_multiple_of(self.options.alignment.bytes());
         let fits = self
             .active
@@ -304,7 +305,7 @@ impl Wal {
     /// A later batch proves that earlier ones were durable, but there is none after the last: its
     /// number is recorded in `SUPER` soon after it was written.
     fn record_durable_end_if_due(&mut self) -> Result<Option<Duration>, StorageError> {
-        if self.active.is_none() || self.durable_lsn <= self.facts.durable_lsn {
+        if self.active.is_none() || self.durable_lsn <= self.superblock.durable_lsn {
             return Ok(None);
         }
         let now = self.now();
@@ -377,9 +378,9 @@ impl Wal {
         self.set_aside(&damaged)?;
         for seq in reusable {
             match self.free.recycle(&segment_path(&self.directory, seq))? {
-                Fate::Gone => {}
-                Fate::Removed => self.stats.segments_removed += 1,
-                Fate::Recycled => {
+                Disposal::Gone => {}
+                Disposal::Removed => self.stats.segments_removed += 1,
+                Disposal::Recycled => {
                     self.stats.segments_removed += 1;
                     self.stats.segments_recycled += 1;
                 }
@@ -454,8 +455,8 @@ impl Wal {
         let checkpoint = checkpoint.encode();
         let places = self.places(groups);
         let frame = self.options.alignment.bytes() + CHECKPOINT_FRAME_BYTES;
-        let told = places.iter().map(|(_, told)| told.len() as u64 + PLACES_FRAME_BYTES);
-        let needed = checkpoint.len() as u64 + told.sum::<u64>() + bytes;
+        let encoded = places.iter().map(|(_, encoded)| encoded.len() as u64 + PLACES_FRAME_BYTES);
+        let needed = checkpoint.len() as u64 + encoded.sum::<u64>() + bytes;
         let needed = BATCHES_AT + needed + frame + TRAILER_BYTES;
         let full = self.options.segment_bytes.max(needed.next_multiple_of(4096));
         mark!("segment-enlarged", full > self.options.segment_bytes);
@@ -477,9 +478,9 @@ impl Wal {
         self.active = Some(prepared);
         self.encoder.clear();
         let none = (GroupId::ZERO, EntryId::ZERO);
-        self.encoder.fact_with(Kind::Checkpoint, none.0, none.1, &checkpoint);
-        for (group, told) in &places {
-            self.encoder.fact_with(Kind::Places, *group, EntryId::ZERO, told);
+        self.encoder.put_record_with_payload(Kind::Checkpoint, none.0, none.1, &checkpoint);
+        for (group, encoded) in &places {
+            self.encoder.put_record_with_payload(Kind::Places, *group, EntryId::ZERO, encoded);
         }
         self.write()?;
         let needed = self.segments.split_off(&oldest);
@@ -492,7 +493,7 @@ impl Wal {
     /// file would delay the first writes. After a crash the segment may hold a torn batch, and is
     /// not used.
     fn adopt_prepared(&mut self) -> Result<(), StorageError> {
-        let is_usable = self.facts.clean && self.tail.seq > 0;
+        let is_usable = self.superblock.clean && self.tail.seq > 0;
         let Some(seq) = self.obsolete.pop_if(|seq| is_usable && *seq == self.newest_seq) else {
             return Ok(());
         };
@@ -567,7 +568,7 @@ impl Wal {
             oldest_seq: self.oldest_needed(groups),
             groups: groups
                 .iter()
-                .map(|(group, log)| (*group, GroupFacts::from(&log.replay)))
+                .map(|(group, log)| (*group, GroupSummary::from(&log.replay)))
                 .collect(),
             states: groups.iter().map(|(group, log)| (*group, log.replay.clone())).collect(),
         }
@@ -606,7 +607,7 @@ impl Wal {
         let mut free = self.free.take()?;
         let former = SegmentHeader::former(free.file.as_ref());
         // An unreadable header may be of an earlier use; it is overwritten now.
-        let lives = former.map_or(1, |former| former.map_or(0, |it| it.activation));
+        let earlier_uses = former.map_or(1, |former| former.map_or(0, |it| it.activation));
         let seq = self.newest_seq + 1;
         let random = (self.environment.random)();
         let salt =
@@ -617,7 +618,7 @@ impl Wal {
             salt,
             alignment: self.options.alignment.bytes(),
             bytes: full,
-            activation: lives.saturating_add(1),
+            activation: earlier_uses.saturating_add(1),
             created_unix_ns: (self.environment.unix_ns)(),
         };
         let copy = header.encode();
@@ -638,21 +639,21 @@ impl Wal {
     /// Records the durable end of the stream in `SUPER`.
     fn update_super(&mut self, clean: bool) -> Result<(), StorageError> {
         self.unrecorded_since = None;
-        self.facts = Super {
-            update: self.facts.update + 1,
+        self.superblock = Super {
+            update: self.superblock.update + 1,
             boot_id: self.environment.boot_id,
             clean,
             damaged: !self.damaged.is_empty(),
             sync_mode: self.options.sync_mode,
             newest_seq: self.newest_seq,
             durable_lsn: self.durable_lsn,
-            ..self.facts
+            ..self.superblock
         };
         self.write_super()
     }
 
     fn write_super(&mut self) -> Result<(), StorageError> {
-        let written = self.facts.write(self.super_file.as_mut());
+        let written = self.superblock.write(self.super_file.as_mut());
         written.map_err(|error| StorageError::io("write", &self.super_path, error))
     }
 
@@ -660,16 +661,16 @@ impl Wal {
     /// messages that depend on it, and its last batch, which no later one proves, must not pass for
     /// a torn one at the next start. After a torn update the record is written to all copies.
     pub(super) fn record_durable_end(&mut self) -> Result<(), StorageError> {
-        let (is_said, is_everywhere) =
-            (self.tail.last_lsn <= self.facts.durable_lsn, self.facts.is_everywhere);
-        if is_said && is_everywhere {
+        let (is_recorded, is_everywhere) =
+            (self.tail.last_lsn <= self.superblock.durable_lsn, self.superblock.is_everywhere);
+        if is_recorded && is_everywhere {
             return Ok(());
         }
-        mark!("recovered-end-recorded", !is_said);
-        self.facts.update += 1;
-        self.facts.durable_lsn = self.facts.durable_lsn.max(self.tail.last_lsn);
-        self.facts.clean &= is_said;
-        self.facts.is_everywhere = true;
+        mark!("recovered-end-recorded", !is_recorded);
+        self.superblock.update += 1;
+        self.superblock.durable_lsn = self.superblock.durable_lsn.max(self.tail.last_lsn);
+        self.superblock.clean &= is_recorded;
+        self.superblock.is_everywhere = true;
         self.write_super()
     }
 

@@ -25,7 +25,7 @@ pub(super) fn reserve(
         return Ok(());
     }
     let (_, bytes) = take_fitting(batch, batch_bytes_max)?;
-    wal.make_room(bytes, groups)
+    wal.ensure_space(bytes, groups)
 }
 
 /// Writes the whole call: as many batches as it takes, one sync at the end.
@@ -40,7 +40,7 @@ pub(super) fn persist_all(
     while !rest.is_empty() {
         let (count, bytes) = take_fitting(rest, batch_bytes_max)?;
         let (now, later) = rest.split_at(count);
-        wal.make_room(bytes, groups)?;
+        wal.ensure_space(bytes, groups)?;
         wal.encoder.clear();
         for (group, persist) in now.iter().filter(|(_, persist)| !persist.is_empty()) {
             let log = groups.entry(*group).or_default();
@@ -67,7 +67,7 @@ pub(super) fn persist_all(
 
 /// Allocates the space for the removal of a group.
 pub(super) fn reserve_removal(wal: &mut Wal, groups: &Groups) -> Result<(), StorageError> {
-    wal.make_room(BATCH_FRAME_BYTES + RECORD_BYTES_MAX, groups)
+    wal.ensure_space(BATCH_FRAME_BYTES + RECORD_BYTES_MAX, groups)
 }
 
 /// Deletes the log of a group, durably. The space was allocated.
@@ -80,7 +80,7 @@ pub(super) fn remove_group(
         return Ok(());
     }
     wal.encoder.clear();
-    wal.encoder.fact(Kind::GroupDrop, group, (0, 0, 0));
+    wal.encoder.put_record(Kind::GroupDrop, group, (0, 0, 0));
     wal.write()?;
     groups.entry(group).or_default().remove();
     wal.sync()?;
@@ -145,7 +145,7 @@ fn encode(
         Some(Base::Created(membership)) => {
             log.create(membership.clone())?;
             let payload = encode_membership(membership);
-            out.fact_with(Kind::GroupCreate, group, EntryId::ZERO, &payload);
+            out.put_record_with_payload(Kind::GroupCreate, group, EntryId::ZERO, &payload);
         }
         Some(Base::Compacted { snapshot, upto }) => {
             if log.replay.snapshot() != Some(snapshot) {
@@ -158,7 +158,7 @@ fn encode(
             let above = snapshot.last_included.index.next();
             encode_cover(out, log, group, snapshot)?;
             log.truncate(above)?;
-            out.fact(Kind::Truncate, group, (0, above.get(), 0));
+            out.put_record(Kind::Truncate, group, (0, above.get(), 0));
             encode_purge(out, log, group, snapshot.last_included)?;
         }
     }
@@ -167,7 +167,7 @@ fn encode(
     {
         mark!("truncate-record");
         log.truncate(first)?;
-        out.fact(Kind::Truncate, group, (0, first.get(), 0));
+        out.put_record(Kind::Truncate, group, (0, first.get(), 0));
     }
     for entry in persist.entries() {
         log.append(entry.id, Some(&entry.payload))?;
@@ -187,7 +187,7 @@ fn encode(
     let state = persist.hard_state();
     log.set_hard_state(state)?;
     let vote = state.voted_for.map_or(0, NodeId::get);
-    out.fact(Kind::HardState, group, (state.term.get(), vote, state.commit.get()));
+    out.put_record(Kind::HardState, group, (state.term.get(), vote, state.commit.get()));
     Ok(())
 }
 
@@ -199,7 +199,7 @@ fn encode_cover(
     snapshot: &SnapshotMeta,
 ) -> Result<(), RuleError> {
     log.cover(snapshot.clone())?;
-    out.fact_with(
+    out.put_record_with_payload(
         Kind::Snapshot,
         group,
         snapshot.last_included,
@@ -219,7 +219,7 @@ fn encode_purge(
         return Ok(());
     }
     log.purge(upto)?;
-    out.fact(Kind::Purge, group, (upto.term.get(), upto.index.get(), 0));
+    out.put_record(Kind::Purge, group, (upto.term.get(), upto.index.get(), 0));
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rusty_zstd::CompressOptions;
 use ruzstd::decoding::FrameDecoder;
 
-use super::manifest::{CHUNK_BYTES, ChunkFacts};
+use super::manifest::{CHUNK_BYTES, ChunkMeta};
 
 /// How the chunks of new snapshots are stored. Existing and received snapshots are read either way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,11 +51,11 @@ pub(super) fn pack(raw: &[u8]) -> Option<Vec<u8>> {
 /// # Errors
 ///
 /// The expected content, without the file name.
-pub(super) fn unpack(stored: Bytes, facts: ChunkFacts) -> Result<Bytes, String> {
-    if !facts.is_packed() {
+pub(super) fn unpack(stored: Bytes, chunk_meta: ChunkMeta) -> Result<Bytes, String> {
+    if !chunk_meta.is_packed() {
         return Ok(stored);
     }
-    unpack_into(&stored, facts.raw_len as usize).map(Into::into)
+    unpack_into(&stored, chunk_meta.raw_len as usize).map(Into::into)
 }
 
 fn unpack_into(packed: &[u8], raw_len: usize) -> Result<Vec<u8>, String> {

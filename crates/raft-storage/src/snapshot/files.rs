@@ -11,7 +11,7 @@ use raft_core::{Checksum, SnapshotError};
 use sha2::{Digest, Sha256};
 
 use super::compression::{SnapshotCompression, pack};
-use super::manifest::{CHUNK_BYTES, ChunkFacts};
+use super::manifest::{CHUNK_BYTES, ChunkMeta};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
 
@@ -26,7 +26,7 @@ pub(super) struct Writer {
     path: PathBuf,
     compression: SnapshotCompression,
     buffer: Vec<u8>,
-    chunks: Vec<ChunkFacts>,
+    chunks: Vec<ChunkMeta>,
     hasher: Sha256,
     periodic_sync: PeriodicSync,
 }
@@ -87,23 +87,23 @@ impl Writer {
         };
         let stored = packed.as_ref().unwrap_or(&self.buffer);
         let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("a chunk is small");
-        let facts = ChunkFacts {
+        let chunk_meta = ChunkMeta {
             offset: self.chunks.last().map_or(0, |chunk| chunk.end()),
             len: len(stored),
             raw_len: len(&self.buffer),
             checksum: checksum(stored),
         };
-        write_all(self.file.as_mut(), &mut [IoSlice::new(stored)], facts.offset)
+        write_all(self.file.as_mut(), &mut [IoSlice::new(stored)], chunk_meta.offset)
             .map_err(|error| failed("write", &self.path, &error))?;
         self.periodic_sync
-            .wrote(self.file.as_mut(), facts.len.into())
+            .wrote(self.file.as_mut(), chunk_meta.len.into())
             .map_err(|error| failed("sync", &self.path, &error))?;
-        self.chunks.push(facts);
+        self.chunks.push(chunk_meta);
         self.buffer.clear();
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> Result<(Vec<ChunkFacts>, [u8; 32]), SnapshotError> {
+    pub(super) fn finish(mut self) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
         self.flush()?;
         self.file.sync_data().map_err(|error| failed("sync", &self.path, &error))?;
         Ok((self.chunks, self.hasher.finalize().into()))
@@ -114,19 +114,20 @@ impl Writer {
 pub(super) fn read_verified(
     file: &dyn DiskFile,
     path: &Path,
-    facts: ChunkFacts,
+    chunk_meta: ChunkMeta,
 ) -> Result<Bytes, SnapshotError> {
-    let (end, len) = (facts.end(), file.bytes());
+    let (end, len) = (chunk_meta.end(), file.bytes());
     let len = len.map_err(|error| failed("measure", path, &error))?;
     if len < end {
         // Missing bytes would read as zeros, and a chunk of zeros would pass.
         let text = format!("{}: {len} bytes, and a chunk ends at {end}", path.display());
         return Err(SnapshotError::Malformed(text));
     }
-    let mut bytes = vec![0; facts.len as usize];
-    read_exact(file, &mut bytes, facts.offset).map_err(|error| failed("read", path, &error))?;
-    if checksum(&bytes) != facts.checksum {
-        let (path, at) = (path.display(), facts.offset);
+    let mut bytes = vec![0; chunk_meta.len as usize];
+    read_exact(file, &mut bytes, chunk_meta.offset)
+        .map_err(|error| failed("read", path, &error))?;
+    if checksum(&bytes) != chunk_meta.checksum {
+        let (path, at) = (path.display(), chunk_meta.offset);
         let text = format!("{path} at {at}: the checksum of a chunk does not match");
         return Err(SnapshotError::Malformed(text));
     }

@@ -31,14 +31,14 @@ pub(super) struct Manifest {
     pub(super) last_included: EntryId,
     pub(super) membership: Membership,
     pub(super) compression: SnapshotCompression,
-    pub(super) chunks: Vec<ChunkFacts>,
+    pub(super) chunks: Vec<ChunkMeta>,
     /// SHA-256 of all data, as the state machine wrote it.
     pub(super) digest: [u8; 32],
 }
 
 /// A chunk as the manifest knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ChunkFacts {
+pub(super) struct ChunkMeta {
     /// Where it begins among the stored ones.
     pub(super) offset: u64,
     /// Bytes as it is stored and sent.
@@ -49,7 +49,7 @@ pub(super) struct ChunkFacts {
     pub(super) checksum: Checksum,
 }
 
-impl ChunkFacts {
+impl ChunkMeta {
     /// A chunk that does not get smaller is stored as it is.
     pub(super) const fn is_packed(self) -> bool {
         self.len < self.raw_len
@@ -154,7 +154,7 @@ impl Manifest {
         let last_included = EntryId::new(term, Index::new(reader.varint("index")?));
         let membership = decode_membership(reader.bytes("membership")?)?;
         let count = reader.count("chunks", 5)?;
-        let mut chunks: Vec<ChunkFacts> = Vec::with_capacity(count);
+        let mut chunks: Vec<ChunkMeta> = Vec::with_capacity(count);
         for place in 1..=count {
             // Chunk sizes are fixed: equal data, equal manifests.
             let least = if place < count { CHUNK_BYTES } else { 1 };
@@ -165,7 +165,7 @@ impl Manifest {
             };
             let checksum = Checksum::new(reader.u32("chunk checksum")?);
             let offset = chunks.last().map_or(0, |chunk| chunk.end());
-            chunks.push(ChunkFacts { offset, len, raw_len, checksum });
+            chunks.push(ChunkMeta { offset, len, raw_len, checksum });
         }
         let digest = reader.slice("digest", 32)?;
         let digest = *digest.first_chunk().expect("as many as asked for");

@@ -124,8 +124,8 @@ impl Receiver {
             });
         };
         let mut missing = BTreeSet::new();
-        for (number, facts) in numbers {
-            if read_verified(file.as_ref(), &data, *facts).is_err() {
+        for (number, chunk_meta) in numbers {
+            if read_verified(file.as_ref(), &data, *chunk_meta).is_err() {
                 missing.insert(number);
             }
         }
@@ -211,9 +211,9 @@ impl Receiver {
         }
         let mut hasher = Sha256::new();
         let mut is_packed_well = true;
-        for facts in &manifest.chunks {
-            let stored = read_verified(file.as_ref(), &data, *facts)?;
-            match unpack(stored, *facts) {
+        for chunk_meta in &manifest.chunks {
+            let stored = read_verified(file.as_ref(), &data, *chunk_meta)?;
+            match unpack(stored, *chunk_meta) {
                 Ok(raw) => hasher.update(&raw),
                 Err(_) => is_packed_well = false,
             }
@@ -282,14 +282,14 @@ impl ChunkSink for Receiver {
             return Ok(());
         }
         let place = number as usize - 1;
-        let facts = draft.manifest.chunks[place];
-        if chunk.bytes.len() != facts.len as usize || chunk.checksum != facts.checksum {
+        let chunk_meta = draft.manifest.chunks[place];
+        if chunk.bytes.len() != chunk_meta.len as usize || chunk.checksum != chunk_meta.checksum {
             let text = format!("chunk {number} as the manifest describes it");
             return Err(SnapshotError::Malformed(text));
         }
-        write_all(draft.file.as_mut(), &mut [IoSlice::new(&chunk.bytes)], facts.offset)
+        write_all(draft.file.as_mut(), &mut [IoSlice::new(&chunk.bytes)], chunk_meta.offset)
             .map_err(|error| failed("write", &draft.data, &error))?;
-        if let Err(error) = draft.periodic_sync.wrote(draft.file.as_mut(), facts.len.into()) {
+        if let Err(error) = draft.periodic_sync.wrote(draft.file.as_mut(), chunk_meta.len.into()) {
             // After a failed sync the content is unknown.
             let error = failed("sync", &draft.data, &error);
             self.discard()?;

@@ -184,7 +184,7 @@ pub(crate) enum Part {
     /// Header and table.
     Frame,
     /// The payload of a membership, a snapshot record or a Checkpoint.
-    Fact,
+    Metadata,
     /// The payload of a command that the log holds.
     Command(Index),
     /// The payload of a command that a snapshot covers or another entry replaced.
@@ -256,7 +256,7 @@ fn map(items: &[Item], root: &Path, log: &ModelGroup) -> BTreeMap<PathBuf, Segme
                         Some(id) => Part::Command(id.index),
                         None => Part::OldCommand,
                     },
-                    _ => Part::Fact,
+                    _ => Part::Metadata,
                 };
                 batch.add(*bytes, part);
             }

@@ -237,7 +237,7 @@ impl Directory {
             }
             for part in changed {
                 match part {
-                    Part::Frame | Part::Fact => return Expected::Refused(Some(batch.at)),
+                    Part::Frame | Part::Metadata => return Expected::Refused(Some(batch.at)),
                     Part::Command(index) => {
                         opens.missing.push(index);
                         missing_at = missing_at.or(Some(batch.at));
@@ -311,9 +311,9 @@ impl Directory {
         }
         let parts = batch.pieces.iter().filter(|piece| is_hit(&piece.at)).map(|piece| piece.part);
         let rows = parts.map(|part| match part {
-            Part::Frame | Part::Fact if batch.at == 2 * BLOCK => Row::Checkpoint,
+            Part::Frame | Part::Metadata if batch.at == 2 * BLOCK => Row::Checkpoint,
             Part::Frame => Row::Frame,
-            Part::Fact => Row::Fact,
+            Part::Metadata => Row::Metadata,
             Part::Command(_) if self.members == 1 => Row::CommandOfOne,
             Part::Command(_) => Row::Command,
             Part::OldCommand => Row::OldCommand,

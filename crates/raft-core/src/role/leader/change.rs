@@ -261,7 +261,7 @@ impl Leader {
                 // A replica votes only once it has been admitted, which its entries prove.
                 let has_entries = |it: &Progress| it.match_index() > Index::ZERO;
                 let is_admitted =
-                    !state.compares() || self.progress.get(node).is_some_and(has_entries);
+                    !state.compares_histories() || self.progress.get(node).is_some_and(has_entries);
                 self.observed(*node).filter(|_| is_admitted)
             };
             let member = next.members.get_mut(node).expect("a voter is a member");

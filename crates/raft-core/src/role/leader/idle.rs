@@ -70,7 +70,7 @@ impl Leader {
     }
 
     /// Before a round: whether the ones before were answered and left nothing to do.
-    pub(super) fn look_for_work(&mut self, state: &ServerState) {
+    pub(super) fn update_idleness(&mut self, state: &ServerState) {
         let was_idle = self.is_idle(state);
         if was_idle {
             self.idle.ended_at = state.now;

@@ -48,7 +48,7 @@ pub(crate) struct Progress {
     /// Its connection broke, and it has not answered since.
     is_unreachable: bool,
     /// Whether its disk has space for proposals.
-    pub(super) has_room: bool,
+    pub(super) is_fit_to_lead: bool,
     in_contact: bool,
     /// The incarnation of the follower in this session.
     incarnation: Option<Incarnation>,
@@ -136,7 +136,7 @@ impl Progress {
             round_echoed: Round::ZERO,
             heard: None,
             is_unreachable: false,
-            has_room: true,
+            is_fit_to_lead: true,
             in_contact: false,
             incarnation: None,
             catch_up_round: None,
@@ -174,7 +174,7 @@ impl Progress {
     /// or it cannot be reached.
     pub(super) fn is_idle(&self, last: Index) -> bool {
         let has_all = self.mode == ProgressMode::Replicate && self.knows(last);
-        self.is_unreachable || has_all && self.has_room
+        self.is_unreachable || has_all && self.is_fit_to_lead
     }
 
     pub(super) const fn is_unreachable(&self) -> bool {
@@ -260,11 +260,11 @@ impl Progress {
 
     /// A periodic heartbeat round began: probes may be sent again, and losses are detected. What
     /// has not moved for `patience` rounds counts as lost.
-    pub(crate) fn on_heartbeat(&mut self, round: Round, patience: u64) {
+    pub(crate) fn on_heartbeat(&mut self, round: Round, loss_rounds: u64) {
         self.paused = false;
         if let Some(watch) = &mut self.watch {
             watch.waited += 1;
-            if watch.waited >= patience {
+            if watch.waited >= loss_rounds {
                 watch.decided_by.get_or_insert(round);
             }
         } else if self.next_index > self.accepted.next() {
@@ -320,7 +320,7 @@ impl Progress {
                     Step::Load(self.next_index)
                 }
                 Cached::Compacted => {
-                    self.install();
+                    self.enter_snapshot();
                     self.offer(log, context)
                 }
             };
@@ -337,7 +337,7 @@ impl Progress {
     }
 
     /// The entries this follower needs left the log (§7).
-    fn install(&mut self) {
+    fn enter_snapshot(&mut self) {
         mark!("snapshot-mode");
         self.probe_from(self.match_index.next());
         self.mode = ProgressMode::Snapshot;

@@ -11,15 +11,15 @@ use crate::{EntryId, Epoch, NodeId, Payload, Peer, Term};
 
 impl Leader {
     /// A node asks for the report. Returns the offer to it, if this leader sends it entries.
-    pub(crate) fn on_question(
+    pub(crate) fn on_report_request(
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
-        asker: Peer,
+        requester: Peer,
     ) -> Option<(Epoch, Offer)> {
-        self.observe_incarnation(state, out, asker);
-        let progress = self.progress.get_mut(&asker.node)?;
-        if progress.incarnation() != Some(asker.incarnation) {
+        self.observe_incarnation(state, out, requester);
+        let progress = self.progress.get_mut(&requester.node)?;
+        if progress.incarnation() != Some(requester.incarnation) {
             return None;
         }
         // The follower has dropped what it was sent so far.
@@ -49,9 +49,11 @@ impl Leader {
     }
 
     /// Begins new replication sessions with the report, so that followers need not ask for it.
-    pub(super) fn introduce(&mut self, state: &ServerState, out: &mut Outbox) {
+    pub(super) fn send_reports(&mut self, state: &ServerState, out: &mut Outbox) {
         for (peer, progress) in &mut self.progress {
-            if progress.take_is_new() && (state.compares() || progress.readmission.is_some()) {
+            if progress.take_is_new()
+                && (state.compares_histories() || progress.readmission.is_some())
+            {
                 state.send_report(out, *peer, Term::ZERO, Some(progress.to_offer(state)));
             }
         }

@@ -54,7 +54,8 @@ impl Leader {
         let voters = state.membership.voters().iter();
         let known = voters.filter_map(|node| Some((*node, self.progress.get(node)?)));
         let fit = known.filter(|(_, progress)| progress.is_recently_active(state));
-        let best = fit.max_by_key(|(_, progress)| (progress.has_room, progress.match_index()));
+        let best =
+            fit.max_by_key(|(_, progress)| (progress.is_fit_to_lead, progress.match_index()));
         best.map(|(node, _)| node)
     }
 
@@ -64,8 +65,9 @@ impl Leader {
         if state.is_fit_to_lead() || self.is_transfer_blocked(state) {
             return;
         }
-        let has_room = |node: &NodeId| self.progress.get(node).is_some_and(|it| it.has_room);
-        if let Some(to) = self.best_successor(state).filter(has_room) {
+        let is_fit_to_lead =
+            |node: &NodeId| self.progress.get(node).is_some_and(|it| it.is_fit_to_lead);
+        if let Some(to) = self.best_successor(state).filter(is_fit_to_lead) {
             mark!("full-leader-transferred");
             // It is refused only during another transfer, which was ruled out above.
             let _ = self.on_transfer(state, out, Some(to));
@@ -123,7 +125,7 @@ impl Leader {
         let fits = |node: &NodeId| {
             let progress = self.progress.get(node);
             let is_steady = progress.is_some_and(|progress| {
-                progress.has_room
+                progress.is_fit_to_lead
                     && progress.is_recently_active(state)
                     && progress.catch_up_rounds() >= STEADY_CATCH_UP_ROUNDS
             });

@@ -7,13 +7,13 @@ use super::*;
 use crate::rng::Rng;
 
 /// A table with its log and the commands that its state machine received.
-struct Story {
+struct Fixture {
     table: SessionTable,
     last: u64,
     applied: Vec<&'static str>,
 }
 
-impl Story {
+impl Fixture {
     fn new() -> Self {
         Self { table: SessionTable::default(), last: 0, applied: vec![] }
     }
@@ -63,90 +63,90 @@ fn number(number: u8) -> Bytes {
 /// receives the first answer.
 #[test]
 fn a_repeated_command_takes_effect_once() {
-    let mut story = Story::new();
-    let client = story.open(SessionLimits::default());
-    assert_eq!(story.command((client, 2, 0), "b"), (2, Ok(number(1))));
-    assert_eq!(story.command((client, 1, 0), "a"), (3, Ok(number(2))));
-    assert_eq!(story.command((client, 2, 0), "b"), (2, Ok(number(1))));
-    assert_eq!(story.command((client, 1, 0), "a"), (3, Ok(number(2))));
-    assert_eq!(story.applied, ["b", "a"]);
+    let mut fixture = Fixture::new();
+    let client = fixture.open(SessionLimits::default());
+    assert_eq!(fixture.command((client, 2, 0), "b"), (2, Ok(number(1))));
+    assert_eq!(fixture.command((client, 1, 0), "a"), (3, Ok(number(2))));
+    assert_eq!(fixture.command((client, 2, 0), "b"), (2, Ok(number(1))));
+    assert_eq!(fixture.command((client, 1, 0), "a"), (3, Ok(number(2))));
+    assert_eq!(fixture.applied, ["b", "a"]);
 }
 
 /// What a client called answered or gave up takes no effect when it arrives late.
 #[test]
 fn what_was_given_up_never_takes_effect() {
-    let mut story = Story::new();
-    let client = story.open(SessionLimits::default());
-    assert_eq!(story.command((client, 3, 2), "c").1, Ok(number(1)));
-    assert_eq!(story.command((client, 1, 0), "a").1, Err(SessionError::GivenUp));
-    assert_eq!(story.applied, ["c"]);
+    let mut fixture = Fixture::new();
+    let client = fixture.open(SessionLimits::default());
+    assert_eq!(fixture.command((client, 3, 2), "c").1, Ok(number(1)));
+    assert_eq!(fixture.command((client, 1, 0), "a").1, Err(SessionError::GivenUp));
+    assert_eq!(fixture.applied, ["c"]);
 }
 
 /// Beyond the limit the session that was idle for longest is evicted, whenever it was opened, and
 /// its later commands are refused.
 #[test]
 fn the_longest_silent_session_makes_room() {
-    let mut story = Story::new();
+    let mut fixture = Fixture::new();
     let limits = SessionLimits { sessions_max: 2, ..SessionLimits::default() };
-    let (first, second) = (story.open(limits), story.open(limits));
-    assert_eq!(story.command((first, 1, 0), "a").1, Ok(number(1)));
-    let third = story.open(limits);
-    assert_eq!(story.command((second, 1, 0), "never").1, Err(SessionError::Expired));
-    assert_eq!(story.command((first, 1, 0), "a").1, Ok(number(1)));
-    assert_eq!(story.command((third, 1, 0), "b").1, Ok(number(2)));
-    assert_eq!((story.table.len(), story.applied.len()), (2, 2));
+    let (first, second) = (fixture.open(limits), fixture.open(limits));
+    assert_eq!(fixture.command((first, 1, 0), "a").1, Ok(number(1)));
+    let third = fixture.open(limits);
+    assert_eq!(fixture.command((second, 1, 0), "never").1, Err(SessionError::Expired));
+    assert_eq!(fixture.command((first, 1, 0), "a").1, Ok(number(1)));
+    assert_eq!(fixture.command((third, 1, 0), "b").1, Ok(number(2)));
+    assert_eq!((fixture.table.len(), fixture.applied.len()), (2, 2));
 }
 
 /// The answers of an ended session are dropped.
 #[test]
 fn an_ended_session_leaves_nothing_behind() {
-    let mut story = Story::new();
-    let client = story.open(SessionLimits::default());
-    story.command((client, 1, 0), "a").1.unwrap();
-    assert_eq!(story.command((client, 0, 0), "").1, Ok(Bytes::new()));
+    let mut fixture = Fixture::new();
+    let client = fixture.open(SessionLimits::default());
+    fixture.command((client, 1, 0), "a").1.unwrap();
+    assert_eq!(fixture.command((client, 0, 0), "").1, Ok(Bytes::new()));
     let limits = SessionLimits::default();
-    assert_eq!(story.table, SessionTable { limits, ..SessionTable::default() });
-    assert_eq!(story.command((client, 2, 1), "b").1, Err(SessionError::Expired));
+    assert_eq!(fixture.table, SessionTable { limits, ..SessionTable::default() });
+    assert_eq!(fixture.command((client, 2, 1), "b").1, Err(SessionError::Expired));
 }
 
 /// Answers beyond the limit are evicted, the oldest first; that their commands were applied is
 /// remembered.
 #[test]
 fn an_answer_that_is_gone_is_called_gone() {
-    let mut story = Story::new();
+    let mut fixture = Fixture::new();
     let limits = SessionLimits { answer_bytes_max: 1, ..SessionLimits::default() };
-    let client = story.open(limits);
-    story.command((client, 1, 0), "a").1.unwrap();
-    story.command((client, 2, 0), "b").1.unwrap();
-    assert_eq!(story.command((client, 1, 0), "a"), (2, Err(SessionError::AnswerGone)));
-    assert_eq!(story.command((client, 2, 0), "b"), (3, Ok(number(2))));
-    assert_eq!(story.applied, ["a", "b"]);
+    let client = fixture.open(limits);
+    fixture.command((client, 1, 0), "a").1.unwrap();
+    fixture.command((client, 2, 0), "b").1.unwrap();
+    assert_eq!(fixture.command((client, 1, 0), "a"), (2, Err(SessionError::AnswerGone)));
+    assert_eq!(fixture.command((client, 2, 0), "b"), (3, Ok(number(2))));
+    assert_eq!(fixture.applied, ["a", "b"]);
 }
 
 /// A client that never calls anything answered loses its earliest commands, not the table its
 /// bound.
 #[test]
 fn unanswered_commands_are_bounded() {
-    let mut story = Story::new();
-    let client = story.open(SessionLimits { commands_max: 3, ..SessionLimits::default() });
+    let mut fixture = Fixture::new();
+    let client = fixture.open(SessionLimits { commands_max: 3, ..SessionLimits::default() });
     for serial in 1..=10 {
-        story.command((client, serial, 0), "more").1.unwrap();
+        fixture.command((client, serial, 0), "more").1.unwrap();
     }
-    assert_eq!(story.command((client, 7, 0), "never").1, Err(SessionError::GivenUp));
-    assert_eq!(story.command((client, 8, 0), "never").1, Ok(number(8)));
-    assert_eq!(story.table.kept.len(), 3);
+    assert_eq!(fixture.command((client, 7, 0), "never").1, Err(SessionError::GivenUp));
+    assert_eq!(fixture.command((client, 8, 0), "never").1, Ok(number(8)));
+    assert_eq!(fixture.table.kept.len(), 3);
 }
 
 /// Whatever bytes a snapshot brings, the table is read or refused; a cut one is refused.
 #[test]
 fn a_table_that_was_cut_is_refused() {
-    let mut story = Story::new();
+    let mut fixture = Fixture::new();
     for _ in 0..3 {
-        let client = story.open(SessionLimits::default());
-        story.command((client, 1, 0), "a").1.unwrap();
-        story.command((client, 2, 0), "b").1.unwrap();
+        let client = fixture.open(SessionLimits::default());
+        fixture.command((client, 1, 0), "a").1.unwrap();
+        fixture.command((client, 2, 0), "b").1.unwrap();
     }
-    let bytes = story.table.encode();
+    let bytes = fixture.table.encode();
     for len in 0..bytes.len() {
         assert!(SessionTable::decode(bytes.slice(..len)).is_err(), "cut at {len}");
     }

@@ -60,7 +60,7 @@ impl Recovery<'_> {
         let expected_lsn = self.tail.last_lsn + 1;
         // After a clean stop `SUPER` records the end, and is updated before the next write: no need
         // to search further.
-        let is_end = self.facts.clean && self.facts.durable_lsn == self.tail.last_lsn;
+        let is_end = self.superblock.clean && self.superblock.durable_lsn == self.tail.last_lsn;
         if is_end && fault.is_blank() && !has_next {
             return Ok(TailKind::Ends);
         }
@@ -84,7 +84,7 @@ impl Recovery<'_> {
         let proofs = [
             (has_next, PROOF_SEGMENT),
             (later.promise || newer.promise, PROOF_PROMISE),
-            (self.facts.durable_lsn >= expected_lsn, PROOF_SUPER),
+            (self.superblock.durable_lsn >= expected_lsn, PROOF_SUPER),
         ];
         if let Some((_, proof)) = proofs.iter().find(|(holds, _)| *holds) {
             if fault.is_blank() && !has_next && !later.promise {
@@ -96,7 +96,7 @@ impl Recovery<'_> {
         let lsn_max = seen.max(later.lsn_max).max(newer.lsn_max);
         self.tail.next_lsn = self.tail.next_lsn.max(lsn_max + 1);
         match &fault {
-            Fault::Header(HeaderFault::Zero | HeaderFault::OlderLife) => {}
+            Fault::Header(HeaderFault::Zero | HeaderFault::EarlierUse) => {}
             Fault::Header(HeaderFault::Damaged { .. }) | Fault::Content(_) | Fault::Length(_) => {
                 mark!("torn-tail");
                 self.tail.ended = if self.tail.seq == 0 { Ended::First } else { Ended::Cut };

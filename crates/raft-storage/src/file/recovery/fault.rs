@@ -20,7 +20,7 @@ pub(super) enum Fault {
 impl Fault {
     /// Whether nothing seems to have been written here since the file became this segment.
     pub(super) const fn is_blank(&self) -> bool {
-        matches!(self, Self::Header(HeaderFault::Zero | HeaderFault::OlderLife))
+        matches!(self, Self::Header(HeaderFault::Zero | HeaderFault::EarlierUse))
     }
 
     /// The damaged part, the expected and the actual content.
@@ -29,7 +29,7 @@ impl Fault {
             Self::Header(HeaderFault::Zero) => {
                 ("batch header", "a batch".into(), "zeros, or the end of the file".into())
             }
-            Self::Header(HeaderFault::OlderLife) => {
+            Self::Header(HeaderFault::EarlierUse) => {
                 ("batch header", "the salt of the segment".into(), "another salt".into())
             }
             Self::Header(HeaderFault::Damaged { expected, found }) => (

@@ -53,13 +53,13 @@ pub(in crate::file) struct Quarantined {
 pub(in crate::file) fn recover_with_loss(
     disk: &dyn Disk,
     wal: &Path,
-    facts: &Super,
+    superblock: &Super,
 ) -> Result<Recovered, StorageError> {
     let (mut cut, mut lost): (Option<Cut>, Vec<Corruption>) = (None, Vec::new());
     loop {
-        let error = match recover_before(disk, wal, facts, cut, Reading::UpToDamage) {
+        let error = match recover_before(disk, wal, superblock, cut, Reading::UpToDamage) {
             Ok(recovered) if lost.is_empty() => return Ok(recovered),
-            Ok(recovered) => return accept(recovered, lost, wal, facts),
+            Ok(recovered) => return accept(recovered, lost, wal, superblock),
             Err(error) => error,
         };
         let damage = if let StorageError::Corrupt(damage) = &error {
@@ -83,7 +83,7 @@ fn accept(
     mut recovered: Recovered,
     lost: Vec<Corruption>,
     wal: &Path,
-    facts: &Super,
+    superblock: &Super,
 ) -> Result<Recovered, StorageError> {
     let kept = recovered.groups.values().map(|log| {
         let restored = log.replay.restored();
@@ -98,7 +98,7 @@ fn accept(
     }
     let tail = &mut recovered.tail;
     tail.ended = if tail.seq == 0 { Ended::First } else { Ended::Cut };
-    let lsn_max = recovered.quarantined.lsn_max.max(facts.durable_lsn);
+    let lsn_max = recovered.quarantined.lsn_max.max(superblock.durable_lsn);
     tail.next_lsn = tail.next_lsn.max(lsn_max + 1);
     recovered.report.lost = lost;
     Ok(recovered)

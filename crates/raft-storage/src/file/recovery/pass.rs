@@ -33,8 +33,8 @@ pub(in crate::file) enum Reading {
 
 impl Reading {
     /// What the next start has to read.
-    pub(in crate::file) const fn after(facts: &Super) -> Self {
-        if facts.clean && !facts.damaged { Self::WhatIsNeeded } else { Self::Everything }
+    pub(in crate::file) const fn after(superblock: &Super) -> Self {
+        if superblock.clean && !superblock.damaged { Self::WhatIsNeeded } else { Self::Everything }
     }
 }
 
@@ -58,9 +58,9 @@ impl Recovery<'_> {
         if bytes < next.previous_end {
             return Ok(false); // Cut off: reading it tells what is lost.
         }
-        let places = self.places_told_by(next_seq)?;
-        let tells_all = !places.is_empty() && places.keys().eq(next.states.keys());
-        if !tells_all || next.states.len() != next.groups.len() {
+        let places = self.places_recorded_in(next_seq)?;
+        let describes_all = !places.is_empty() && places.keys().eq(next.states.keys());
+        if !describes_all || next.states.len() != next.groups.len() {
             return Ok(false);
         }
         mark!("segment-passed-over");
@@ -82,15 +82,15 @@ impl Recovery<'_> {
 
     /// The places that the first batch of a segment records; empty if a record is invalid, so that
     /// the segment is read instead.
-    fn places_told_by(&mut self, seq: u64) -> Result<Places, StorageError> {
+    fn places_recorded_in(&mut self, seq: u64) -> Result<Places, StorageError> {
         let Ok(batch) = self.batch(seq, BATCHES_AT)? else { return Ok(Places::new()) };
         let table = batch.header.table(&batch.content).unwrap_or_default();
         let body = &batch.content[batch.header.table_len as usize..];
         let records = Table::new(table).map_while(Result::ok);
-        let told = records.filter(|record| record.kind == Kind::Places).filter_map(|record| {
+        let places = records.filter(|record| record.kind == Kind::Places).filter_map(|record| {
             let payload = Bytes::copy_from_slice(record.payload(body)?);
             Some((record.group, decode_places(payload).ok()?))
         });
-        Ok(told.collect())
+        Ok(places.collect())
     }
 }

@@ -14,10 +14,10 @@ use crate::file::superblock::Super;
 pub(in crate::file) fn visit(
     disk: &dyn Disk,
     wal: &Path,
-    facts: &Super,
+    superblock: &Super,
     show: &mut dyn FnMut(Item),
 ) -> Result<(), StorageError> {
-    let mut recovery = Recovery::open(disk, wal, facts, None, Reading::Everything)?;
+    let mut recovery = Recovery::open(disk, wal, superblock, None, Reading::Everything)?;
     for seq in recovery.segments.keys().copied().collect::<Vec<_>>() {
         recovery.show_segment(seq, show)?;
     }
@@ -48,7 +48,7 @@ impl Recovery<'_> {
                 Err(fault) => fault,
             };
             let is_nothing =
-                matches!(fault, Fault::Header(HeaderFault::Zero | HeaderFault::OlderLife));
+                matches!(fault, Fault::Header(HeaderFault::Zero | HeaderFault::EarlierUse));
             // A damaged area is reported once, not at every step.
             if !is_nothing && !is_strange {
                 let (what, expected, found) = fault.describe();
