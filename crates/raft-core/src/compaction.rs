@@ -109,7 +109,8 @@ impl Compaction {
     pub(crate) fn is_due(
         &self,
         now: Time,
-        (last, handed): (Option<&SnapshotMeta>, Index),
+        last: Option<&SnapshotMeta>,
+        handed: Index,
         policy: &SnapshotPolicy,
     ) -> bool {
         let covered = last.map_or(Index::ZERO, |last| last.last_included.index);
@@ -226,7 +227,7 @@ mod tests {
         let (mut last, mut taken) = (None, Vec::new());
         for index in (1..=100_000).map(Index::new) {
             compaction.handed(index, 1 << 10, policy);
-            if compaction.is_due(Time::ZERO, (last.as_ref(), index), policy) {
+            if compaction.is_due(Time::ZERO, last.as_ref(), index, policy) {
                 compaction.begin_capture();
                 compaction.end_capture(None);
                 taken.push(index.get());
@@ -254,7 +255,7 @@ mod tests {
         compaction.handed(Index::new(20), 8 << 20, &policy);
         let at = |seconds| Time::ZERO.after(core::time::Duration::from_secs(seconds));
         let is_due = |compaction: &Compaction, seconds| {
-            compaction.is_due(at(seconds), (last.as_ref(), Index::new(21)), &policy)
+            compaction.is_due(at(seconds), last.as_ref(), Index::new(21), &policy)
         };
         assert!(is_due(&compaction, 0));
         compaction.begin_capture();

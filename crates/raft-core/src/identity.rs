@@ -244,7 +244,7 @@ impl ServerState {
         let is_trusted = match body {
             _ if self.replica.has_diverged() => false,
             Body::AppendEntries(_) | Body::InstallSnapshot(_) if *term >= self.term() => {
-                self.follows(*from, (*term, *epoch), body)
+                self.follows(*from, *term, *epoch, body)
             }
             // A follower answers only a leader that it has compared itself with.
             Body::AppendEntriesResponse(_) | Body::InstallSnapshotResponse(_)
@@ -352,7 +352,8 @@ impl ServerState {
     pub(crate) fn on_report(
         &mut self,
         out: &mut Outbox,
-        (from, epoch): (Peer, Epoch),
+        from: Peer,
+        epoch: Epoch,
         nonce: Term,
         report: &Report,
     ) -> bool {
@@ -391,7 +392,7 @@ impl ServerState {
         } else if leads || self.is_overtaken_by(report) {
             self.diverge(out, from.node);
         }
-        leads && !is_contradicted && self.consider_leader(out, (from, epoch), is_answer, report)
+        leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
     }
 
     /// A peer of version 0.1 has answered a question: it has no entry zero.

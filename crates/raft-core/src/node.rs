@@ -186,7 +186,7 @@ impl RaftNode {
                 }
             }
             (LoadPurpose::Replicate { to, epoch }, Role::Leader(leader)) => {
-                leader.on_loaded(state, &mut self.out, (to, epoch), entries);
+                leader.on_loaded(state, &mut self.out, to, epoch, entries);
             }
             // Loaded for a leadership that ended.
             (LoadPurpose::Replicate { .. }, Role::Follower(_) | Role::Candidate(_)) => {

@@ -364,7 +364,8 @@ impl ServerState {
         &self,
         out: &mut Outbox,
         needs: Index,
-        (to, epoch): (NodeId, Epoch),
+        to: NodeId,
+        epoch: Epoch,
         body: Body,
     ) {
         let message = Message { from: self.me, to, term: self.hard.term, epoch, body };

@@ -49,12 +49,7 @@ fn is_up_to_date(state: &ServerState, last: EntryId) -> bool {
 }
 
 /// Refuses a vote or pre-vote of any term.
-pub(crate) fn refuse(
-    state: &ServerState,
-    out: &mut Outbox,
-    (to, epoch): (NodeId, Epoch),
-    body: &Body,
-) {
+pub(crate) fn refuse(state: &ServerState, out: &mut Outbox, to: NodeId, epoch: Epoch, body: &Body) {
     let response = if matches!(body, Body::PreVote(_)) {
         Body::PreVoteResponse(PreVoteResponse { granted: false })
     } else {
@@ -67,7 +62,8 @@ pub(crate) fn refuse(
 pub(crate) fn on_pre_vote(
     state: &ServerState,
     out: &mut Outbox,
-    (from, epoch): (NodeId, Epoch),
+    from: NodeId,
+    epoch: Epoch,
     last: EntryId,
 ) {
     let granted =
@@ -81,7 +77,8 @@ pub(crate) fn on_pre_vote(
 pub(crate) fn on_request_vote(
     state: &mut ServerState,
     out: &mut Outbox,
-    (from, epoch): (NodeId, Epoch),
+    from: NodeId,
+    epoch: Epoch,
     last: EntryId,
 ) -> bool {
     mark!("vote-already-given", !state.may_vote_for(from));
@@ -92,7 +89,7 @@ pub(crate) fn on_request_vote(
         state.vote_for(from);
     }
     if granted && !state.is_hard_state_durable() {
-        state.promise(out, Index::ZERO, (from, epoch), response);
+        state.promise(out, Index::ZERO, from, epoch, response);
     } else {
         state.send(out, from, epoch, response);
     }

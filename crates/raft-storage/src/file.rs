@@ -356,7 +356,7 @@ impl Storage for FileStorage {
         else {
             return Ok(Restored::default());
         };
-        let tail = self.reader.tail(wal, (group, log), self.options.tail_bytes_max);
+        let tail = self.reader.tail(wal, group, log, self.options.tail_bytes_max);
         let tail = record_damage(wal, tail)?;
         let restored = Restored { tail, ..log.restored() };
         restored.validate().map_err(|error| {
@@ -425,7 +425,7 @@ impl Storage for FileStorage {
         else {
             return Ok(Vec::new());
         };
-        let read = self.reader.entries(wal, (group, log), range, bytes_max);
+        let read = self.reader.entries(wal, group, log, range, bytes_max);
         record_damage(wal, read)
     }
 

@@ -103,7 +103,9 @@ fn check_and_continue(
 fn bring_back(
     directory: &Directory,
     root: &Path,
-    (fault, offset, message): (&Fault, Option<u64>, &str),
+    fault: &Fault,
+    offset: Option<u64>,
+    message: &str,
 ) -> Result<Outcome, String> {
     let path = root.join(&fault.file);
     let place = offset.map_or_else(String::new, |offset| format!("at byte {offset}"));
@@ -148,7 +150,7 @@ fn suffer(directory: &Directory, fault: &Fault) -> Result<Outcome, String> {
             check_and_continue(directory, root.path(), started, &opens)
         }
         (Err(message), Expected::Refused(offset)) => {
-            bring_back(directory, root.path(), (fault, offset, &message))
+            bring_back(directory, root.path(), fault, offset, &message)
         }
         (Ok(_), Expected::Refused(_)) => Err("it is not refused".into()),
         (Err(message), Expected::Opens(_)) => Err(format!("it is refused: {message}")),

@@ -15,12 +15,7 @@ use crate::{Body, EntryId, Epoch, Index, NodeId, Peer, Term};
 
 impl ServerState {
     /// Whether this replica takes entries and snapshots of this replication session.
-    pub(super) fn follows(
-        &mut self,
-        from: Peer,
-        (term, epoch): (Term, Epoch),
-        body: &Body,
-    ) -> bool {
+    pub(super) fn follows(&mut self, from: Peer, term: Term, epoch: Epoch, body: &Body) -> bool {
         let session = self.replica.session.filter(|it| (it.leader, it.term) == (from, term));
         if session.is_some_and(|session| session.epoch == Some(epoch)) {
             return true;
@@ -50,7 +45,8 @@ impl ServerState {
     pub(super) fn consider_leader(
         &mut self,
         out: &mut Outbox,
-        (leader, epoch): (Peer, Epoch),
+        leader: Peer,
+        epoch: Epoch,
         is_answer: bool,
         report: &Report,
     ) -> bool {

@@ -3,6 +3,7 @@
 use super::RaftNode;
 use crate::outbox::Outbox;
 use crate::role::Role;
+use crate::role::candidate::Vote;
 use crate::role::transition::{Ballot, Transition};
 use crate::server_state::ServerState;
 use crate::{
@@ -25,7 +26,6 @@ impl RaftNode {
             return;
         }
         let Message { from, term, epoch, body, .. } = message;
-        let sender = (from.node, epoch);
         self.state.server.unreachable.remove(&from.node);
         if let (state, Role::Leader(leader)) = self.state.split() {
             leader.observe_incarnation(state, &mut self.out, from);
@@ -45,11 +45,11 @@ impl RaftNode {
                 // The candidate hears it soon.
                 leader.wake(state);
             }
-            return vote::refuse(state, &mut self.out, sender, &body);
+            return vote::refuse(state, &mut self.out, from.node, epoch, &body);
         }
         // Term (§5.1).
         if term < state.term() {
-            return self.on_stale_message(sender, &body);
+            return self.on_stale_message(from.node, epoch, &body);
         }
         if term > state.term() && vote::is_from_removed_member(state, role, from.node, &body) {
             mark!("term-of-a-removed-node");
@@ -66,7 +66,7 @@ impl RaftNode {
         {
             return;
         }
-        let next = self.dispatch(sender, body);
+        let next = self.dispatch(from.node, epoch, body);
         self.transition(next);
     }
 
@@ -86,7 +86,7 @@ impl RaftNode {
     }
 
     /// A message of an earlier term: a leader or a pre-candidate that is stuck there learns ours.
-    fn on_stale_message(&mut self, (to, epoch): (NodeId, Epoch), body: &Body) {
+    fn on_stale_message(&mut self, to: NodeId, epoch: Epoch, body: &Body) {
         self.out.dropped("earlier term");
         let state = &self.state.server;
         let response = match body {
@@ -145,52 +145,52 @@ impl RaftNode {
     }
 
     /// Dispatches a message to the role.
-    fn dispatch(&mut self, from: (NodeId, Epoch), body: Body) -> Transition {
+    fn dispatch(&mut self, from: NodeId, epoch: Epoch, body: Body) -> Transition {
         let out = &mut self.out;
         let (state, role) = self.state.split();
         match (role, body) {
-            (_, Body::PreVote(request)) => vote::on_pre_vote(state, out, from, request.last),
+            (_, Body::PreVote(request)) => vote::on_pre_vote(state, out, from, epoch, request.last),
             (role, Body::RequestVote(request)) => {
-                if vote::on_request_vote(state, out, from, request.last) {
+                if vote::on_request_vote(state, out, from, epoch, request.last) {
                     return on_vote_given(role, state);
                 }
             }
             (Role::Follower(follower), Body::AppendEntries(request)) => {
-                follower.on_append_entries(state, out, from, &request);
+                follower.on_append_entries(state, out, from, epoch, &request);
             }
             (Role::Follower(follower), Body::InstallSnapshot(offer)) => {
-                follower.on_install_snapshot(state, out, from, offer);
+                follower.on_install_snapshot(state, out, from, epoch, offer);
             }
             (Role::Leader(leader), Body::InstallSnapshotResponse(response)) => {
-                leader.on_snapshot_response(state, out, from, response);
+                leader.on_snapshot_response(state, out, from, epoch, response);
             }
-            (Role::Candidate(candidate), Body::PreVoteResponse(vote)) => {
-                return candidate.on_vote(state, out, from, (Ballot::PreVote, vote.granted));
+            (Role::Candidate(candidate), Body::PreVoteResponse(response)) => {
+                let (ballot, granted) = (Ballot::PreVote, response.granted);
+                return candidate.on_vote(state, out, Vote { from, epoch, ballot, granted });
             }
-            (Role::Candidate(candidate), Body::RequestVoteResponse(vote)) => {
-                return candidate.on_vote(state, out, from, (Ballot::Vote, vote.granted));
+            (Role::Candidate(candidate), Body::RequestVoteResponse(response)) => {
+                let (ballot, granted) = (Ballot::Vote, response.granted);
+                return candidate.on_vote(state, out, Vote { from, epoch, ballot, granted });
             }
             (Role::Leader(leader), Body::AppendEntriesResponse(response)) => {
-                leader.on_append_response(state, out, from, response);
+                leader.on_append_response(state, out, from, epoch, response);
             }
             (Role::Leader(leader), Body::ReadIndex(request)) => {
-                leader.on_read_index(state, out, from, request.batch);
+                leader.on_read_index(state, out, from, epoch, request.batch);
             }
             (Role::Follower(follower), Body::ReadIndexResponse(response)) => {
-                follower.on_read_index_response(out, from.1, response);
+                follower.on_read_index_response(out, epoch, response);
             }
-            (role, Body::Propose(propose)) => on_propose(role, state, out, from.0, propose),
+            (role, Body::Propose(propose)) => on_propose(role, state, out, from, propose),
             (_, Body::ProposeResponse(response)) => on_propose_response(state, out, response),
-            (_, Body::FetchEntry(request)) => state.on_fetch_entry(out, from.0, request),
-            (_, Body::FetchEntryResponse(response)) => {
-                state.on_fetched_entry(out, from.0, response)
-            }
+            (_, Body::FetchEntry(request)) => state.on_fetch_entry(out, from, request),
+            (_, Body::FetchEntryResponse(response)) => state.on_fetched_entry(out, from, response),
             (Role::Follower(_) | Role::Candidate(_), Body::ReadIndex(request)) => {
                 let response = ReadIndexResponse { batch: request.batch, index: None };
-                state.send(out, from.0, from.1, Body::ReadIndexResponse(response));
+                state.send(out, from, epoch, Body::ReadIndexResponse(response));
             }
             (Role::Follower(follower), Body::TimeoutNow) => {
-                return follower.on_timeout_now(state, out, from.0);
+                return follower.on_timeout_now(state, out, from);
             }
             // A leader or candidate that hears another leader has already become a follower; the
             // rest are answers to obsolete requests.

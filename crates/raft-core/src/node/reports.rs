@@ -14,13 +14,13 @@ impl RaftNode {
         let from = message.from;
         match &message.body {
             Body::FetchEntry(request) if request.id.index == Index::ZERO => {
-                self.on_report_request(from, request.id.term)
+                self.on_report_request(from, request.id.term);
             }
             Body::FetchEntryResponse(response) if response.id.index == Index::ZERO => {
                 let nonce = response.id.term;
                 match &response.found {
                     Found::Entry(payload) => match Report::decode(payload.bytes().clone()) {
-                        Ok(report) => self.on_report((from, message.epoch), nonce, &report),
+                        Ok(report) => self.on_report(from, message.epoch, nonce, &report),
                         Err(_) => self.out.dropped("malformed report"),
                     },
                     Found::Absent | Found::Compacted(_) => {
@@ -43,9 +43,9 @@ impl RaftNode {
         state.send_report(&mut self.out, requester.node, nonce, offer);
     }
 
-    fn on_report(&mut self, (from, epoch): (Peer, Epoch), nonce: Term, report: &Report) {
+    fn on_report(&mut self, from: Peer, epoch: Epoch, nonce: Term, report: &Report) {
         let (state, role) = self.state.split();
-        let follows = state.on_report(&mut self.out, (from, epoch), nonce, report);
+        let follows = state.on_report(&mut self.out, from, epoch, nonce, report);
         if let Role::Leader(leader) = role {
             leader.on_report(state, from, report);
         }

@@ -23,6 +23,15 @@ pub struct Candidate {
     deadline: Time,
 }
 
+/// A voter's response to a vote or pre-vote request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Vote {
+    pub(crate) from: NodeId,
+    pub(crate) epoch: Epoch,
+    pub(crate) ballot: Ballot,
+    pub(crate) granted: bool,
+}
+
 impl Candidate {
     /// Begins a campaign (Figure 2, candidates).
     pub(super) fn campaign(
@@ -76,9 +85,9 @@ impl Candidate {
         &mut self,
         state: &ServerState,
         out: &mut Outbox,
-        (from, epoch): (NodeId, Epoch),
-        (ballot, granted): (Ballot, bool),
+        vote: Vote,
     ) -> Transition {
+        let Vote { from, epoch, ballot, granted } = vote;
         if epoch != self.epoch || ballot.is_vote() != self.ballot.is_vote() {
             mark!("answer-to-ended-campaign");
             out.dropped("ended conversation");

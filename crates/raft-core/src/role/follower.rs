@@ -99,7 +99,8 @@ impl Follower {
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
-        (from, epoch): (NodeId, Epoch),
+        from: NodeId,
+        epoch: Epoch,
         request: &AppendEntries,
     ) {
         if request.slice.last().term > state.term() {
@@ -117,7 +118,7 @@ impl Follower {
             Ok(spliced) => spliced,
             Err(SpliceError::Conflict { hint }) => {
                 let result = AppendResult::Conflict { hint, rejected: slice.prev().index };
-                return Self::respond(state, out, (from, epoch), request, result);
+                return Self::respond(state, out, from, epoch, request, result);
             }
             Err(SpliceError::Committed(index)) => {
                 // The report could not show this if the replica has missed too many leaders.
@@ -162,11 +163,11 @@ impl Follower {
             let match_index = matched.min(intact);
             let result = AppendResult::Matched { match_index, accepted: self.accepted };
             let body = Self::response(state, request, result);
-            state.promise(out, matched, (from, epoch), Body::AppendEntriesResponse(body));
+            state.promise(out, matched, from, epoch, Body::AppendEntriesResponse(body));
         } else {
             let match_index = self.accepted.min(durable).min(intact);
             let result = AppendResult::Matched { match_index, accepted: self.accepted };
-            Self::respond(state, out, (from, epoch), request, result);
+            Self::respond(state, out, from, epoch, request, result);
         }
     }
 
@@ -205,7 +206,8 @@ impl Follower {
     fn respond(
         state: &ServerState,
         out: &mut Outbox,
-        (to, epoch): (NodeId, Epoch),
+        to: NodeId,
+        epoch: Epoch,
         request: &AppendEntries,
         result: AppendResult,
     ) {
@@ -235,7 +237,8 @@ impl Follower {
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
-        (from, epoch): (NodeId, Epoch),
+        from: NodeId,
+        epoch: Epoch,
         offer: InstallSnapshot,
     ) {
         let covered = offer.snapshot.last_included;
@@ -273,7 +276,7 @@ impl Follower {
         self.accepted = match_index;
         let response = InstallSnapshotResponse { match_index, round: self.answered };
         let body = Body::InstallSnapshotResponse(response);
-        state.promise(out, match_index, (leader, self.epoch), body);
+        state.promise(out, match_index, leader, self.epoch, body);
     }
 
     /// Hands a proposal of a local caller to the leader.

@@ -257,7 +257,8 @@ impl Leader {
         &mut self,
         state: &ServerState,
         out: &mut Outbox,
-        (node, epoch): (NodeId, Epoch),
+        node: NodeId,
+        epoch: Epoch,
         batch: u64,
     ) {
         let (reader, index) = (Reader::Remote { node, epoch, batch }, state.commit_index());
@@ -298,7 +299,8 @@ impl Leader {
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
-        (from, epoch): (NodeId, Epoch),
+        from: NodeId,
+        epoch: Epoch,
         response: AppendEntriesResponse,
     ) {
         let Some(progress) = self.progress.get_mut(&from) else {
@@ -363,7 +365,8 @@ impl Leader {
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
-        (from, epoch): (NodeId, Epoch),
+        from: NodeId,
+        epoch: Epoch,
         response: InstallSnapshotResponse,
     ) {
         let Some(progress) = self.progress.get_mut(&from) else {
@@ -593,7 +596,8 @@ impl Leader {
         &mut self,
         state: &ServerState,
         out: &mut Outbox,
-        (to, epoch): (NodeId, Epoch),
+        to: NodeId,
+        epoch: Epoch,
         entries: Entries,
     ) {
         let context = self.append_context(state);

@@ -81,7 +81,7 @@ impl ServerState {
     /// A snapshot of everything handed out so far, if it is due.
     fn take_capture(&mut self) -> Option<Capture> {
         let (last, handed) = (self.log.snapshot(), self.apply_handed);
-        if !self.compaction.is_due(self.now, (last, handed), &self.config.snapshots) {
+        if !self.compaction.is_due(self.now, last, handed, &self.config.snapshots) {
             return None;
         }
         let term = self.log.term_at(handed).expect("what was applied is in the log or its base");

@@ -114,7 +114,7 @@ impl ServerState {
                 }
             }
             Found::Compacted(snapshot) => {
-                self.fetch_covering_snapshot(out, from, response.id, snapshot)
+                self.fetch_covering_snapshot(out, from, response.id, snapshot);
             }
         }
     }

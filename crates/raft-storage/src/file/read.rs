@@ -53,7 +53,8 @@ impl BatchReader {
     pub(super) fn entries(
         &mut self,
         wal: &Wal,
-        (group, log): (GroupId, &GroupLog),
+        group: GroupId,
+        log: &GroupLog,
         range: Range<Index>,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, StorageError> {
@@ -69,7 +70,7 @@ impl BatchReader {
         }
         while wanted.next < wanted.end {
             let Some((place, kind)) = log.find(wanted.next) else { break };
-            if !self.batch(wal, (group, kind), place, &mut wanted)? {
+            if !self.batch(wal, group, kind, place, &mut wanted)? {
                 break;
             }
         }
@@ -80,7 +81,8 @@ impl BatchReader {
     pub(super) fn tail(
         &mut self,
         wal: &Wal,
-        (group, log): (GroupId, &GroupLog),
+        group: GroupId,
+        log: &GroupLog,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, StorageError> {
         let mut pieces = Vec::new();
@@ -90,7 +92,7 @@ impl BatchReader {
         let after = log.missing_entries().last().map_or(base, |missing| missing.id.index);
         while end.get() > 1 && end.prev() > after {
             let start = piece_start(log, end).max(after.next());
-            let mut piece = self.entries(wal, (group, log), start..end, u64::MAX)?;
+            let mut piece = self.entries(wal, group, log, start..end, u64::MAX)?;
             let fits = piece.iter().rev().take_while(|entry| {
                 let cost = entry.payload.cost();
                 left.checked_sub(cost).map(|rest| left = rest).is_some()
@@ -110,7 +112,8 @@ impl BatchReader {
     fn batch(
         &mut self,
         wal: &Wal,
-        (group, kind): (GroupId, Kind),
+        group: GroupId,
+        kind: Kind,
         place: Place,
         wanted: &mut Wanted,
     ) -> Result<bool, StorageError> {
@@ -124,7 +127,7 @@ impl BatchReader {
         let table = table.map_err(|error| spot.io(error))?;
         header
             .table(table)
-            .and_then(|table| take_records(&mut self.records, table, (group, kind), wanted))
+            .and_then(|table| take_records(&mut self.records, table, group, kind, wanted))
             .ok_or_else(|| spot.corrupt("table", "its checksum", "another"))?;
         let records = &self.records;
         let end = place.end.unwrap_or(wanted.end).min(wanted.end);
@@ -305,7 +308,8 @@ fn payload(record: &Record, body: Bytes, is_sound: bool) -> Option<Payload> {
 fn take_records(
     kept: &mut Vec<Record>,
     table: &[u8],
-    (group, kind): (GroupId, Kind),
+    group: GroupId,
+    kind: Kind,
     wanted: &Wanted,
 ) -> Option<()> {
     kept.clear();

@@ -455,8 +455,8 @@ impl BatchEncoder {
     }
 
     /// A record without payload.
-    pub(super) fn put_record(&mut self, kind: Kind, group: GroupId, (a, b, c): (u64, u64, u64)) {
-        self.line(kind, group, (a, b, c), 0);
+    pub(super) fn put_record(&mut self, kind: Kind, group: GroupId, [a, b, c]: [u64; 3]) {
+        self.line(kind, group, [a, b, c], 0);
         self.before = None;
     }
 
@@ -468,7 +468,7 @@ impl BatchEncoder {
         id: EntryId,
         payload: &[u8],
     ) {
-        let numbers = (id.term.get(), id.index.get(), 0);
+        let numbers = [id.term.get(), id.index.get(), 0];
         self.line(kind, group, numbers, payload.len());
         self.head.put_u32_le(crc32_iscsi(payload));
         self.copied.extend_from_slice(payload);
@@ -504,7 +504,7 @@ impl BatchEncoder {
             put_varint(&mut self.head, len as u64);
             self.records += 1;
         } else {
-            self.line(kind, group, (id.term.get(), id.index.get(), c), len);
+            self.line(kind, group, [id.term.get(), id.index.get(), c], len);
         }
         self.head.put_u32_le(payload.checksum().get());
         self.before = Some((group, id));
@@ -519,7 +519,7 @@ impl BatchEncoder {
         crc32c(&self.copied[header], bytes) == payload.checksum().get()
     }
 
-    fn line(&mut self, kind: Kind, group: GroupId, (a, b, c): (u64, u64, u64), len: usize) {
+    fn line(&mut self, kind: Kind, group: GroupId, [a, b, c]: [u64; 3], len: usize) {
         self.head.extend_from_slice(&[kind.number(), 0]);
         for number in [group.get(), a, b, c, len as u64] {
             put_varint(&mut self.head, number);

@@ -470,7 +470,7 @@ impl<'a> Recovery<'a> {
             }
             if record.kind == Kind::Checkpoint {
                 let at_front = offset == BATCHES_AT && count == 0;
-                self.check_checkpoint((seq, offset), payload, &groups, at_front)?;
+                self.check_checkpoint(seq, offset, payload, &groups, at_front)?;
             } else {
                 apply(&mut groups, &record, payload)
                     .map_err(|broken| self.broken(seq, offset, record.group, &broken))?;
@@ -501,7 +501,8 @@ impl<'a> Recovery<'a> {
     /// Compares the second witness with the replay.
     fn check_checkpoint(
         &self,
-        (seq, offset): (u64, u64),
+        seq: u64,
+        offset: u64,
         payload: &[u8],
         groups: &Groups,
         at_front: bool,
@@ -559,7 +560,7 @@ impl<'a> Recovery<'a> {
             let expected = format!("batches up to {}", self.superblock.durable_lsn);
             let found = format!("batches up to {last}");
             let path = segment_path(self.wal, seq.max(1));
-            return Err(corruption(path, end, "end of the log", (expected, found), PROOF_SUPER));
+            return Err(corruption(path, end, "end of the log", expected, found, PROOF_SUPER));
         }
         Ok(())
     }
@@ -606,7 +607,7 @@ impl<'a> Recovery<'a> {
         found: &str,
     ) -> StorageError {
         let path = self.segments[&seq].path.clone();
-        corruption(path, offset, what, (expected.into(), found.into()), PROOF_HEADER)
+        corruption(path, offset, what, expected.into(), found.into(), PROOF_HEADER)
     }
 
     fn broken(&self, seq: u64, offset: u64, group: GroupId, broken: &RuleError) -> StorageError {
@@ -646,7 +647,7 @@ impl Segment {
                 format!("segment {seq} of at least {} bytes", BATCHES_AT + TRAILER_BYTES);
             let found = format!("segment {} of {} bytes", header.seq, header.bytes);
             let (what, proof) = ("segment header", "its checksum matches");
-            return Err(corruption(path, 64, what, (expected, found), proof));
+            return Err(corruption(path, 64, what, expected, found, proof));
         }
         let limit = header.bytes - TRAILER_BYTES;
         let written = file.bytes().map_err(|error| StorageError::io("measure", &path, error))?;
@@ -658,7 +659,8 @@ fn corruption(
     path: PathBuf,
     offset: u64,
     what: &'static str,
-    (expected, found): (String, String),
+    expected: String,
+    found: String,
     proof: &'static str,
 ) -> StorageError {
     let lost = Vec::new();

@@ -477,8 +477,12 @@ impl Wal {
         self.segments.insert(prepared.seq, prepared.header);
         self.active = Some(prepared);
         self.encoder.clear();
-        let none = (GroupId::ZERO, EntryId::ZERO);
-        self.encoder.put_record_with_payload(Kind::Checkpoint, none.0, none.1, &checkpoint);
+        self.encoder.put_record_with_payload(
+            Kind::Checkpoint,
+            GroupId::ZERO,
+            EntryId::ZERO,
+            &checkpoint,
+        );
         for (group, encoded) in &places {
             self.encoder.put_record_with_payload(Kind::Places, *group, EntryId::ZERO, encoded);
         }

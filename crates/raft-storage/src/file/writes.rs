@@ -80,7 +80,7 @@ pub(super) fn remove_group(
         return Ok(());
     }
     wal.encoder.clear();
-    wal.encoder.put_record(Kind::GroupDrop, group, (0, 0, 0));
+    wal.encoder.put_record(Kind::GroupDrop, group, [0, 0, 0]);
     wal.write()?;
     groups.entry(group).or_default().remove();
     wal.sync()?;
@@ -158,7 +158,7 @@ fn encode(
             let above = snapshot.last_included.index.next();
             encode_cover(out, log, group, snapshot)?;
             log.truncate(above)?;
-            out.put_record(Kind::Truncate, group, (0, above.get(), 0));
+            out.put_record(Kind::Truncate, group, [0, above.get(), 0]);
             encode_purge(out, log, group, snapshot.last_included)?;
         }
     }
@@ -167,7 +167,7 @@ fn encode(
     {
         mark!("truncate-record");
         log.truncate(first)?;
-        out.put_record(Kind::Truncate, group, (0, first.get(), 0));
+        out.put_record(Kind::Truncate, group, [0, first.get(), 0]);
     }
     for entry in persist.entries() {
         log.append(entry.id, Some(&entry.payload))?;
@@ -187,7 +187,7 @@ fn encode(
     let state = persist.hard_state();
     log.set_hard_state(state)?;
     let vote = state.voted_for.map_or(0, NodeId::get);
-    out.put_record(Kind::HardState, group, (state.term.get(), vote, state.commit.get()));
+    out.put_record(Kind::HardState, group, [state.term.get(), vote, state.commit.get()]);
     Ok(())
 }
 
@@ -219,7 +219,7 @@ fn encode_purge(
         return Ok(());
     }
     log.purge(upto)?;
-    out.put_record(Kind::Purge, group, (upto.term.get(), upto.index.get(), 0));
+    out.put_record(Kind::Purge, group, [upto.term.get(), upto.index.get(), 0]);
     Ok(())
 }
 

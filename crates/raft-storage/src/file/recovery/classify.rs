@@ -88,7 +88,7 @@ impl Recovery<'_> {
         ];
         if let Some((_, proof)) = proofs.iter().find(|(holds, _)| *holds) {
             if fault.is_blank() && !has_next && !later.promise {
-                self.check_next_segment((seq, offset), &fault, newer, proof)?;
+                self.check_next_segment(seq, offset, &fault, newer, proof)?;
             }
             return self.accept_missing(seq, offset, fault, proof);
         }
@@ -115,7 +115,8 @@ impl Recovery<'_> {
     /// next segment, or in one that is gone.
     fn check_next_segment(
         &mut self,
-        (seq, offset): (u64, u64),
+        seq: u64,
+        offset: u64,
         fault: &Fault,
         newer: Later,
         proof: &'static str,
