@@ -1,7 +1,7 @@
 //! Membership changes: the request, its checks, and the resulting membership (§6, thesis §4).
 //!
-//! * Pure: a request and a membership give the membership aimed at, or the reason why not. Whether
-//!   the moment is right is decided by the leader (`role/leader/change.rs`).
+//! * The code here is pure: from a request and a membership it computes the target membership, or
+//!   an error. The leader decides whether a change may begin now (`role/leader/change.rs`).
 //! * A node becomes a voter only by [`Change::Promote`] or an automatic promotion: a new node is a
 //!   learner until it has caught up (thesis §4.2.1).
 //! * A voter's incarnation is known before it votes, so that a wiped disk is distinguished from the
@@ -85,7 +85,7 @@ impl Change {
     }
 }
 
-/// A membership change: any number of parts, in force together.
+/// A membership change with any number of parts, which take effect together.
 ///
 /// ```
 /// use raft_core::{Change, ChangeRequest, NodeId, Promotion};
@@ -252,8 +252,8 @@ impl fmt::Display for ChangeError {
 impl core::error::Error for ChangeError {}
 
 impl Membership {
-    /// The membership that these changes aim at. Incarnations of new voters are those that the
-    /// leader has met.
+    /// Returns the membership after these changes. A new voter without a recorded incarnation gets
+    /// the one that the leader has `observed`.
     pub(crate) fn changed(
         &self,
         changes: &[Change],

@@ -1,7 +1,7 @@
 //! CRC-32C (Castagnoli) in safe Rust, sixteen bytes a step.
 //!
-//! It is computed once, by the node that accepts the proposal, and travels with the payload through
-//! messages, log and apply. Read next: `entry.rs`.
+//! The node that accepts a proposal computes the checksum once. It then travels with the payload
+//! through messages, log and apply.
 
 use core::fmt;
 

@@ -2,10 +2,8 @@
 //!
 //! * Nothing is allocated before its length was compared with the bytes at hand.
 //! * A decoder never panics on invalid bytes.
-//! * A payload is encoded equally on the wire and on the disk: its header (kind, origin, session),
-//!   then its bytes; the checksum covers both.
-//!
-//! Read next: `codec/message.rs`.
+//! * A payload has the same encoding on the wire and on the disk: its header (kind, origin,
+//!   session), then its bytes. The checksum covers both.
 
 mod membership;
 mod message;

@@ -6,12 +6,10 @@
 //! * A large state is not written again and again: the log may grow to a multiple of the last
 //!   snapshot before the next one (thesis §5.1.3), so that snapshots are a small part of all
 //!   writes. The bound in bytes keeps a restart short.
-//! * One capture and one fetch at a time. A trigger that arrives in the meantime is not lost,
-//!   because it is derived from the indexes.
+//! * At most one capture and one fetch run at a time. A trigger that arrives in the meantime is not
+//!   lost, because it is derived from the indexes.
 //! * Behind the snapshot a tail of the log stays, bounded in entries and bytes, so that a follower
 //!   that was away for a moment need not install a snapshot.
-//!
-//! Read next: `log.rs` (`compact`, `install`).
 
 use alloc::collections::VecDeque;
 
@@ -57,7 +55,7 @@ pub(crate) struct Compaction {
     /// The value of `handed_bytes` when the capture in progress began.
     capturing: Option<u64>,
     is_wanted: bool,
-    /// Nothing is kept behind the next snapshot.
+    /// Whether the next compaction drops all entries that the snapshot covers.
     keeps_nothing: bool,
     retry_at: Option<Time>,
     /// Bytes of entries that were handed out to be applied since the process started.
@@ -83,7 +81,7 @@ const GROWTH: u64 = 4;
 const SMALL_BYTES: u64 = 1 << 20;
 
 impl Compaction {
-    /// Entries up to `last` were handed out, with this many bytes.
+    /// Records that entries up to `last`, of size `bytes`, were handed out to be applied.
     pub(crate) fn handed(&mut self, last: Index, bytes: u64, policy: &SnapshotPolicy) {
         self.handed_bytes += bytes;
         if policy.entries > 0 && last.get().is_multiple_of(policy.entries) {
@@ -100,12 +98,13 @@ impl Compaction {
         self.is_wanted = true;
     }
 
-    /// Nothing is kept behind the next snapshot, except for followers.
+    /// Makes the next compaction drop all covered entries, except those that followers need.
     pub(crate) const fn keep_nothing(&mut self) {
         self.keeps_nothing = true;
     }
 
-    /// Whether a snapshot is due after everything up to `handed`, if this is the last one.
+    /// Whether a snapshot is due once everything up to `handed` is applied. `last` is the newest
+    /// snapshot.
     pub(crate) fn is_due(
         &self,
         now: Time,
@@ -140,7 +139,7 @@ impl Compaction {
         (self.capturing, self.is_wanted) = (Some(self.handed_bytes), false);
     }
 
-    /// A capture ended; one that failed is tried again at `retry_at`.
+    /// Records the end of a capture. A failed one has a `retry_at` and is tried again then.
     pub(crate) const fn end_capture(&mut self, retry_at: Option<Time>) {
         if let (Some(bytes), None) = (self.capturing, retry_at) {
             self.captured_bytes = bytes;
@@ -161,27 +160,28 @@ impl Compaction {
         Index::new(by_entries).max(self.within(policy.keep_bytes)).min(covered)
     }
 
-    /// The lowest index known to have at most so many bytes above it.
+    /// Returns the lowest index that is known to have at most `bytes` of entries above it.
     pub(crate) fn within(&self, bytes: u64) -> Index {
         let from = self.handed_bytes.saturating_sub(bytes);
         let first = self.marks.partition_point(|(_, at)| *at < from);
         match self.marks.get(first) {
-            // Everything seen fits, and nothing is known of what was before.
+            // All entries since the process started fit. The size of earlier ones is unknown, so
+            // they are kept.
             Some(_) if first == 0 => Index::ZERO,
             Some((index, _)) => *index,
             None => self.marks.back().map_or(Index::ZERO, |(index, _)| *index),
         }
     }
 
-    /// The log begins after `base` now.
+    /// Drops the `marks` that are not needed for a log that begins after `base`.
     pub(crate) fn forget(&mut self, base: Index) {
         while self.marks.get(1).is_some_and(|(index, _)| *index <= base) {
             self.marks.pop_front();
         }
     }
 
-    /// Begins to fetch, unless a fetch is under way: a newer offer does not restart one that
-    /// progresses.
+    /// Records the start of a fetch. Returns `false` if one is under way, so that a newer offer
+    /// does not restart it.
     pub(crate) fn begin_fetch(&mut self, snapshot: &SnapshotMeta) -> bool {
         let free = self.fetching.is_none();
         if free {
@@ -198,7 +198,7 @@ impl Compaction {
         self.restore = Some(snapshot);
     }
 
-    /// The snapshot that the state machine has to become before anything else is applied.
+    /// The snapshot from which the state machine must be restored before anything else is applied.
     pub(crate) const fn restore(&mut self) -> &mut Option<SnapshotMeta> {
         &mut self.restore
     }
@@ -220,8 +220,8 @@ mod tests {
         }
     }
 
-    /// The indexes at which a node takes snapshots that applies entries of a KiB, while its state
-    /// has so many bytes.
+    /// Returns the indexes at which a node takes snapshots while it applies entries of 1 KiB to a
+    /// state of `state_bytes`.
     fn taken(state_bytes: u64, policy: &SnapshotPolicy) -> Vec<u64> {
         let mut compaction = Compaction::default();
         let (mut last, mut taken) = (None, Vec::new());

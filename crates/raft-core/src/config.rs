@@ -1,4 +1,4 @@
-//! Settings: plain, chainable, and every broken rule reported at once.
+//! The settings of a node. Validation reports all violations at once.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -89,8 +89,8 @@ impl ClockBound {
         Self { drift_ppm }
     }
 
-    /// How long a quorum's word holds on the clock of a leader, if voters count `promised` on
-    /// theirs: one clock may be fast and the other slow.
+    /// Returns how long a lease lasts on the leader's clock if voters refuse votes for `promised`
+    /// on theirs. The drift counts twice, because one clock may be fast and the other slow.
     pub(crate) fn lease(self, promised: Duration) -> Duration {
         const MILLION: u32 = 1_000_000;
         promised / MILLION * MILLION.saturating_sub(self.drift_ppm.saturating_mul(2))
@@ -186,8 +186,8 @@ impl RaftConfig {
         self
     }
 
-    /// The same settings for another group: with these members and their addresses, or without
-    /// members for one that this node [joins](Self::join).
+    /// Copies the settings for another group with these members and addresses. Pass no members for
+    /// a group that this node [joins](Self::join).
     #[must_use]
     pub fn with_group<A: Into<Bytes>>(&self, members: impl IntoIterator<Item = (u64, A)>) -> Self {
         let config = self.clone().with_addresses(members);
@@ -297,7 +297,7 @@ impl RaftConfig {
         self
     }
 
-    /// Sets every bound.
+    /// Sets all limits.
     #[must_use]
     pub fn with_limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
@@ -366,16 +366,16 @@ impl RaftConfig {
         self
     }
 
-    /// The heartbeat interval of idle groups, if they have one. Leases need frequent rounds, a
-    /// preferred leader proves itself in them, and without pre-vote a node that returns would
-    /// depose an idle leader.
+    /// The heartbeat interval of idle groups, if they may have one. Leases and the check of a
+    /// preferred leader need frequent rounds, and without pre-vote a node that returns would depose
+    /// an idle leader.
     pub(crate) fn idle_interval(&self) -> Option<Duration> {
         let is_allowed =
             self.pre_vote && self.lease_reads.is_none() && self.preferred_leaders.is_empty();
         self.idle_heartbeat_interval.filter(|_| is_allowed)
     }
 
-    /// Heartbeat rounds in the longest election timeout.
+    /// The number of heartbeat rounds in the longest election timeout.
     pub(crate) fn rounds_per_timeout(&self) -> u64 {
         let rounds = self.election_timeout_max.as_nanos() / self.heartbeat_interval.as_nanos();
         u64::try_from(rounds).unwrap_or(u64::MAX)
@@ -400,7 +400,7 @@ impl RaftConfig {
     ///
     /// # Errors
     ///
-    /// [`ConfigError::Violations`]: a sentence for each, with the setting, its value and what is
+    /// [`ConfigError::Violations`]: a message for each, with the setting, its value and what is
     /// allowed.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let mut broken: Vec<String> = Vec::new();
@@ -485,7 +485,7 @@ mod tests {
 
     use super::*;
 
-    /// All broken rules come in one answer, each naming its setting.
+    /// One error lists all violations, and each names its setting.
     #[test]
     fn every_violation_is_reported_at_once() {
         let mut config = RaftConfig::new(0, vec![2])

@@ -2,8 +2,6 @@
 //!
 //! An entry goes to each follower, to the disk and to the state machine. They all share one
 //! allocation: the cost of a round does not grow with the number of receivers.
-//!
-//! Read next: `log/tail.rs`, which makes the pieces.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,7 +30,7 @@ impl Entries {
     ///
     /// # Panics
     ///
-    /// If there are no such entries.
+    /// If the range is out of bounds.
     #[must_use]
     pub fn part(&self, range: Range<usize>) -> Self {
         let part = &self[range.clone()];
@@ -42,7 +40,7 @@ impl Entries {
         if part.is_empty() {
             return Self::default();
         }
-        // The smaller side is counted: a log drops few entries of a piece that has thousands.
+        // Sum the smaller side: the log often drops a few entries of a piece that has thousands.
         let cost = if part.len() <= self.len() / 2 {
             cost_of(part)
         } else {

@@ -3,8 +3,6 @@
 //! * [`EntryId`] compares by term, then index: its derived order *is* the up-to-date rule (§5.4.1).
 //! * A [`Payload`] gets its checksum once and is never encoded again.
 //! * A [`LogSlice`] has no gaps: indexes are implied and terms never fall.
-//!
-//! Read next: `log.rs`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -161,7 +159,7 @@ impl Payload {
         Self { checksum: self.computed_checksum(), ..self }
     }
 
-    /// Puts together what a codec decoded; the checksum is not verified here.
+    /// Builds a payload from decoded parts, without verifying the checksum.
     pub(crate) fn from_parts(
         kind: PayloadKind,
         origin: Option<Origin>,
@@ -182,7 +180,7 @@ impl Payload {
         Checksum::of(&header[..len]).extend(&self.bytes)
     }
 
-    /// What it means to Raft.
+    /// Whether it is a command, a membership or a no-op.
     pub const fn kind(&self) -> PayloadKind {
         self.kind
     }
@@ -284,7 +282,7 @@ impl LogSlice {
         Self::shared(prev, entries.into())
     }
 
-    /// The same, of entries that others hold as well.
+    /// Like [`new`](Self::new), for entries whose memory is shared.
     pub(crate) fn shared(prev: EntryId, entries: Entries) -> Result<Self, SliceError> {
         let mut before = prev;
         for entry in &entries {

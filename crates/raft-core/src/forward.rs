@@ -1,4 +1,4 @@
-//! Proposals that a follower's callers made and that went to the leader.
+//! Proposals that a follower forwards to the leader for its callers.
 //!
 //! * A forwarded proposal is sent once. Its outcome is known only from the log: every node sees the
 //!   origin when it appends the entry, so the proposer finds the waiting ticket again.
@@ -8,8 +8,9 @@
 //! * The receiver drops a duplicated or overtaken message by its serial, so that nothing is
 //!   appended twice. Serials are remembered for the current term; the term rule refuses older
 //!   messages.
-//! * A process that began inside a term does not know what it appended in it before: it refuses
-//!   nothing, for a doubled message may be of an entry that will be committed.
+//! * A process that started during a term does not know what the node appended earlier in that
+//!   term. So it refuses nothing in that term: a duplicate message may belong to an entry that will
+//!   be committed.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -39,8 +40,8 @@ struct Waiting {
     bytes: u64,
 }
 
-/// Processes of one node remembered within a term; messages of a node that restarts more often are
-/// ignored until the next term.
+/// Maximum number of processes of one node that are remembered within a term. Messages of a node
+/// that restarts more often are ignored until the next term.
 const PROCESSES_MAX: usize = 64;
 
 impl Forwarding {
@@ -86,12 +87,12 @@ impl Forwarding {
         true
     }
 
-    /// The ticket is no longer waiting.
+    /// Stops waiting for the proposal with this ticket.
     pub(crate) fn forget(&mut self, ticket: Ticket) {
         self.remove(ticket);
     }
 
-    /// New entries reached the log: our tickets among them move beside their entries.
+    /// Attaches waiting tickets to their entries among those appended from `first` on.
     pub(crate) fn appended(&mut self, log: &mut Log, first: Index) {
         if self.waiting.is_empty() {
             return;
@@ -103,8 +104,8 @@ impl Forwarding {
         }
     }
 
-    /// An entry of this term is committed: what was forwarded in an earlier one and has not shown
-    /// up never will.
+    /// Handles the commit of an entry of `term`. Proposals that were forwarded in earlier terms and
+    /// are not in the log yet never will be, so they are refused.
     pub(crate) fn committed(&mut self, term: Term, out: &mut Outbox) {
         if self.waiting.is_empty() || term <= self.oldest {
             return;
@@ -122,8 +123,8 @@ impl Forwarding {
         }
     }
 
-    /// A snapshot replaces entries that this node never saw: it is unknown whether forwarded ones
-    /// are among them.
+    /// Reports all waiting proposals as dropped. A snapshot has replaced entries that this node
+    /// never saw, so it cannot know whether the proposals are among them.
     pub(crate) fn abandon(&mut self, out: &mut Outbox) {
         mark!("forwarded-inside-snapshot", !self.waiting.is_empty());
         self.waiting_bytes = 0;
@@ -133,7 +134,7 @@ impl Forwarding {
         }
     }
 
-    /// A proposal was refused, or never left.
+    /// Fails a waiting proposal that the leader refused or that was never sent.
     pub(crate) fn refused(&mut self, ticket: Ticket, reason: RefusedProposal, out: &mut Outbox) {
         if self.remove(ticket) {
             out.refuse(ticket, reason);

@@ -3,8 +3,6 @@
 //! Raft compares logs by index and term. That is enough only while no disk forgets: a group that is
 //! founded twice, or whose disks go back to older copies, uses the same terms again. So the first
 //! leader draws an id for the whole log, and each leader draws a number for its own entries.
-//!
-//! Read next: `identity.rs`, where replicas compare their histories.
 
 use alloc::vec::Vec;
 
@@ -29,8 +27,8 @@ pub(crate) struct Leadership {
 }
 
 impl History {
-    /// A history remembers so many leaders. A replica that missed more is compared only by the
-    /// entries that the leader still has.
+    /// The number of leaders that a history remembers. A replica that missed more is compared only
+    /// by the entries that the leader still has.
     pub const LEADERSHIPS_MAX: usize = 32;
 
     /// The random id of the log, or the checksum of the backup that it begins with.

@@ -3,8 +3,6 @@
 //! * Fields are private: a term or an index is made by `new` from the outside (wire, disk) or by
 //!   `next` from its predecessor, never by arithmetic in passing.
 //! * [`NodeId`] is never zero: "no node" is `Option<NodeId>`, which costs no byte.
-//!
-//! Read next: `entry.rs`, where [`Term`] and [`Index`] become an entry id.
 
 use core::fmt;
 use core::num::NonZeroU64;
@@ -77,7 +75,7 @@ macro_rules! counter {
             ///
             /// # Panics
             ///
-            /// At the end of 64 bits, which no cluster lives to see.
+            /// On overflow of 64 bits, which no cluster reaches in practice.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("64-bit counters do not run out"))
@@ -148,7 +146,7 @@ impl Index {
     ///
     /// # Panics
     ///
-    /// At the end of 64 bits.
+    /// On overflow of 64 bits.
     #[must_use]
     pub const fn plus(self, count: u64) -> Self {
         Self(self.0.checked_add(count).expect("64-bit counters do not run out"))

@@ -1,5 +1,5 @@
-//! Who a replica is: whether it founds its group or joins it, whose log it may take, and whether it
-//! was removed. `docs/internals/DESIGN.md` has each rule with its reason.
+//! The identity rules: whether a replica founds its group or joins it, whose log it may take, and
+//! whether it was removed. `docs/internals/DESIGN.md` has each rule with its reason.
 //!
 //! Raft assumes that no node forgets and that a group has one log. Replicas check both by asking
 //! each other for a [`Report`]:
@@ -46,23 +46,26 @@ pub(crate) struct Replica {
     standing: Standing,
     /// The history that admitted this replica, whose log may not reach that far yet.
     admitted_by: Option<Arc<History>>,
-    /// Whether the disk has a term but nothing else: this node was in the group before.
+    /// Whether the disk has a term but nothing else, which shows that this node was in the group
+    /// before.
     has_returned: bool,
-    /// The note has changed, and no write has taken it yet.
+    /// Whether the note has changed since it was last handed to a write.
     is_note_due: bool,
-    /// Questions carry this random number, so that their answers are known to be newer than this
-    /// process.
+    /// A random number that requests for reports carry. A report that repeats it was made after
+    /// this process started.
     nonce: Term,
     session: Option<Session>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
     known: BTreeMap<NodeId, Known>,
     asked_at: BTreeMap<NodeId, Time>,
-    /// Peers that showed data without a report, as earlier versions and refused handshakes do.
+    /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
+    /// a term or entries, or a leader refused the handshake.
     showed_data: BTreeSet<NodeId>,
     /// When this replica last asked all of its peers.
     inquired_at: Option<Time>,
-    /// When this replica asks the peers with other data again, which may have been mended.
+    /// When this replica next asks the foreign or diverged peers, which an operator may have
+    /// repaired.
     recheck_at: Option<Time>,
     founder: Founder,
     removal: Removal,
@@ -73,7 +76,7 @@ pub(crate) struct Replica {
 struct Session {
     leader: Peer,
     term: Term,
-    /// A leader of an earlier version names none.
+    /// `None` for a leader of version 0.1, which sends no report.
     epoch: Option<Epoch>,
 }
 
@@ -85,7 +88,7 @@ struct Known {
     heard_at: Time,
     term: Term,
     extent: Extent,
-    /// Whether the peer answered a question of this process, and has not lost its connection since.
+    /// Whether the peer answered a request of this process, and has not lost its connection since.
     is_current: bool,
     /// Whether the peer reads memberships with a history, and wants them.
     accepts_history: bool,
@@ -107,7 +110,7 @@ impl Known {
     }
 }
 
-/// A peer with other data is asked again after so many election timeouts.
+/// The number of election timeouts after which a foreign or diverged peer is asked again.
 const RECHECK_TIMEOUTS: u32 = 2;
 
 /// Reports of nodes outside the membership are forgotten beyond this number of peers.
@@ -149,18 +152,18 @@ impl Replica {
         self.standing == Standing::SetBack
     }
 
-    /// The peer may come back as another version.
+    /// Marks the peer's report as outdated, because the peer may come back as another version.
     pub(crate) fn on_unreachable(&mut self, peer: NodeId, now: Time) {
         if let Some(known) = self.known.get_mut(&peer) {
             known.is_current = false;
         }
-        // The loss of a leader begins a usual election, which needs no questions.
+        // Losing the leader starts an ordinary election, so `inquire` need not ask for reports yet.
         if self.session.is_some_and(|session| session.leader.node == peer) {
             self.inquired_at.get_or_insert(now);
         }
     }
 
-    /// A leader refused the disk of this node, so the group exists.
+    /// Records that a leader refused the disk of this node, which shows that the group exists.
     pub(crate) fn on_refused(&mut self, by: NodeId) {
         self.showed_data.insert(by);
     }
@@ -236,8 +239,8 @@ impl ServerState {
                 || self.finishes_founding(last))
     }
 
-    /// Whether a message may reach the protocol. If its sender is not known well enough, this
-    /// replica drops the message and asks; Raft sends everything again.
+    /// Whether a message may reach the protocol. If the sender's history is not known, this replica
+    /// drops the message and asks for a report. That is safe, because Raft tolerates lost messages.
     #[expect(clippy::wildcard_enum_match_arm, reason = "a new message gets the strict rule")]
     pub(crate) fn screen(&mut self, out: &mut Outbox, message: &Message) -> bool {
         let Message { from, term, epoch, body, .. } = message;
@@ -266,7 +269,8 @@ impl ServerState {
         is_trusted
     }
 
-    /// A follower hears from no other follower by itself, so its alarm would outlast the remedy.
+    /// Asks the foreign and diverged peers for new reports. Followers do not talk to each other, so
+    /// a follower would otherwise report the trouble even after it was repaired.
     #[cold]
     fn recheck(&mut self, out: &mut Outbox) {
         let mut peers = self.peers();
@@ -299,10 +303,11 @@ impl ServerState {
         self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(request));
     }
 
-    /// Asks all peers, because this replica has heard no leader for a while. They may know why.
+    /// Asks all peers for reports after a time without a leader. The reports may show the cause.
     pub(crate) fn inquire(&mut self, out: &mut Outbox) {
         let timeout = self.config.election_timeout_max;
-        // One timeout after a leader was heard is a usual election, which needs no questions.
+        // The first timeout after a leader was heard starts an ordinary election, which needs no
+        // reports.
         let since = self.replica.inquired_at.max(self.heard_leader);
         if self.compares_histories() && since.is_none_or(|since| self.now.since(since) >= timeout) {
             self.replica.inquired_at = Some(self.now);
@@ -310,8 +315,8 @@ impl ServerState {
         }
     }
 
-    /// Sends the report of this replica, as the answer to the question with this nonce or, with
-    /// zero, unasked. A leader adds its offer to the receiver.
+    /// Sends the report of this replica. `nonce` is that of the request, or zero if there was none.
+    /// A leader adds its `offer` to the receiver.
     pub(crate) fn send_report(
         &self,
         out: &mut Outbox,
@@ -341,8 +346,8 @@ impl ServerState {
         self.send_termless(out, to, epoch, report.into_body(nonce));
     }
 
-    /// Questions and reports have term zero, so that they depose no leader of another history or an
-    /// earlier version.
+    /// Sends a request or a report with term zero, so that it cannot depose a leader of another
+    /// history or of an earlier version.
     fn send_termless(&self, out: &mut Outbox, to: NodeId, epoch: Epoch, body: Body) {
         out.message(Message { from: self.me, to, term: Term::ZERO, epoch, body });
     }
@@ -374,7 +379,8 @@ impl ServerState {
             may_found: report.may_found && (is_answer || was_founder),
             records: report.membership.recorded(self.me.node),
             counts_on_me: report.membership.is_voter(self.me.node),
-            // A replica without a history would take any, so the other one has to tell it.
+            // A replica without a history accepts every history, so it relies on the peer to report
+            // the mismatch.
             is_foreign: is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()),
             has_diverged: report.standing == Standing::Diverged,
             lacks_quorum: report.lacks_quorum,
@@ -395,7 +401,8 @@ impl ServerState {
         leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
     }
 
-    /// A peer of version 0.1 has answered a question: it has no entry zero.
+    /// Records a peer of version 0.1, which answers a request for a report by saying that it has no
+    /// entry zero.
     pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Term) {
         if nonce != self.replica.nonce {
             return;
@@ -418,7 +425,8 @@ impl ServerState {
         if term > Term::ZERO {
             self.replica.showed_data.insert(from.node);
         }
-        // Every leader after a committed history has that history, so this peer is none.
+        // A leader without reports may be followed only while no history is committed here, because
+        // every later leader has that history.
         if !self.is_bound() && term >= self.term() {
             self.replica.session = Some(Session { leader: from, term, epoch: None });
         }
@@ -426,7 +434,8 @@ impl ServerState {
 
     fn remember(&mut self, node: NodeId, known: Known) {
         let (replica, members) = (&mut self.replica, self.membership.members());
-        // A log never becomes empty again, so such a report was overtaken.
+        // A log never becomes empty again, so a report of an empty log is older than one with
+        // entries from the same disk.
         let is_late = replica.known.get(&node).is_some_and(|before| {
             let is_same_disk = before.incarnation == known.incarnation;
             is_same_disk && before.extent.has_entries() && !known.extent.has_entries()
@@ -478,8 +487,8 @@ impl ServerState {
             && report.membership.history().is_some_and(|theirs| theirs.lacks(ours))
     }
 
-    /// Whether a fetched snapshot continues the log of this replica. The replica may have followed
-    /// another leader since the offer.
+    /// Whether a fetched snapshot continues the log of this replica. The check is needed because
+    /// the replica may have followed another leader since the offer.
     pub(crate) fn may_install(&self, snapshot: &SnapshotMeta) -> bool {
         let is_ahead = snapshot.last_included.index >= self.commit_index();
         let is_other = |theirs: &History| self.history().is_some_and(|ours| ours.id != theirs.id);

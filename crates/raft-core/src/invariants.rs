@@ -1,5 +1,6 @@
-//! What must hold of a node after every step: static invariants of a state, and delta invariants
-//! between two states. A broken one is our own bug, so it panics with a sentence.
+//! What must hold of a node after every step: invariants of one state, and invariants between two
+//! states. A violation is a bug in this crate, so it panics with a message that names the
+//! invariant.
 
 use crate::role::Role;
 use crate::state::RaftState;

@@ -15,10 +15,11 @@
 //!
 //! [`RaftNode`] has four kinds of methods. *Commands* ([`propose`](RaftNode::propose),
 //! [`read`](RaftNode::read)) are refused at once or accepted; the outcome of an accepted one comes
-//! back with its [`Ticket`], exactly once. *Events* (`handle_…`) are infallible. *Outputs*
-//! (`take_…`) are three lanes of work; the thread of each lane takes work when it has capacity:
+//! back with its [`Ticket`], exactly once. *Events* (`handle_…`) are infallible. *Queries*
+//! ([`status`](RaftNode::status)) change nothing. *Outputs* (`take_…`) are three queues of work;
+//! the thread of each queue takes work when it has capacity:
 //!
-//! | lane | job | receipt |
+//! | queue | job | receipt |
 //! |---|---|---|
 //! | disk | [`Persist`], [`Load`] | [`Persisted`], [`Loaded`] |
 //! | network | [`Message`]s | none: they may be lost |

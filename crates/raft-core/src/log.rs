@@ -2,12 +2,11 @@
 //!
 //! * Consecutive indexes, terms that never fall; the log begins after its base.
 //! * Memory holds a tail of it, ending at the last entry. Older entries are loaded from the disk.
-//! * A ticket sits beside its entry and leaves the log exactly once.
+//! * The ticket of a proposal is stored with the index of its entry, and is handed out exactly
+//!   once.
 //! * `durable <= last`; entries above the durable mark are in memory.
 //! * The memberships in the log are kept as a stack and truncated with it: a membership is in force
 //!   as soon as it is appended (§6).
-//!
-//! Read next: `log/tail.rs`, `log/terms.rs`, `log/writes.rs`, then `server_state.rs`.
 
 mod missing;
 mod tail;
@@ -34,8 +33,8 @@ pub struct Log {
     writes: Writes,
     tail: Tail,
     tickets: VecDeque<(Index, Ticket)>,
-    /// Ascending by the entry that brought it; the first is that of the snapshot, or of the
-    /// bootstrap. What is covered by a snapshot is never cut, so nothing below is needed.
+    /// Ascending by entry id. The first is that of the snapshot, or the initial one. Entries that a
+    /// snapshot covers are never truncated, so no earlier membership is needed.
     memberships: Vec<Membership>,
     snapshot: Option<SnapshotMeta>,
     missing: MissingEntries,
@@ -50,7 +49,7 @@ pub(crate) struct Spliced {
     pub(crate) dropped: Vec<Ticket>,
     /// The first entry that was not here before, if any.
     pub(crate) first_new: Option<Index>,
-    /// The membership in force is another one now.
+    /// Whether the membership in force has changed.
     pub(crate) membership_changed: bool,
 }
 
@@ -62,20 +61,20 @@ pub(crate) enum SpliceError {
         /// The last entry below `prev` whose term is not above the term of `prev`.
         hint: EntryId,
     },
-    /// The slice contradicts an entry that is committed: a broken leader.
+    /// The slice contradicts a committed entry, which no correct leader does.
     Committed(Index),
     /// The entry at this index claims to carry a membership and does not.
     Malformed(Index),
 }
 
-/// What memory has of a range.
+/// Where the requested entries are.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cached {
     /// Consecutive entries from the requested one on; never empty.
     Entries(Entries),
-    /// The first entry left memory: load it.
+    /// The first entry is no longer in memory and must be loaded.
     OnDisk,
-    /// The first entry left the log: only a snapshot has it.
+    /// The first entry is no longer in the log; only a snapshot covers it.
     Compacted,
 }
 
@@ -145,7 +144,8 @@ impl Log {
         self.missing.wanted()
     }
 
-    /// Takes a copy of a missing entry, to be written; answers whether it is one.
+    /// Queues the copy of a missing entry for the next write. Returns `false` if it is no valid
+    /// copy of an entry that is still needed.
     pub(crate) fn take_copy(&mut self, copy: Entry) -> bool {
         self.missing.take_copy(copy)
     }
@@ -223,8 +223,7 @@ impl Log {
 
     /// Takes what a leader sent (Figure 2, AppendEntries, steps 2 to 4).
     ///
-    /// Entries that are already here stay; the first that differs cuts the log. Returns the entries
-    /// that are new.
+    /// Entries that are already here stay. The log is truncated at the first entry that differs.
     pub(crate) fn splice(
         &mut self,
         slice: &LogSlice,
@@ -281,7 +280,7 @@ impl Log {
         self.tail.extend(entries);
     }
 
-    /// What is known of an entry without looking at it again.
+    /// Records the term of a new entry, and its membership if it carries one.
     fn note(&mut self, entry: &Entry) {
         self.terms.push(entry.id);
         if entry.payload.kind() == PayloadKind::Membership
@@ -291,7 +290,7 @@ impl Log {
         }
     }
 
-    /// Entries from `first` on, as many as fit into the bytes, at least one.
+    /// Returns entries from `first` to `last`: as many as fit into `bytes_max`, but at least one.
     pub(crate) fn entries(&self, first: Index, last: Index, bytes_max: u64) -> Cached {
         assert!(first <= last && last <= self.last().index, "the range is in the log");
         if first <= self.base().index {
@@ -340,8 +339,8 @@ impl Log {
         let entries = if first > self.released() {
             Entries::default()
         } else {
-            // What is not written yet is in memory. It is applied after the write, from the same
-            // piece.
+            // Unwritten entries are always in memory. Joining their pieces lets the later apply
+            // share the same allocation.
             self.tail.join(first..self.released().next(), bytes_max)
         };
         let last = entries.last().map_or(handed, |entry| entry.id.index);
@@ -384,7 +383,8 @@ impl Log {
         self.writes.durable_hard()
     }
 
-    /// Lets the oldest entries leave memory, down to the limit, but none above `keep_after`.
+    /// Evicts the oldest entries from memory down to `bytes_max`. Entries above `keep_after` or not
+    /// yet durable stay.
     pub(crate) fn evict(&mut self, bytes_max: u64, keep_after: Index) {
         self.tail.evict(bytes_max, keep_after.min(self.durable()));
     }
@@ -400,8 +400,8 @@ impl Log {
         &self.memberships
     }
 
-    /// A durable snapshot covers more of the log than the previous one (§7); entries up to `upto`
-    /// are dropped. Returns the base to write.
+    /// Installs a new snapshot of this log (§7), which must be durable, and drops the entries up to
+    /// `upto`. Returns the base to write.
     ///
     /// # Panics
     ///
@@ -422,8 +422,8 @@ impl Log {
         Base::Compacted { snapshot, upto }
     }
 
-    /// Missing entries that the snapshot covers are not requested: the log begins after them.
-    /// Returns the base to write.
+    /// Moves the base past the missing entries that the snapshot covers, so that they need no
+    /// repair. Returns the base to write, if it moved.
     pub(crate) fn drop_covered_missing(&mut self) -> Option<Base> {
         let snapshot = self.snapshot.clone()?;
         let is_covered = |missing: &&MissingEntry| missing.id.index <= snapshot.last_included.index;
@@ -439,7 +439,7 @@ impl Log {
         self.tail.drop_front(upto.index);
     }
 
-    /// A snapshot of a leader replaces the whole log (Figure 13, step 7). Returns the base to
+    /// Replaces the whole log by a leader's snapshot (Figure 13, step 7). Returns the base to
     /// write, and the tickets of dropped entries.
     ///
     /// # Panics
@@ -458,12 +458,12 @@ impl Log {
         (Base::Installed(snapshot), dropped)
     }
 
-    /// Checks what must hold of the part in memory: consecutive, terms as recorded, payloads as
-    /// sealed.
+    /// Checks the entries in memory: their indexes are consecutive, their terms are the recorded
+    /// ones, and their payloads match their checksums.
     ///
     /// # Errors
     ///
-    /// The first entry that is not so.
+    /// The id of the first entry that fails the check.
     pub fn verify(&self) -> Result<(), EntryId> {
         let mut last = None;
         for entry in self.tail.iter_from(Index::ZERO) {

@@ -1,12 +1,10 @@
 //! Coverage marks, for tests only: each names a legal but rarely taken branch, so that a suite can
 //! report the branches it never took.
 //!
-//! * A passage is counted under the cfg `raft_mutants` only, for the whole process. Without it
-//!   nothing of a mark is left in the program.
+//! * Marks are counted only under the cfg `raft_mutants`, for the whole process. Without it they
+//!   compile to nothing.
 //! * A mark is placed where the branch is taken, or has a condition. Only branches that a correct
 //!   cluster can reach with faulty networks and disks are marked; the others are asserted against.
-//!
-//! Read next: the folder `mutants`, which breaks on purpose what these branches do right.
 
 #[cfg(raft_mutants)]
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -159,7 +157,7 @@ pub const fn number(name: &str) -> usize {
     panic!("no mark has this name")
 }
 
-/// `==` is not for constants yet.
+/// Compares two slices; `==` is not available in a `const fn`.
 const fn is_equal(one: &[u8], two: &[u8]) -> bool {
     if one.len() != two.len() {
         return false;
@@ -179,14 +177,14 @@ const fn is_equal(one: &[u8], two: &[u8]) -> bool {
 #[inline]
 pub const fn hit(_number: usize) {}
 
-/// Counts a passage.
+/// Counts one hit of a mark.
 #[cfg(raft_mutants)]
 #[inline]
 pub fn hit(number: usize) {
     PASSED[number].fetch_add(1, Ordering::Relaxed);
 }
 
-/// How often the mark was passed.
+/// How often the mark was hit.
 #[cfg(raft_mutants)]
 pub fn count(number: usize) -> u64 {
     PASSED[number].load(Ordering::Relaxed)
@@ -203,8 +201,8 @@ pub fn reset() {
 #[cfg(raft_mutants)]
 static PASSED: [AtomicU64; REGISTRY.len()] = [const { AtomicU64::new(0) }; REGISTRY.len()];
 
-/// Counts a passage through a rare branch; with a condition, only when that holds. Nothing, in
-/// every build that is not for tests.
+/// Counts that a rare branch was taken; with a condition, only when that holds. Does nothing
+/// without the cfg `raft_mutants`.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! mark {

@@ -2,8 +2,6 @@
 //!
 //! * A membership is a value. It is derived from snapshot and log and never patched in place.
 //! * Quorums are computed only here.
-//!
-//! Read next: `quorum.rs`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +35,7 @@ pub struct Membership {
     pub(crate) history: Option<Arc<History>>,
     /// The entry of the last change, if a new leader only repeats the members.
     pub(crate) restates: Option<EntryId>,
-    /// Only the note of a replica has another than the default (`identity.rs`).
+    /// Differs from the default only in the note of a replica (`identity.rs`).
     pub(crate) standing: Standing,
 }
 
@@ -53,7 +51,7 @@ pub(crate) enum Standing {
 }
 
 impl Standing {
-    /// The standing that two flags of a format mean.
+    /// Decodes the two flags that stand for a standing in memberships and reports.
     pub(crate) const fn from_flags(is_set_back: bool, has_diverged: bool) -> Self {
         match (is_set_back, has_diverged) {
             (_, true) => Self::Diverged,
@@ -124,7 +122,7 @@ impl Membership {
     }
 
     /// The entry that last changed the members. It is [`id`](Self::id), unless a later leader has
-    /// repeated them: in a group with a history, every leader begins so.
+    /// repeated the membership, as every leader of a group with a history does in its first entry.
     pub fn last_change(&self) -> EntryId {
         self.restates.unwrap_or(self.id)
     }
@@ -172,9 +170,10 @@ impl Membership {
         self.members.get(&node)?.incarnation
     }
 
-    /// Whether a member counts in no quorum because its disk is not recorded yet. It cannot be told
-    /// from one that was recorded elsewhere and then wiped. The initial membership knows no disks,
-    /// and a group without a history may have leaders that count all.
+    /// Whether a member counts in no quorum because its disk is not recorded yet: that disk cannot
+    /// be distinguished from one that was recorded elsewhere and then wiped. Always `false` in the
+    /// initial membership, which records no disks, and in a group without a history, whose leaders
+    /// may count every member.
     pub fn awaits_record(&self, node: NodeId) -> bool {
         self.history.is_some()
             && self.id != EntryId::ZERO
@@ -250,7 +249,7 @@ impl Membership {
                         joint.departures.insert(*node, RemovalKind::Readmitted(incarnation));
                     }
                 }
-                // A removed learner counts in no majority: it leaves at once.
+                // A removed learner counts in no majority, so it leaves at once.
                 None | Some(_) => {}
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Every message may be lost, duplicated or late. Answers echo three numbers, by which late ones
 //! are recognised: the term, the [`Epoch`] of the replication session, and the [`Round`] of the
-//! heartbeat. Read next: `node.rs`, which dispatches messages.
+//! heartbeat.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -303,7 +303,7 @@ pub struct FetchEntryResponse {
 /// The answer of a member that was asked for an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// This is it.
+    /// The payload of the entry.
     Entry(Payload),
     /// The entry is missing or unreadable there too.
     Absent,

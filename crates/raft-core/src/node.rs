@@ -1,12 +1,10 @@
-//! `RaftNode`: the face of the core. Commands and events in, lanes out.
+//! `RaftNode`: the entry point of the core. It takes commands and events, and returns work.
 //!
 //! * Commands are in `node/commands.rs`. Messages go through `node/receive.rs`: the rules for all
 //!   roles, each written once, then one dispatch table.
 //! * `transition` is the only place where a role changes.
 //! * The node never blocks, never reads a clock and never logs. A host logs inputs, outputs and
 //!   notices.
-//!
-//! Read next: `raft-runtime/src/driver/group_loop.rs`, which drives it.
 
 mod commands;
 mod receive;
@@ -62,7 +60,7 @@ impl RaftNode {
         config.validate()?;
         restored.validate()?;
         let mut server = ServerState::new(config, incarnation, restored, now);
-        // A group of one has nobody to ask.
+        // A group of one has no peers to ask, so it can decide at once.
         server.decide_founding();
         server.review_removal();
         let role = Role::Follower(Follower::at_start(&mut server));
@@ -141,8 +139,8 @@ impl RaftNode {
         self.state.server.replica.on_refused(peer);
     }
 
-    /// The transport did not even queue the [`Propose`](crate::Propose) with these tickets: it was
-    /// certainly not delivered. They come back as [`Notice::Refused`].
+    /// Reports that the transport did not queue the [`Propose`](crate::Propose) with these tickets,
+    /// so it was certainly not delivered. The tickets come back as [`Notice::Refused`].
     pub fn handle_unsent(&mut self, now: Time, tickets: &[Ticket]) {
         self.advance(now);
         for ticket in tickets {
@@ -188,7 +186,7 @@ impl RaftNode {
             (LoadPurpose::Replicate { to, epoch }, Role::Leader(leader)) => {
                 leader.on_loaded(state, &mut self.out, to, epoch, entries);
             }
-            // Loaded for a leadership that ended.
+            // The leadership that requested these entries has ended.
             (LoadPurpose::Replicate { .. }, Role::Follower(_) | Role::Candidate(_)) => {
                 mark!("load-came-too-late");
             }
@@ -203,7 +201,8 @@ impl RaftNode {
         self.finish();
     }
 
-    /// A snapshot of this node is durable, or failed: the log up to it may be dropped (§7).
+    /// Handles the receipt of a capture. If the snapshot is durable, the log up to it may be
+    /// dropped (§7).
     pub fn handle_captured(&mut self, now: Time, captured: Captured) {
         self.advance(now);
         let (state, role) = self.state.split();
@@ -212,7 +211,7 @@ impl RaftNode {
         self.finish();
     }
 
-    /// A snapshot that a leader offered is published here, or could not be had.
+    /// Handles the receipt of a fetch, and installs the snapshot if the log still needs it.
     pub fn handle_fetched(&mut self, now: Time, fetched: Fetched) {
         self.advance(now);
         let (state, role) = self.state.split();
@@ -232,7 +231,7 @@ impl RaftNode {
         {
             state.install_over_missing(fetched.snapshot, &mut self.out);
         } else if covered.index <= state.commit_index() || state.log.holds(covered) {
-            // Entries came faster (Figure 13, step 6: what the log holds is kept).
+            // The entries arrived before the snapshot, so the log is kept (Figure 13, step 6).
             mark!("fetch-outrun");
         } else {
             state.install(fetched.snapshot, &mut self.out);
@@ -251,19 +250,21 @@ impl RaftNode {
 
     // Outputs.
 
-    /// Disk lane: the next write. Several may be in flight; they are written in this order.
+    /// Takes the next write for the disk. Several may be in flight; the host writes them in this
+    /// order.
     pub fn take_persist(&mut self) -> Option<Persist> {
         let persist = self.state.server.take_persist(&mut self.out);
         self.finish();
         persist
     }
 
-    /// Disk lane: entries to load.
+    /// Takes the next request to load entries from the disk.
     pub fn take_load(&mut self) -> Option<Load> {
         self.out.take_load()
     }
 
-    /// Network lane: everything to send now, built when it is taken.
+    /// Takes all messages to send now. Those that carry entries are built only here, so that they
+    /// are batched.
     pub fn take_messages(&mut self) -> Vec<Message> {
         let (state, role) = self.state.split();
         match role {
@@ -275,12 +276,13 @@ impl RaftNode {
         self.out.take_messages()
     }
 
-    /// Application lane: the next committed entries, a snapshot to become, or to take.
+    /// Takes the next job for the state machine: entries to apply, or a snapshot to restore or to
+    /// capture.
     pub fn take_apply(&mut self) -> Option<ApplyJob> {
         self.state.server.take_apply(&mut self.out)
     }
 
-    /// Network lane: a snapshot to fetch from a peer.
+    /// Takes the request to fetch a snapshot from a peer, if there is one.
     pub fn take_fetch(&mut self) -> Option<Fetch> {
         self.out.take_fetch()
     }
@@ -290,7 +292,7 @@ impl RaftNode {
         self.out.take_notices()
     }
 
-    // Questions.
+    // Queries.
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub fn deadline(&self) -> Deadline {
@@ -320,12 +322,13 @@ impl RaftNode {
         }
     }
 
-    /// How many receipts of writes and answers to AppendEntries a host may collect before it passes
-    /// them in, because fewer bring nothing about. `usize::MAX`: they can wait for another event,
-    /// or for the [`deadline`](Self::deadline).
+    /// How many receipts of writes and responses to AppendEntries a host may collect before it
+    /// passes them in, because fewer would have no effect. With `usize::MAX` they can wait for
+    /// another event, or for the [`deadline`](Self::deadline).
     ///
-    /// A leader of three needs two to commit its entries: a host that passes in each by itself runs
-    /// twice as often. Answers that reject a request are passed in at once.
+    /// For example, a leader of three needs two to commit its entries, so a host that passes in
+    /// each by itself runs twice as often. Responses that reject a request must be passed in at
+    /// once.
     pub fn answers_awaited(&self) -> usize {
         let state = &self.state.server;
         match &self.state.role {
@@ -376,7 +379,8 @@ impl RaftNode {
     pub fn update_status(&self, status: &mut Status) {
         let known = core::mem::take(&mut status.membership);
         let newest = &self.state.server.membership;
-        // An entry brings one membership; only before the first are there two, one of them empty.
+        // The entry id identifies a membership, except that the initial one and the empty one both
+        // have id zero.
         let is_newest = known.id() == newest.id() && known.is_empty() == newest.is_empty();
         *status = self.status_with(if is_newest { known } else { newest.clone() });
     }
@@ -452,7 +456,7 @@ impl RaftNode {
     /// Whether the transport accepts connections of a peer; its messages are then checked one by
     /// one.
     ///
-    /// Only a leader refuses a member that shows another disk than the recorded one, for its
+    /// Only a leader refuses a member that shows another disk than the recorded one, because its
     /// membership is the newest. That of a follower, or of a node that joins by a snapshot, may be
     /// older than the disk of its leader.
     pub fn admits(&self, peer: Peer) -> bool {
@@ -487,7 +491,8 @@ impl RaftNode {
         }
     }
 
-    /// After every step: invariants, and the notice if term, role or leader changed.
+    /// Ends a step: makes a leader without a vote step down, checks the invariants, and emits a
+    /// notice if term, role or leader changed.
     fn finish(&mut self) {
         if let (state, Role::Leader(leader)) = self.state.split()
             && state.is_retired()

@@ -1,7 +1,7 @@
-//! Where the roles put what is to leave the node, until a lane is pulled.
+//! The output of the roles, which waits here until the host takes it.
 //!
-//! Undrained output accumulates and is bounded by the limits of what produced it. Read next:
-//! `server_state.rs`, whose `ServerState::send` chooses between message and promise.
+//! The limits of each producer bound how much accumulates. `ServerState::send` chooses between
+//! message and promise.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ use crate::{
     Violation,
 };
 
-/// Output that waits for its lane.
+/// Output that the host has not taken yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     messages: Vec<Message>,
@@ -30,8 +30,8 @@ impl Outbox {
         self.messages.push(message);
     }
 
-    /// A message that is true once the present term and vote, and the log up to `needs`, are
-    /// durable.
+    /// Queues a message that may leave once the current term and vote, and the log up to `needs`,
+    /// are durable.
     pub(crate) fn promise(&mut self, needs: Index, message: Message) {
         self.promises.push((needs, message));
     }
@@ -59,8 +59,8 @@ impl Outbox {
         self.notices.push(Notice::Refused { ticket, reason });
     }
 
-    /// A new term: promises of the old one may never become true, because the entries they refer to
-    /// may be truncated before they are written. Dropping them is like losing packets.
+    /// Drops all promises, as the network might. After a new term or an installed snapshot they may
+    /// never become true, because their entries may be replaced before they are written.
     pub(crate) fn forget_promises(&mut self) {
         mark!("promises-forgotten", self.has_promises());
         self.promises.clear();
@@ -70,8 +70,8 @@ impl Outbox {
         !self.promises.is_empty()
     }
 
-    /// The promises that are true once everything up to `durable` is. Of several acknowledgements
-    /// of one session the last contains the others.
+    /// Takes the promises that are true once everything up to `durable` is written. Consecutive
+    /// acknowledgements of one session are merged into the last.
     pub(crate) fn take_promises(&mut self, durable: Index) -> Vec<Message> {
         let waiting = mem::take(&mut self.promises).into_iter();
         let (ready, later): (Vec<_>, _) = waiting.partition(|(needs, _)| *needs <= durable);
@@ -110,7 +110,7 @@ impl Outbox {
         self.fetch.take()
     }
 
-    /// Loads for followers are void once this node no longer leads.
+    /// Drops the loads for followers, which only a leader needs.
     pub(crate) fn forget_replication_loads(&mut self) {
         self.loads
             .retain(|load| matches!(load.purpose, LoadPurpose::Apply | LoadPurpose::Repair { .. }));

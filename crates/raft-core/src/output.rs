@@ -1,11 +1,9 @@
-//! What leaves the core: jobs for three lanes, receipts for them, notices and one deadline.
+//! What leaves the core: jobs for three queues, their receipts, notices and one deadline.
 //!
 //! * A *promise* is a message that must still be true after a crash. Promises are private to the
-//!   [`Persist`] they depend on and come out only by consuming it, which is the business of
-//!   `raft_storage::write` alone.
+//!   [`Persist`] they depend on and come out only by consuming it, which only `raft_storage::write`
+//!   does.
 //! * Receipts have no public constructor: they exist only after a write.
-//!
-//! Read next: `outbox.rs`, where the roles put all this.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -72,7 +70,7 @@ impl Persist {
         Self { id, hard_state, base, entries, copies: Vec::new(), changed: true, promises }
     }
 
-    /// The same write with copies of missing entries, for tests of storages.
+    /// Adds copies of missing entries to the write, for tests of storages.
     pub fn with_copies(mut self, copies: Vec<Entry>) -> Self {
         self.copies = copies;
         self
@@ -235,7 +233,7 @@ impl Restore {
     }
 }
 
-/// What the application lane is to do next, in this order.
+/// The next job for the state machine. Jobs must run in the order in which they are taken.
 #[derive(Debug)]
 #[must_use = "the node waits for the receipt"]
 pub enum ApplyJob {
@@ -249,7 +247,7 @@ pub enum ApplyJob {
 
 /// The state machine is to be frozen and written as a snapshot.
 ///
-/// It belongs to the application lane: freezing happens between two applies and is cheap; another
+/// Freezing is cheap and happens between two applies, on the thread of the state machine. Another
 /// thread then reads, writes and publishes the bytes.
 #[derive(Debug)]
 #[must_use = "the node waits for the receipt"]

@@ -1,5 +1,5 @@
-//! Majorities, plain on purpose: sort, take the n-th. A cleverer version elsewhere once committed
-//! without a quorum for three years. Reachable through `Membership` only.
+//! Majorities. The code is simple on purpose, because safety depends on it: sort the values and
+//! take the n-th.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Whether a majority of the voters is granted.
+/// Whether `granted` holds for a majority of the voters.
 pub(crate) fn has_majority(voters: &BTreeSet<NodeId>, granted: impl Fn(NodeId) -> bool) -> bool {
     voters.iter().filter(|voter| granted(**voter)).count() >= majority(voters.len())
 }

@@ -1,6 +1,4 @@
 //! The restored state of a disk, checked once before a node uses it.
-//!
-//! Read next: `log.rs`, which is built from it.
 
 use alloc::vec::Vec;
 use core::fmt;

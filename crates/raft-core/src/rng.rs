@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-/// Same seed, same numbers.
+/// A generator whose numbers depend on its seed alone.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Pre-candidate and candidate are one `Candidate` with two kinds of ballot. Handlers of a role
-//! return a [`Transition`]; [`Role::enter`] alone carries it out. Read next: `role/follower.rs`.
+//! return a [`Transition`]; [`Role::enter`] alone carries it out.
 
 pub(crate) mod candidate;
 mod estimate;
@@ -83,7 +83,8 @@ impl Role {
             Transition::Stay => Transition::Stay,
             Transition::Follow { leader, .. } => {
                 let deadline = match self {
-                    // Only a leader or a vote given calms a follower, not a term that was seen.
+                    // A higher term alone does not restart the election timer; only a leader or a
+                    // granted vote does.
                     Self::Follower(follower) if leader.is_none() => follower.election_deadline(),
                     Self::Follower(_) | Self::Candidate(_) | Self::Leader(_) => {
                         state.election_deadline()
@@ -94,7 +95,8 @@ impl Role {
                 Transition::Stay
             }
             Transition::Campaign(ballot, cause) => {
-                // A vote after its pre-vote is the same election.
+                // The vote that follows a pre-vote has another cause, so an election is counted
+                // once.
                 if let RoleCause::Election(cause) = cause {
                     out.counters.elections[cause as usize] += 1;
                 }

@@ -1,11 +1,10 @@
 //! `ServerState`: Figure 2's state on all servers, in any role.
 //!
-//! * One mutator per fact, each asserting: `enter_term`, `vote_for`, `advance_commit`.
-//! * Terms only grow; a vote is given once a term and is void only in a new term.
+//! * Term, vote and commit index each have one mutator, which asserts its rule: `enter_term`,
+//!   `vote_for` and `advance_commit`.
+//! * Terms only grow. A node votes once in a term, and only a new term resets the vote.
 //! * `commit_index` only grows and never beyond the log.
-//! * A message never depends on a term or a vote that this disk may forget: `send`.
-//!
-//! Read next: `server_state/apply.rs`, then `role.rs`.
+//! * `send` holds a message back until the term and the vote that it depends on are durable.
 
 mod apply;
 mod repair;
@@ -68,7 +67,7 @@ pub(crate) struct ServerState {
     pub(crate) forwarding: Forwarding,
     repair: Repair,
     pub(crate) replica: Replica,
-    /// The commit index at the last heartbeat, and since when it is that.
+    /// The commit index at the last heartbeat, and the first heartbeat at which it had that value.
     quiet: (Index, Time),
     is_commit_hint_due: bool,
     log_cache_bytes_max: u64,
@@ -89,7 +88,8 @@ impl ServerState {
         let bootstrap = blank && !members.is_empty();
         let created = bootstrap.then(|| Membership::bootstrap(members));
         let (hard, covered) = (restored.hard_state, restored.covered().index);
-        // Its own generator leaves the timeouts of a seed as they are in version 0.1.
+        // The nonce has its own generator, so that a seed gives the same timeouts as in version
+        // 0.1.
         let replica = Replica::new(&restored, Rng::new(!config.seed).next_u64(), now);
         let mut log = Log::new(restored, created.clone());
         let dropped = log.drop_covered_missing();
@@ -145,12 +145,12 @@ impl ServerState {
         self.last_applied
     }
 
-    /// Handed out to be applied and not yet applied.
+    /// The size of the entries that were handed out to be applied and have no receipt yet.
     pub(crate) const fn apply_backlog_bytes(&self) -> u64 {
         self.apply_backlog_bytes
     }
 
-    /// §5.1: a higher term was seen. The vote of the old one is void.
+    /// Moves to a higher term, which resets the vote (§5.1).
     pub(crate) fn enter_term(&mut self, term: Term, out: &mut Outbox) {
         assert!(term > self.hard.term, "terms only grow");
         (self.hard.term, self.hard.voted_for) = (term, None);
@@ -180,7 +180,7 @@ impl ServerState {
         (durable.term, durable.voted_for) == (self.hard.term, self.hard.voted_for)
     }
 
-    /// §5.3: entries up to here are committed.
+    /// Commits the entries up to `index` (§5.3).
     pub(crate) fn advance_commit(&mut self, index: Index, out: &mut Outbox) {
         if index <= self.commit_index {
             return;
@@ -205,8 +205,9 @@ impl ServerState {
             && self.log.handed_commit() < self.commit_index.min(self.log.handed());
     }
 
-    /// A heartbeat was sent or received. In a pause between commits the disk gets the commit index,
-    /// so that this replica can tell after a restart that the group has lost the last entries.
+    /// Handles a heartbeat that was sent or received. In a pause between commits it writes the
+    /// commit index, so that this replica can tell after a restart if the group has lost the last
+    /// entries.
     pub(crate) fn note_heartbeat(&mut self) {
         let (commit, since) = self.quiet;
         if commit < self.commit_index {
@@ -251,7 +252,8 @@ impl ServerState {
             && self.now.since(*self.declined_at.get_or_insert(self.now)) < wait_max
     }
 
-    /// Whether this node is a good choice for a leader that hands over. Its answers say so.
+    /// Whether a leader should transfer leadership to this node. Responses carry this as
+    /// `has_room`.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
         self.has_disk_space && !self.avoids_leading && !self.replica.is_set_back()
     }
@@ -318,13 +320,13 @@ impl ServerState {
         self.now.after(self.rng.span(min, max))
     }
 
-    /// Between which election timeouts are drawn: as configured, or more if rounds take so long
-    /// that they would end leaderships that work (§5.6).
+    /// The bounds of election timeouts. They are the configured ones, or higher if rounds take long
+    /// enough to depose a working leader (§5.6).
     pub(crate) fn election_timeout(&self) -> (Duration, Duration) {
         let (min, max) = (self.config.election_timeout_min, self.config.election_timeout_max);
         let Some(ceiling) = self.config.adaptive_election_timeout_max else { return (min, max) };
         let wanted = self.broadcast_time.saturating_mul(TIMEOUT_PER_BROADCAST);
-        // As wide as configured, in proportion.
+        // The bounds keep their configured ratio.
         let ratio = max.as_secs_f64() / min.as_secs_f64();
         let top = wanted.max(min).as_secs_f64() * ratio;
         let top = Duration::from_secs_f64(top.min(ceiling.as_secs_f64())).max(max);
@@ -332,8 +334,8 @@ impl ServerState {
     }
 
     /// When to campaign after the connection to the leader broke: late enough for a working leader
-    /// to be heard again. Each survivor has a part of the time for itself, in an order that changes
-    /// with the term, so votes are not split.
+    /// to be heard again. Each remaining voter has its own time slot, in an order that changes with
+    /// the term, so that votes are not split.
     pub(crate) fn suspicion_deadline(&mut self, leader: NodeId) -> Time {
         let survives = |node: &NodeId| *node != leader && self.membership.is_voter(*node);
         let survivors: Vec<NodeId> =
@@ -372,7 +374,7 @@ impl ServerState {
         out.promise(needs, message);
     }
 
-    /// Disk lane: the next write, if anything is to be written or promised.
+    /// Takes the next write, if there is data to write or a promise to release.
     pub(crate) fn take_persist(&mut self, out: &mut Outbox) -> Option<Persist> {
         if !self.has_write(out) {
             return None;
@@ -412,7 +414,7 @@ impl ServerState {
             || !self.is_hard_state_durable()
     }
 
-    /// Whether there is a next write: something is to be written, or waits to be true.
+    /// Whether there is data to write or a promise to release.
     fn has_write(&self, out: &Outbox) -> bool {
         self.log.has_unwritten(self.hard)
             || self.base.is_some()
@@ -423,7 +425,8 @@ impl ServerState {
 
     pub(crate) fn finish_write(&mut self, persisted: Persisted) {
         self.log.finish_write(persisted);
-        // A slow state machine keeps nothing in memory: what is committed can be loaded.
+        // Committed entries may be evicted before they are applied, because they can be loaded
+        // again. So a slow state machine does not fill the memory.
         self.log.evict(self.log_cache_bytes_max, self.commit_index);
     }
 
@@ -433,7 +436,7 @@ impl ServerState {
         self.log.evict(self.log_cache_bytes_max, self.commit_index);
     }
 
-    /// The log has another membership in force.
+    /// Takes over the newest membership of the log, and notifies the host if the members changed.
     pub(crate) fn adopt_membership(&mut self, out: &mut Outbox) {
         let before = core::mem::replace(&mut self.membership, self.log.membership());
         self.review_removal();
@@ -452,9 +455,10 @@ impl ServerState {
     }
 }
 
-/// Each leader adds a membership to the log, which stays in memory until a snapshot covers it. So a
-/// group without commands takes one after so many elections.
+/// The number of memberships in the log beyond which a snapshot is taken. Each leader adds one,
+/// which stays in memory until a snapshot covers it, so even a group without commands needs
+/// snapshots.
 const MEMBERSHIPS_MAX: usize = 32;
 
-/// The lower election timeout is so many times the time of a round: an order of magnitude (§5.6).
+/// The ratio of the lower election timeout to the time of a round: an order of magnitude (§5.6).
 const TIMEOUT_PER_BROADCAST: u32 = 10;

@@ -2,13 +2,11 @@
 //!
 //! * Whether a command is a repetition is decided when it is applied, from the log alone, so that
 //!   all nodes decide alike. It depends neither on clocks nor on settings of a node.
-//! * The limits of the table come with the entries that open sessions. What is over them leaves by
-//!   log position, the session that was silent for longest first.
+//! * The limits of the table come with the entries that open sessions. Beyond them, the session
+//!   whose last command is oldest in the log is evicted first.
 //! * An answer is kept until its client has received it. One that was evicted is reported as such,
 //!   never guessed.
 //! * The table is part of every snapshot.
-//!
-//! Read next: `session/table.rs`.
 
 mod table;
 
@@ -28,7 +26,7 @@ use crate::{Index, Outcome};
 pub struct SessionTag {
     /// The client: the index of the entry that opened its session.
     pub client: Index,
-    /// The client's own number for this command, from one on. The same when it is sent again.
+    /// The client's own number for this command, from one on. A retry has the same number.
     pub serial: u64,
     /// The client has received or abandoned the answers of all serials up to this one: they can be
     /// evicted, and these commands are never applied again.

@@ -1,7 +1,7 @@
 //! What the core knows of a snapshot: its description, not its data.
 //!
-//! The cargo moves in chunks between two ports that live on higher floors: a [`ChunkStore`] gives
-//! them, a [`ChunkSink`] takes them. Read next: `raft_storage::SnapshotManager`, which is both.
+//! The data moves in chunks between two traits that other crates implement: a [`ChunkStore`] serves
+//! the chunks, and a [`ChunkSink`] receives them. `raft_storage::SnapshotManager` provides both.
 
 use alloc::boxed::Box;
 
@@ -72,7 +72,7 @@ pub trait ChunkSink: Send {
     /// [`SnapshotError`] if it is not what the manifest promises, or if it cannot be written.
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError>;
 
-    /// The fetch is over. Called exactly once.
+    /// Ends the fetch. It is called exactly once.
     fn close(self: Box<Self>, outcome: FetchOutcome);
 }
 

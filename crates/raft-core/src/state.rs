@@ -1,7 +1,5 @@
 //! `RaftState`: the whole state of a node. `ServerState` is Figure 2's state on all servers, the
 //! role has the rest.
-//!
-//! Read next: `server_state.rs`, then `role.rs`.
 
 use crate::role::Role;
 use crate::server_state::ServerState;
@@ -15,7 +13,7 @@ pub struct RaftState {
 }
 
 impl RaftState {
-    /// Borrows both halves at once, so that a role can change the common state.
+    /// Borrows both parts at once, so that a role can change the `ServerState`.
     pub(crate) fn split(&mut self) -> (&mut ServerState, &mut Role) {
         (&mut self.server, &mut self.role)
     }

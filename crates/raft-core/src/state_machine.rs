@@ -1,7 +1,7 @@
 //! The one trait an application implements.
 //!
 //! *Same log, same answers, on every node.* Whatever decides inside `apply` comes from the command:
-//! no clock, no randomness, no order of a hash map. Read next: `state_machine/in_memory.rs`.
+//! no clock, no randomness, no order of a hash map.
 
 mod in_memory;
 mod items;
@@ -26,7 +26,7 @@ use crate::codec::Reader;
 /// use bytes::Bytes;
 /// use raft_core::{EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 ///
-/// /// Adds up what it is told.
+/// /// Adds up the lengths of its commands.
 /// #[derive(Default)]
 /// struct Counter(u64);
 ///
@@ -59,9 +59,9 @@ pub trait StateMachine: Send + 'static {
     /// [`FatalError`] stops the node.
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError>;
 
-    /// Hears that a batch of commands, or a snapshot, is inside as a whole: everything up to entry
-    /// `last`. Nothing of it was answered yet. A state machine that keeps its data on disk writes
-    /// both in one transaction here; it need not be synced, for the log is.
+    /// Called after a batch of commands or a snapshot, when the state holds everything up to entry
+    /// `last` and before any of it is answered. A state machine that keeps its data on disk writes
+    /// the changes and `last` in one transaction here. That need not be synced, because the log is.
     ///
     /// # Errors
     ///
@@ -77,7 +77,7 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
-    /// Answers a question from the present state, without changing it.
+    /// Answers a query from the current state, without changing it.
     fn query(&self, query: &[u8]) -> Bytes;
 
     /// Freezes the present state. Cheap: the bytes are pulled later, on another thread.
@@ -94,8 +94,8 @@ pub trait StateMachine: Send + 'static {
     /// [`SnapshotError`] if the bytes are not a snapshot of this state machine.
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError>;
 
-    /// The last entry already inside, for state machines that keep their data on disk themselves.
-    /// Asked once, when the node starts: what is inside is not applied again.
+    /// The last entry that the state holds already, for state machines that keep their data on disk
+    /// themselves. The node calls it once at its start, and does not apply entries up to it again.
     fn applied(&self) -> EntryId {
         EntryId::ZERO
     }
@@ -167,7 +167,8 @@ impl SnapshotSource for Option<Bytes> {
     }
 }
 
-/// Reads so many bytes at a time, wherever the chunks were cut; what follows is a source again.
+/// Reads exact numbers of bytes from a snapshot, wherever its chunks were cut. The cursor is itself
+/// a source of the remaining bytes.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -285,7 +286,7 @@ impl<E: core::error::Error> From<E> for FatalError {
     }
 }
 
-/// So that `?` works in a `main` and in tests, too.
+/// Lets `?` work in `main` and in tests.
 impl From<FatalError> for Box<dyn core::error::Error> {
     fn from(halt: FatalError) -> Self {
         halt.to_string().into()

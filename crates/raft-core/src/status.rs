@@ -49,7 +49,7 @@ pub enum ElectionCause {
 }
 
 impl ElectionCause {
-    /// All of them.
+    /// All causes, in the order of [`Counters::elections`].
     pub const ALL: [Self; 5] =
         [Self::Timeout, Self::ConnectionLost, Self::Transfer, Self::NoResult, Self::Asked];
 }

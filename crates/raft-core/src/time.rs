@@ -1,13 +1,12 @@
 //! Time as an argument: the core never reads a clock.
-//!
-//! Read next: `config.rs` for the spans that elections and heartbeats use.
 
 use core::fmt;
 use core::time::Duration;
 
 /// A moment on the monotonic clock of the host, in nanoseconds since an origin the host chose.
 ///
-/// Only the distance between two moments of one host means anything. Hosts never go back.
+/// Only the difference between two moments of one host has a meaning. The time of a host never goes
+/// back.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 

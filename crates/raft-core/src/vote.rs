@@ -1,4 +1,5 @@
-//! RequestVote and PreVote, receiver, for every role (§5.2, §5.4.1, thesis §4.2.3 and §9.6).
+//! The receiver's side of RequestVote and PreVote, for every role (§5.2, §5.4.1, thesis §4.2.3 and
+//! §9.6).
 //!
 //! * A vote is given once a term, and only to a log at least as up-to-date as ours.
 //! * A grant is a promise: it leaves with the write that makes it true.

@@ -1,8 +1,8 @@
 //! The message codec: what goes in comes out, what is damaged is refused, and the bytes stay the
 //! bytes they are today.
 //!
-//! Every story walks over random messages of every kind, drawn from a seed. Read next:
-//! `src/codec/message.rs`, and `docs/internals/WIRE_FORMAT.md` for the golden bytes.
+//! The tests run over random messages of every kind, drawn from a seed.
+//! `docs/internals/WIRE_FORMAT.md` explains the golden bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const INCARNATION: Incarnation = Incarnation::new(0x1ca2);
 /// Kinds of messages; `Body` has no more and no fewer.
 const KINDS: u64 = 15;
 
-/// Same seed, same messages.
+/// A seeded generator of messages.
 struct Random(u64);
 
 impl Random {
@@ -231,7 +231,7 @@ fn encoded(message: &Message) -> Bytes {
     out.freeze()
 }
 
-/// Runs a story over messages of every kind.
+/// Runs a check over messages of every kind.
 fn for_messages(count: u64, mut check: impl FnMut(&Message, Bytes, &mut Random)) {
     let mut random = Random(0xc0dec);
     for i in 0..count {

@@ -1,4 +1,4 @@
-//! The registry of coverage marks and the sources tell the same, and only a build for tests counts.
+//! The registry of coverage marks agrees with the sources, and only a build for tests counts them.
 
 #[path = "support/sources.rs"]
 mod sources;
@@ -39,14 +39,14 @@ fn marks_are_numbered_as_they_are_listed() {
     }
 }
 
-/// Without the cfg a passage is a constant: there is nothing to run, and no mark it would touch.
+/// Without the cfg, `hit` is an empty `const fn` that touches no counter.
 #[cfg(not(raft_mutants))]
 #[test]
 fn an_ordinary_build_counts_nothing() {
     const { hit(usize::MAX) }
 }
 
-/// With the cfg each passage counts for its own mark, until all begin anew.
+/// With the cfg each hit counts for its own mark, until the counters are reset.
 #[cfg(raft_mutants)]
 #[test]
 fn a_build_for_tests_counts_each_passage() {

@@ -10,7 +10,6 @@
 //!   yet. They are not applied again, and it is frozen only once the log has caught up.
 //!
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
-//! Read next: `raft_core::StateMachine`.
 
 use std::collections::BTreeMap;
 
@@ -99,7 +98,7 @@ impl Applier {
         Ok(applier)
     }
 
-    /// Goes on from a snapshot that covers more than was reached.
+    /// Continues from a snapshot that covers more than `reached`.
     fn load_snapshot(
         &mut self,
         meta: &SnapshotMeta,
@@ -137,8 +136,8 @@ impl Applier {
         Ok(Box::new(framed(self.machine.snapshot()?, &self.sessions)))
     }
 
-    /// The state machine becomes what an installed snapshot holds; reads that waited for it are
-    /// answered.
+    /// Restores the state machine from an installed snapshot, and answers the reads that waited for
+    /// it.
     ///
     /// # Errors
     ///
@@ -209,8 +208,8 @@ impl Applier {
         Ok((apply.into_applied(), answers))
     }
 
-    /// An entry takes effect, unless it did so before: in the state machine that survived, or by an
-    /// earlier attempt of its session.
+    /// Executes an entry, unless it took effect before: in a state machine that kept its data
+    /// across a restart, or by an earlier attempt of its session.
     fn execute(&mut self, entry: &Entry) -> Result<Execution, FatalError> {
         let Entry { id, payload } = entry;
         if !self.is_verified && !is_sealed(payload) {
@@ -324,7 +323,7 @@ fn open(
     Ok((sessions.map_err(malformed)?, cursor))
 }
 
-/// What there is to see of a state machine that is ahead of the log.
+/// The snapshot source of a state machine that is ahead of the log. It always fails.
 struct Ahead(EntryId);
 
 impl SnapshotSource for Ahead {

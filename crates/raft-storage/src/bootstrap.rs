@@ -7,8 +7,6 @@
 //!   is the id of the history, so members that start from different states refuse each other.
 //! * The identity is written first: an interrupted disk belongs to the new cluster but is empty.
 //!   Its node waits, and never begins with an empty log.
-//!
-//! Read next: `applier.rs`, which makes the bytes of the snapshot.
 
 use core::fmt;
 

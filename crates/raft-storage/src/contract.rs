@@ -1,8 +1,8 @@
 //! The contract of [`Storage`], as a test suite for any implementation.
 //!
-//! Each law is a function named after what it tests; [`check`] runs all of them, each on a blank
-//! storage. Persistent storages are reopened inside the laws. Read next: `storage.rs`, whose
-//! documentation they test.
+//! Each requirement is a function named after what it tests; [`check`] runs all of them, each on a
+//! blank storage. Persistent storages are reopened during the checks. The documentation of
+//! [`Storage`] states the requirements.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,11 @@ pub trait Subject {
     /// A storage that never held anything.
     fn blank(&mut self) -> Box<dyn Storage>;
 
-    /// The same storage after its process died; `None` if it does not outlive it.
+    /// Opens the storage again as after the death of its process; `None` if it is not persistent.
     fn reopen(&mut self, storage: Box<dyn Storage>) -> Option<Box<dyn Storage>>;
 }
 
-/// Runs every law.
+/// Checks every requirement.
 ///
 /// # Panics
 ///
@@ -196,7 +196,7 @@ fn a_tail_stays_behind_the_snapshot(subject: &mut dyn Subject) {
 }
 
 fn an_installed_snapshot_replaces_the_log(subject: &mut dyn Subject) {
-    // It ends inside the log, with an entry the log has not, with the log, or beyond it.
+    // The snapshot ends inside the log, with an entry that the log lacks, at its end, or beyond it.
     for included in [id(2, 3), id(3, 3), id(2, 4), id(3, 9)] {
         let mut storage = owned(subject);
         let old = vec![entry(1, 1), entry(1, 2), entry(2, 3), membership_entry(2, 4, 5)];
@@ -294,7 +294,7 @@ fn owned(subject: &mut dyn Subject) -> Box<dyn Storage> {
 /// The storage after a restart, or as it is if it does not survive one.
 fn reopen(subject: &mut dyn Subject, mut storage: Box<dyn Storage>) -> Box<dyn Storage> {
     let states = [GROUP, OTHER].map(|group| restored(&mut *storage, group));
-    // A storage that does not outlive its process is examined once more, as a copy would be.
+    // A storage that is not persistent is replaced by a copy with the same content.
     let Some(mut storage) = subject.reopen(storage) else {
         return replayed(subject, &states);
     };
@@ -442,13 +442,13 @@ mod tests {
         }
     }
 
-    /// `MemoryStorage` keeps every law.
+    /// `MemoryStorage` meets every requirement.
     #[test]
     fn memory_storage_keeps_the_contract() {
         check(&mut Memory);
     }
 
-    /// `FileStorage` keeps every law, across restarts.
+    /// `FileStorage` meets every requirement, across restarts.
     #[test]
     fn file_storage_keeps_the_contract() {
         check(&mut Files(Vec::new()));

@@ -2,12 +2,10 @@
 //!
 //! * Every file is accessed through [`Disk`] and [`DiskFile`], so that a simulator can lose, tear,
 //!   damage and refuse exactly what real disks do.
-//! * What the real disk creates is its user's alone (0700 and 0600): a log holds all data in the
-//!   clear.
-//! * Random numbers, the time and the boot id come from the [`Environment`], so that the same run
-//!   can be had twice.
-//!
-//! Read next: `file/wal.rs`, their main user.
+//! * What the real disk creates is accessible to its owner only (0700 and 0600), because a log
+//!   holds all data unencrypted.
+//! * Random numbers, the time and the boot id come from the [`Environment`], so that a run can be
+//!   repeated exactly.
 
 #![expect(clippy::disallowed_types, reason = "the one place that touches files")]
 
@@ -81,7 +79,7 @@ pub trait DiskFile: Send {
     /// Reads at an offset; may return fewer bytes than requested, and zero at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes at a place; may write less than given.
+    /// Writes at an offset; may write fewer bytes than given.
     fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
 
     /// Makes all writes durable, with the metadata that is needed to read them back. After an error
@@ -156,8 +154,8 @@ impl Environment {
         })
     }
 
-    /// The same numbers for the same seed, for simulations and tests: the clock is stopped and the
-    /// boot id is unknown.
+    /// A deterministic environment for simulations and tests: the random numbers follow from the
+    /// seed, the clock is stopped, and the boot id is unknown.
     pub fn from_seed(seed: u64) -> Self {
         let mut state = seed;
         Self {
@@ -228,8 +226,9 @@ impl Disk for RealDisk {
         fs::remove_file(path)
     }
 
-    /// A file system frees a file in one transaction, for which every sync waits: with 800 MB on
-    /// ext4 a quarter of a second. In steps that are synced themselves it is a few milliseconds.
+    /// Truncates the file in synced steps first. A file system frees a file in one transaction, for
+    /// which every sync waits: a quarter of a second for 800 MB on ext4, but only a few
+    /// milliseconds for one step.
     fn remove_large(&self, path: &Path) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
         let found = file.metadata()?;
@@ -289,8 +288,8 @@ impl DiskFile for RealFile {
     fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
         let mut at = self.bytes()?;
         while at < bytes {
-            // Linux caches a write in pages as large as the write, and each later sync of a part of
-            // such a page looks at all its blocks.
+            // The writes are small on purpose. Linux caches a write in pages as large as the write,
+            // and each later sync of a part of such a page looks at all its blocks.
             let slices = [IoSlice::new(zeros(bytes - at))];
             let written = retry_interrupted(|| self.write_at(&slices, at))?;
             if written == 0 {
@@ -334,7 +333,7 @@ pub(crate) fn retry_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> i
     }
 }
 
-/// So many zeros, but at most 64 KiB.
+/// Returns `len` zeros, but at most 64 KiB.
 pub(crate) fn zeros(len: u64) -> &'static [u8] {
     static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
     let len = usize::try_from(len).unwrap_or(ZEROS.len());

@@ -1,7 +1,7 @@
 //! What can go wrong with a disk, each case with its place and its remedy.
 //!
 //! Errors are `Clone`, because an error of a write is final: the storage keeps it and returns it to
-//! every later caller. Read next: `storage.rs`.
+//! every later caller.
 
 use core::fmt;
 use core::ops::RangeInclusive;
@@ -59,8 +59,8 @@ pub enum StorageError {
         /// The file that should be there.
         path: PathBuf,
     },
-    /// The loss of damaged data was accepted, but others have copies: such a member is readmitted
-    /// with an empty disk instead, and loses nothing.
+    /// The options accept the loss of damaged data, but other members have copies. Readmit this
+    /// member with an empty disk instead, which loses nothing.
     LossRefused {
         /// The directory of the log.
         path: PathBuf,

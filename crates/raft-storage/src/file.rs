@@ -1,12 +1,9 @@
 //! `FileStorage`: a directory, its lock, its identity, and one WAL stream for all its groups.
 //!
 //! * One write and one sync per call of `persist`, whatever the number of groups.
-//! * Opening changes nothing in the log; it locks the directory, and notes in `SUPER` what it took
-//!   for durable. The first write begins a new segment.
+//! * Opening changes nothing in the log. It locks the directory, and records in `SUPER` the end of
+//!   the recovered log. The first write begins a new segment.
 //! * Entries stay on the disk; memory holds eight bytes per batch and group, and the terms.
-//!
-//! Read next: `file/writes.rs` and `file/wal.rs` (writing), `file/recovery.rs` (recovery after a
-//! crash), `file/read.rs`. `docs/internals/WAL_FORMAT.md` describes the format.
 
 mod checkpoint;
 mod free;
@@ -76,10 +73,10 @@ pub struct FileStorage {
     groups: Groups,
     reader: BatchReader,
     report: RecoveryReport,
-    /// An error of a write is final.
+    /// The error of a failed write, which every later call returns.
     poison: Option<StorageError>,
     state: State,
-    /// Released last.
+    /// This field is the last one, so that the lock is released after all files are closed.
     lock: Box<dyn DiskLock>,
 }
 
@@ -87,7 +84,7 @@ pub struct FileStorage {
 enum State {
     Blank {
         disk: Arc<dyn Disk>,
-        /// Handed on to the WAL.
+        /// Moves into the WAL once the disk has an owner.
         environment: Option<Box<Environment>>,
         process: u32,
     },
@@ -186,7 +183,7 @@ impl FileStorage {
             State::Owned { wal, .. } => wal.close(),
             State::Blank { .. } => Ok(()),
         };
-        // Dropping comes after closing and must not do it again.
+        // The error keeps `drop` from closing the WAL a second time.
         self.poison = Some(result.clone().err().unwrap_or(StorageError::Uninitialized));
         result
     }
@@ -259,7 +256,7 @@ impl FileStorage {
         self.own(wal, scrub, superblock.identity, process)
     }
 
-    /// The directory has an owner now; the lock file names it for operators.
+    /// Moves to `State::Owned`, and names the node in the lock file for operators.
     fn own(
         &mut self,
         wal: Wal,
@@ -526,13 +523,13 @@ fn check_repairable(groups: &Groups, report: &RecoveryReport) -> Result<(), Stor
     Ok(())
 }
 
-/// So many segments are kept for what is not a client's,
+/// The free space that is reserved for elections, replication and snapshots, in segments.
 const RESERVE_SEGMENTS: u64 = 4;
 
-/// or this part of a small disk.
+/// On a small disk the reserve is at most its size divided by this.
 const RESERVE_SHARE: u64 = 10;
 
-/// No command uses this last part of the reserve, so that elections always have space.
+/// The reserve divided by this is used by no command, so that elections always have space.
 const RESERVE_KEPT_SHARE: u64 = 8;
 
 /// Makes durable what a killed process may have left of `SUPER` in memory only: its name, and

@@ -12,8 +12,6 @@
 //! * The disk of the survivor is only read.
 //! * The identity is written first: an interrupted copy belongs to the new cluster but is
 //!   incomplete. The caller writes it to a directory from which no node starts.
-//!
-//! Read next: `bootstrap.rs`, which begins with a state instead of a log.
 
 use core::fmt;
 use std::sync::Arc;
@@ -127,7 +125,7 @@ pub fn force_new_cluster(
     Ok(NewCluster { taken_over: restored.last, membership })
 }
 
-/// The same data, with another membership and so under another id.
+/// Copies a snapshot with the new membership, which gives it another id.
 fn copy_snapshot(
     source: &dyn Storage,
     target: &dyn Storage,
@@ -143,16 +141,16 @@ fn copy_snapshot(
     copied.map_err(ForceNewClusterError::Snapshot)
 }
 
-/// A log on its way to its new disk.
+/// The state of copying a log to the new disk.
 struct Copy<'a> {
     target: &'a mut dyn Storage,
     term: Term,
-    /// Goes with the first write.
+    /// The base, until the first write takes it.
     base: Option<Base>,
 }
 
 impl Copy<'_> {
-    /// All entries after `first` up to `last`, some at a time.
+    /// Copies the entries after `first` up to `last`, `COPY_BYTES` at a time.
     fn entries(
         &mut self,
         source: &mut dyn Storage,
@@ -178,7 +176,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Whatever is written is committed.
+    /// Writes entries, with a commit hint that covers them all.
     fn write(&mut self, entries: Vec<Entry>, end: EntryId) -> Result<(), ForceNewClusterError> {
         let state = HardState { term: self.term, voted_for: None, commit: end.index };
         // No node runs on this storage yet, so the write needs no receipt.

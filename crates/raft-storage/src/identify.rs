@@ -1,7 +1,7 @@
 //! Checks the owner of a disk, at every start of a host.
 //!
 //! A disk belongs to one node of one cluster for ever. An empty one is given to the first node that
-//! starts with it, under a new incarnation. Read next: `applier.rs`.
+//! starts with it, under a new incarnation.
 
 use core::fmt;
 

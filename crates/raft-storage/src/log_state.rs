@@ -8,8 +8,6 @@
 //! * Nothing at or below the commit hint is truncated (Leader Completeness, Figure 3).
 //! * Snapshots and the base move forward only, and the base never beyond what a snapshot covers
 //!   (§7).
-//!
-//! Read next: `memory.rs`, its simplest user.
 
 use std::sync::Arc;
 
@@ -88,7 +86,7 @@ pub struct LogState {
     memberships: Vec<Arc<Membership>>,
 }
 
-/// A group as something that was checked describes it.
+/// Takes over a restored state, which the caller has validated.
 impl From<Restored> for LogState {
     fn from(state: Restored) -> Self {
         Self {
@@ -199,7 +197,7 @@ impl LogState {
         self.created.is_some() || self.snapshot.is_some() || self.last != EntryId::ZERO
     }
 
-    /// A blank disk learns the first membership of its group, or a replica writes a note about
+    /// Records the first membership of a group on a blank disk, or a note of the replica about
     /// itself.
     pub(crate) fn create(&mut self, membership: Membership) -> Result<(), RuleError> {
         let is_note = membership.id() != EntryId::ZERO;
@@ -245,8 +243,8 @@ impl LogState {
         self.check(held, "a copy is of an entry of the log", copy)
     }
 
-    /// A newer snapshot covers the log up to its last entry. The log keeps what it holds; a
-    /// snapshot that covers more than that, or something else, takes its place (Figure 13, step 7).
+    /// Records a newer snapshot. The log is kept if it holds the last entry of the snapshot;
+    /// otherwise the snapshot replaces it (Figure 13, step 7).
     pub(crate) fn cover(&mut self, snapshot: SnapshotMeta) -> Result<(), RuleError> {
         let covered = snapshot.last_included;
         let before = self.covered();
@@ -266,7 +264,7 @@ impl LogState {
         Ok(())
     }
 
-    /// The log begins after this entry, which the snapshot covers.
+    /// Makes the log begin after this entry, which the snapshot must cover.
     pub(crate) fn purge(&mut self, upto: EntryId) -> Result<(), RuleError> {
         self.check(upto.index <= self.covered().index, "a snapshot covers what is purged", upto)?;
         self.check(upto.index >= self.base.index, "the base moves forward only", upto)?;

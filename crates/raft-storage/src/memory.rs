@@ -1,7 +1,7 @@
 //! `MemoryStorage`: a storage that forgets with its process.
 //!
 //! For tests, examples and learners. Apart from durability it fulfils the contract, so that
-//! programs that run on it also run on a disk. Read next: `file.rs`.
+//! programs that run on it also run on a disk.
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct MemoryStorage {
     identity: Option<Identity>,
     groups: BTreeMap<GroupId, MemoryGroup>,
     stats: StorageStats,
-    /// An error of a write is final.
+    /// The error of a failed write, which every later call returns.
     poison: Option<StorageError>,
     tail_bytes_max: u64,
 }
@@ -156,8 +156,8 @@ impl Storage for MemoryStorage {
         Ok(held.entries.entries(range, bytes_max).to_vec())
     }
 
-    /// Nothing is written or read: the entries are those that arrived, under the checksum of their
-    /// message.
+    /// No disk can damage the entries here, and the checksum of their message protected them on the
+    /// way.
     fn verifies_payloads(&self) -> bool {
         true
     }

@@ -7,7 +7,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use raft_core::Payload;
 use raft_core::codec::{PAYLOAD_HEADER_MAX, encode_payload_header};
 
-/// The same as [`Payload::command`], with the checksum instructions of the CPU.
+/// Seals a command as [`Payload::command`] does, but with the checksum instructions of the CPU.
 pub fn seal_command(bytes: Bytes) -> Payload {
     if bytes.len() <= SHORT_BYTES {
         return Payload::command(bytes);
@@ -15,7 +15,7 @@ pub fn seal_command(bytes: Bytes) -> Payload {
     Payload::command_with(bytes, crc32c)
 }
 
-/// The same as [`Payload::verify`].
+/// Like [`Payload::verify`], but with the checksum instructions of the CPU.
 pub(crate) fn is_sealed(payload: &Payload) -> bool {
     if payload.bytes().len() <= SHORT_BYTES {
         return payload.verify();

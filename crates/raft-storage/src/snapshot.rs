@@ -10,9 +10,6 @@
 //! * The two newest of a group are kept, the one its log names, and one that is being read.
 //! * A damaged snapshot is reported by name when it is requested, and does not keep a node from
 //!   starting that does not need it.
-//!
-//! Read next: `snapshot/manifest.rs`, `snapshot/files.rs`, `snapshot/compression.rs`,
-//! `snapshot/receive.rs`.
 
 mod compression;
 mod files;
@@ -54,24 +51,25 @@ pub struct SnapshotManager {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     compression: SnapshotCompression,
-    /// Held while names change, and before the state where both are.
+    /// Held while files are renamed or removed. A thread that needs both locks takes this one
+    /// first.
     names: Mutex<Names>,
     state: Mutex<State>,
 }
 
-/// The right to name files of a group.
+/// Which builds and receivers may name the files of each group.
 #[derive(Default)]
 struct Names {
-    /// Groups of which a snapshot is built.
+    /// The groups for which a snapshot is being built.
     building: BTreeSet<GroupId>,
-    /// How many receivers each group had; the last one counts.
+    /// The number of the latest receiver of each group. Only that one may publish.
     receivers: BTreeMap<GroupId, u64>,
 }
 
 #[derive(Default)]
 struct State {
     published: BTreeMap<(GroupId, SnapshotId), Published>,
-    /// What the log of each group names.
+    /// The snapshot that the log of each group refers to.
     named: BTreeMap<GroupId, SnapshotId>,
     /// The snapshots built and fetched last for each log, until the log begins after them or a
     /// later one. They may be older than others, if a crash kept the log from naming those.
@@ -94,7 +92,7 @@ struct Published {
     is_in_use: bool,
 }
 
-/// So many of the newest of a group are kept.
+/// The number of newest snapshots of a group that are always kept.
 const KEPT: usize = 2;
 
 impl SnapshotManager {
@@ -103,7 +101,7 @@ impl SnapshotManager {
     ///
     /// # Errors
     ///
-    /// [`SnapshotError::Io`], with the file and the words of the system.
+    /// [`SnapshotError::Io`], with the file and the error of the operating system.
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, SnapshotError> {
         Self::open_with(Arc::new(crate::disk::RealDisk), directory)
     }
@@ -116,7 +114,7 @@ impl SnapshotManager {
     ///
     /// # Errors
     ///
-    /// [`SnapshotError::Io`], with the file and the words of the disk.
+    /// [`SnapshotError::Io`], with the file and the error of the disk.
     pub fn open_with(
         disk: Arc<dyn Disk>,
         directory: impl Into<PathBuf>,
@@ -124,8 +122,8 @@ impl SnapshotManager {
         Self::open_beside(core::iter::empty(), disk, directory)
     }
 
-    /// The same for logs that refer to these snapshots: if the manifest of one is missing, its data
-    /// is kept, in case the manifest is restored.
+    /// Like `open_with`, for logs that refer to the snapshots in `kept`. If the manifest of one is
+    /// missing, its data is kept, in case the manifest is restored.
     pub(crate) fn open_beside<'a>(
         kept: impl Iterator<Item = (GroupId, &'a SnapshotMeta)>,
         disk: Arc<dyn Disk>,
@@ -242,9 +240,9 @@ impl SnapshotManager {
         metas
     }
 
-    /// The log of this group begins after this snapshot, durably: it is kept until the log names
-    /// another. Called at every start and after each write of a new base; without the call the
-    /// snapshot is kept only while it is one of the two newest.
+    /// Records that the log of this group durably refers to this snapshot, which is then kept until
+    /// the log names another. Call it at every start and after each write of a new base; otherwise
+    /// the snapshot is kept only while it is one of the two newest.
     pub fn retain(&self, group: GroupId, id: SnapshotId) {
         self.note_base(group, id);
         self.remove_old(group);
@@ -390,7 +388,8 @@ impl SnapshotManager {
         self.state().published.contains_key(&(group, id))
     }
 
-    /// Gives durable data and its manifest their names, in this order. Names are held.
+    /// Publishes a snapshot by renaming its durable data and then its manifest. The caller holds
+    /// the `names` lock.
     fn publish(
         &self,
         id: SnapshotId,
@@ -460,8 +459,9 @@ impl SnapshotManager {
         Err(damaged.map_or(SnapshotError::Gone, |(_, why)| SnapshotError::malformed(why)))
     }
 
-    /// Lets go of all but the newest of a group, the one its log names or is about to name, and
-    /// what is being read or was since the last time. What cannot be removed now is removed later.
+    /// Removes the old snapshots of a group. It keeps the newest ones, the one that its log names
+    /// or is about to name, and those that are being read or were read since the last call. What
+    /// cannot be removed now is removed later.
     fn prune(&self, group: GroupId, _: &MutexGuard<'_, Names>) {
         let mut metas = self.list_of(group);
         metas.truncate(metas.len().saturating_sub(KEPT));
@@ -550,8 +550,8 @@ impl SnapshotManager {
         Err(format!("{}: {found} bytes, not {expected}", path.display()))
     }
 
-    /// Removes what no snapshot needs: pieces of builds, data without its manifest, and pieces of
-    /// receptions that a later snapshot has outrun.
+    /// Removes the files that no snapshot needs: parts of builds, data without its manifest, and
+    /// parts of fetches for which there is a later snapshot.
     fn sweep(&self) -> Result<(), SnapshotError> {
         let files = self.list()?;
         let state = self.state();
@@ -579,7 +579,7 @@ impl SnapshotManager {
                 Some((name, "manifest")) => is_held(name),
                 Some((name, "manifest.part" | "data.part")) => !is_outrun(name),
                 Some((_, "manifest.draft" | "data.building")) => false,
-                // None of ours: not ours to remove.
+                // A file of another kind does not belong to this manager, so it stays.
                 Some(_) | None => true,
             };
             if !is_needed {

@@ -4,8 +4,6 @@
 //! * A receipt exists only after [`Storage::persist`] returned `Ok` for the write it is for.
 //! * An error of a write is final: it is never retried; the node stops, and its next start uses
 //!   what the disk really holds.
-//!
-//! Read next: `log_state.rs`, the rules every write obeys, then `memory.rs` and `file.rs`.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -68,8 +66,8 @@ pub trait Storage: Send {
     /// # Errors
     ///
     /// Any error is final: which writes of the batch are on the disk is unknown, and every later
-    /// call returns the same error. A failed sync in particular is never tried again, because the
-    /// kernel may since call the lost pages clean.
+    /// call returns the same error. In particular a failed sync is never retried, because the
+    /// kernel may have marked the lost pages clean.
     fn persist(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError>;
 
     /// Consecutive entries of the log from the start of the range on: at least one, then as many as
@@ -106,7 +104,7 @@ pub trait Storage: Send {
     ///
     /// # Errors
     ///
-    /// As [`persist`](Self::persist), and as final.
+    /// As [`persist`](Self::persist); an error is final here, too.
     fn idle(&mut self) -> Result<Option<Duration>, StorageError> {
         Ok(None)
     }
@@ -137,7 +135,7 @@ pub trait Storage: Send {
         false
     }
 
-    /// What it did since it was opened.
+    /// Counters since the storage was opened.
     fn stats(&self) -> StorageStats;
 
     /// The snapshots of this storage, as durable as the log, so that the snapshot that a log refers
@@ -162,7 +160,7 @@ pub trait Storage: Send {
     ///
     /// # Errors
     ///
-    /// [`StorageError::Io`] if it cannot be written; then the old is there.
+    /// [`StorageError::Io`] if it cannot be written; the old description then stays.
     fn set_types(&mut self, _types: &[u8]) -> Result<(), StorageError> {
         Ok(())
     }
@@ -334,7 +332,7 @@ pub struct StorageStats {
     pub bytes_filled: u64,
     /// Syncs that writes waited for, and their durations.
     pub sync: SyncStats,
-    /// The same for writing the batches, without their syncs.
+    /// Writes of batches and their durations, without their syncs.
     pub write: SyncStats,
     /// The guarantee of receipts.
     pub sync_mode: SyncMode,
@@ -365,7 +363,7 @@ pub struct SyncStats {
     pub total: Duration,
     /// Number of syncs per bucket of [`SYNC_BUCKETS`]; the last one counts longer ones.
     pub buckets: [u64; SYNC_BUCKETS.len() + 1],
-    /// The same in [`DOUBLING_BUCKETS`].
+    /// Number of syncs per bucket of [`DOUBLING_BUCKETS`]; the last one counts longer ones.
     pub doubling: [u64; DOUBLING_BUCKETS.len() + 1],
 }
 
@@ -398,7 +396,7 @@ pub const DOUBLING_BUCKETS: [Duration; 14] = {
 };
 
 impl SyncStats {
-    /// Counts one more.
+    /// Records the duration of one sync or write.
     pub(crate) fn record(&mut self, took: Duration) {
         self.count += 1;
         self.last = took;

@@ -245,7 +245,7 @@ fn what_survived_on_disk_is_not_applied_again() {
     assert_eq!(*told.lock().unwrap(), [Index::new(5)]);
 }
 
-/// A state machine that holds what its log lost stops the node: they went different ways.
+/// A state machine that holds an entry which its log lost stops the node.
 #[test]
 fn a_state_machine_with_another_past_halts() {
     let mut applier = Applier::new(Survivor::new(id(7, 2)));

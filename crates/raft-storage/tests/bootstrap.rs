@@ -52,7 +52,7 @@ fn a_node_finds_the_state_it_was_founded_with() {
     assert_eq!(node.status().membership, snapshot.membership);
 }
 
-/// Members found on their own: the snapshots they begin with are one and the same.
+/// Members that bootstrap independently begin with the same snapshot.
 #[test]
 fn all_members_begin_with_the_same_snapshot() {
     let founded = [1, 2, 3].map(|node| {
@@ -63,7 +63,7 @@ fn all_members_begin_with_the_same_snapshot() {
     assert_eq!(founded[1], founded[2]);
 }
 
-/// A disk that has an owner, be it the same, is left as it is.
+/// A disk that has an owner is left as it is, even if the owner is the same.
 #[test]
 fn a_disk_with_an_owner_is_refused() {
     let mut storage = MemoryStorage::new();

@@ -104,7 +104,7 @@ fn a_flipped_bit_in_packed_data_is_noticed() {
     }
 }
 
-/// The manifest of a peer that lies, with its checksum and the id that it gives.
+/// A forged manifest with a valid checksum, and the id that it gives.
 fn forged(mut body: Vec<u8>, meta: &SnapshotMeta) -> (Chunk, SnapshotMeta) {
     let hash = Sha256::digest(&body);
     let id = SnapshotId::new(u128::from_be_bytes(*hash.first_chunk().unwrap()));
@@ -167,8 +167,8 @@ fn an_unknown_codec_is_refused_by_name() {
     assert_eq!(refused, Err(SnapshotError::Malformed(text.into())));
 }
 
-/// The newest snapshot is told with its sizes, its age and how long the work took; one of an
-/// earlier process is at least as old as this one.
+/// The statistics have the sizes and the age of the newest snapshot, and how long the work took.
+/// One of an earlier process is at least as old as this process.
 #[test]
 fn the_statistics_describe_the_newest_snapshot() {
     let at = |seconds| Time::ZERO.after(Duration::from_secs(seconds));
@@ -190,7 +190,8 @@ fn the_statistics_describe_the_newest_snapshot() {
     assert_eq!((later.at, later.age(at(5))), (None, Duration::from_secs(5)));
 }
 
-/// What a peer could send to have a node fill its memory: a small frame of very much.
+/// A small frame that decompresses to more than a chunk is refused, so that a peer cannot fill a
+/// node's memory.
 #[test]
 fn a_frame_of_more_than_a_chunk_is_refused() {
     let sender = packing(&blank());

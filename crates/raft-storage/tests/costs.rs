@@ -1,9 +1,9 @@
-//! What a command costs, in things that no busy neighbour changes: allocations, messages, and the
-//! system calls of the log.
+//! What a command costs, in measures that other load on the machine does not change: allocations,
+//! messages, and the system calls of the log.
 //!
-//! Three nodes with logs on a disk, driven by hand on one thread, with every message encoded and
-//! decoded. A test that fails here says that the way of every command became dearer. If it is worth
-//! that, its bound is moved together with the change, and the change says why.
+//! Three nodes with logs on a disk run on one thread, with every message encoded and decoded. A
+//! failure here means that every command has become more expensive. If that is intended, the change
+//! moves the bound and says why.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 const GROUP: GroupId = GroupId::ZERO;
 
-/// Does nothing, so that only the way is measured.
+/// A state machine that does nothing, so that only replication is measured.
 struct Nothing;
 
 impl StateMachine for Nothing {
@@ -112,7 +112,7 @@ impl Cluster {
         })
     }
 
-    /// What a round costs in which so many commands are proposed.
+    /// The cost of a round in which this number of commands is proposed.
     fn cost_of_round(&mut self, commands: u64) -> Cost {
         self.propose(1000);
         let before = (self.messages, self.log_calls());
@@ -155,7 +155,7 @@ fn incarnation(node: NodeId) -> Incarnation {
     Incarnation::new(u128::from(node.get()))
 }
 
-/// Of all three nodes together.
+/// The cost for all three nodes together.
 #[derive(Debug)]
 struct Cost {
     allocations: u64,
@@ -166,8 +166,8 @@ struct Cost {
 
 const ROUNDS: u64 = 200;
 
-/// A command is sent to two and answered by two, which learn of its commit with the next one; and
-/// all three write and sync it.
+/// A command is sent to two followers, which answer and learn of its commit with the next one. All
+/// three nodes write and sync it.
 #[test]
 fn a_lone_command_takes_four_messages_three_writes_and_three_syncs() {
     let cost = Cluster::led().cost_of_round(1);
@@ -175,7 +175,7 @@ fn a_lone_command_takes_four_messages_three_writes_and_three_syncs() {
     assert!(cost.allocations <= 70, "{cost:?}");
 }
 
-/// Commands that come together share all of that.
+/// Commands that are proposed together share their messages, writes and syncs.
 #[test]
 fn two_hundred_commands_cost_hardly_more_than_one() {
     let cost = Cluster::led().cost_of_round(200);

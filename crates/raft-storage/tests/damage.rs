@@ -74,7 +74,7 @@ fn history(options: FileOptions, clean: bool) -> History {
 }
 
 impl History {
-    /// The same disk with other bytes in the segment.
+    /// A copy of the disk with other bytes in the segment.
     fn with_segment(&self, bytes: Vec<u8>) -> Arc<MemoryDisk> {
         let disk = self.disk.copy();
         disk.put(SEGMENT, bytes);
@@ -142,7 +142,7 @@ fn a_file_cut_at_any_byte_holds_the_whole_batches_before_the_cut() {
         let kept = history.offsets[1..].iter().take_while(is_whole).count();
         let expected = &history.states[kept.saturating_sub(1)];
         assert_eq!(restored(&mut storage), *expected, "cut at {cut}");
-        // A batch is known to be of this life from its salt on; before, it may be called zeros.
+        // A batch is recognised by its salt. If the cut comes before that, it may count as blank.
         let part = (cut as u64).saturating_sub(history.offsets[kept]);
         let expected_torn = if part >= 48 { 1..=1 } else { 0..=part.min(1) };
         assert!(expected_torn.contains(&storage.stats().torn_tails), "cut at {cut}");
@@ -190,7 +190,7 @@ fn a_flipped_byte_is_refused_unless_it_is_in_the_undecidable_last_batch() {
                     } else {
                         assert_eq!(found, history.states[before], "byte {at}");
                         assert_eq!(batch, history.batches() - 1, "byte {at} was promised");
-                        // With another salt it looks like an older life of the file.
+                        // With another salt it looks like a batch from an earlier use of the file.
                         let salt = (40..48).contains(&(at as u64 - history.offsets[batch]));
                         assert_eq!(storage.stats().torn_tails, u64::from(!salt), "byte {at}");
                         outcomes[1] += 1;
@@ -320,8 +320,8 @@ fn a_batch_of_another_history_is_found() {
     assert_eq!(corruption.offset, at as u64 + 4096, "the one after it does not continue it");
 }
 
-/// A Checkpoint that remembers another state than the replay finds is corruption, although every
-/// checksum of it holds: one of the two witnesses is wrong.
+/// A Checkpoint with another state than the replay finds is corruption, although all its checksums
+/// match.
 #[test]
 fn a_checkpoint_is_a_second_witness() {
     let history = history(pages(), false);

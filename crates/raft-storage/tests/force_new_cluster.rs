@@ -138,7 +138,7 @@ fn the_snapshot_comes_along() {
     }
 }
 
-/// The owner of a disk is told without a lock and without a look at its log.
+/// The owner of a disk can be read without a lock and without reading its log.
 #[test]
 fn whose_a_disk_is_can_be_asked_without_opening_it() {
     let directory = tempfile::tempdir().unwrap();

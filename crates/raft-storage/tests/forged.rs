@@ -65,7 +65,7 @@ fn forge(disk: &MemoryDisk, change: impl FnOnce(&mut Vec<u8>)) {
     disk.put(SEGMENT, bytes);
 }
 
-/// What a start says, which leaves the disk as it is.
+/// Returns the error of a start, and checks that the segment is unchanged.
 fn refusal(disk: &Arc<MemoryDisk>, options: FileOptions) -> StorageError {
     let before = disk.read(SEGMENT);
     let error = open(disk, 2, options).expect_err("a refusal");
@@ -109,8 +109,8 @@ fn a_damaged_entry_in_the_place_of_a_checkpoint_is_refused() {
     assert!(error.contains("begins with a Checkpoint"), "{error}");
 }
 
-/// A group whose entry is of a later term than its hard state: the next Checkpoint would tell it,
-/// and the start after that would refuse a log that was written to.
+/// A group with an entry of a later term than its hard state is refused. Otherwise the next
+/// Checkpoint would record it, and the start after that would refuse a log with new writes.
 #[test]
 fn a_group_that_breaks_a_rule_is_refused_by_the_start() {
     let disk = log();

@@ -62,9 +62,9 @@ fn path(version: &str, file: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(version).join(file)
 }
 
-/// What this code writes is what version 3 wrote, bit for bit. Its segments tell where entries are
-/// in the one before. The Checkpoints of version 2 tell everything of a group but the entries, and
-/// those of version 1 how far it was.
+/// What this code writes is what version 3 wrote, bit for bit. Its segments record the places of
+/// the entries in the segment before. The Checkpoints of version 2 have the whole state of a group
+/// but the entries, and those of version 1 only its ends.
 #[test]
 fn version_3_is_written_bit_for_bit() {
     let (disk, _) = write_golden();
@@ -129,9 +129,9 @@ impl SnapshotSource for Packed {
     }
 }
 
-/// A packed snapshot that was written once is read, whatever packs today; and today's packer writes
-/// the same. One that does not gives equal states other ids than nodes of an earlier version do,
-/// which the changelog has to say.
+/// A compressed snapshot of an earlier version is read, and the current compressor writes the same
+/// bytes. If it did not, equal states would get other ids than on nodes of an earlier version,
+/// which the changelog would have to say.
 #[test]
 fn a_packed_snapshot_is_written_and_read() {
     let disk = blank();
@@ -155,7 +155,7 @@ fn a_packed_snapshot_is_written_and_read() {
     assert_eq!(read, Packed::new().read_all().unwrap());
 }
 
-/// What each version wrote is read as it was meant, in words and not by its own code only.
+/// What each version wrote is read, and compared with values that are spelled out here.
 #[test]
 fn every_version_is_read() {
     for version in ["v1", "v2", "v3"] {
@@ -172,9 +172,8 @@ fn golden(version: &str) -> Arc<MemoryDisk> {
     disk
 }
 
-/// A directory of an earlier version is written on, compacted and opened again, whatever of it is
-/// still needed: its Checkpoints tell too little for a log to begin with them, so it stays whole
-/// until none of it is.
+/// A directory of an earlier version is written to, compacted and opened again. Its Checkpoints
+/// lack what a log needs to begin with them, so all its segments stay until none is needed.
 #[test]
 fn every_version_is_compacted() {
     for version in ["v1", "v2", "v3"] {

@@ -110,7 +110,7 @@ fn torn_and_damaged_are_told_apart() {
     assert_eq!((lsns, last(&torn)), (3, id(1, 3)), "what is behind it is shown");
 }
 
-/// What is no data directory is called so.
+/// A directory that is not a data directory is refused.
 #[test]
 fn other_directories_are_refused() {
     let disk = blank();

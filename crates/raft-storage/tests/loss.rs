@@ -1,4 +1,4 @@
-//! Damage that is given up, as the last resort of a group with one voter.
+//! Accepting the loss of damaged data, as the last resort of a group with one voter.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,8 +65,9 @@ fn rot(disk: &MemoryDisk, path: &PathBuf, at: usize) {
     disk.put(path, bytes);
 }
 
-/// Opens it with the loss accepted, and finds which state it kept; then it serves like any other,
-/// opens again without a word, and nothing that was there was removed or changed.
+/// Opens the disk with the loss accepted, and returns which state it kept. Checks that it then
+/// works like any other, opens again without an error, and that no earlier file was removed or
+/// changed.
 fn survives(disk: &Arc<MemoryDisk>, history: &History, what: &str) -> usize {
     let before: Vec<_> = disk.paths().into_iter().map(|path| disk.read(path)).collect();
     let refused = open(disk, 4, options()).expect_err(what);
@@ -118,7 +119,7 @@ fn what_is_before_the_damage_is_kept() {
     assert_eq!(before as u64, ENTRIES);
 }
 
-/// A segment that is gone, or does not say whose it is any more, takes along what follows it.
+/// If a segment is missing or its header is damaged, the log ends before it.
 #[test]
 fn a_segment_that_is_gone_takes_along_the_rest() {
     let history = history(1, None);

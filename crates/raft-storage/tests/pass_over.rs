@@ -1,5 +1,5 @@
-//! After a clean stop a start reads the newest segment alone: what it then knows, and how damage
-//! in the others is found. Read next: `repair.rs`.
+//! After a clean stop a start reads the newest segment alone: what it then knows, and how damage in
+//! the others is found.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,8 +59,8 @@ fn rot(disk: &MemoryDisk) {
     disk.damage(FIRST, bytes.windows(7).position(|found| found == b"entry n").unwrap());
 }
 
-/// Truncations, snapshots of both kinds and a second group: what is told of a segment and what is
-/// read in it come to the same log.
+/// Reading a segment and taking its description from the next one give the same log, also with
+/// truncations, snapshots of both kinds and a second group.
 #[test]
 fn a_log_is_the_same_whether_its_segments_are_read_or_skipped() {
     let (disk, mut storage, _) = history();

@@ -59,22 +59,24 @@ fn files(disk: &MemoryDisk, prefix: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// What begins at a page of a segment: a batch of its present life, one of another, or none.
+/// What begins at each page of a segment: a batch of the file's current use, one of an earlier use,
+/// or none.
 fn lives(segment: &[u8]) -> Vec<Option<bool>> {
     let salt = &segment[72..80];
     let pages = segment[BATCHES_AT..].chunks(PAGE);
     pages.map(|page| page.starts_with(b"RWB1").then(|| page[40..48] == *salt)).collect()
 }
 
-/// Whether the log ends in this segment, and the next batch would overwrite one of an earlier life.
+/// Whether the log ends in this segment, and the next batch would overwrite one of an earlier use
+/// of the file.
 fn ends_before_an_older_batch(segment: &[u8]) -> bool {
     let lives = lives(segment);
     let end = lives.iter().rposition(|life| *life == Some(true)).map_or(0, |last| last + 1);
     end > 0 && lives.get(end) == Some(&Some(false))
 }
 
-/// A log ends wherever its last batch does, also if a batch of the file's former life stands right
-/// behind it, whole and with sound checksums: its salt is another one.
+/// A log ends with its last batch, even if a whole batch with valid checksums from the file's
+/// earlier use follows it, because that one has another salt.
 #[test]
 fn stale_records_of_a_recycled_file_are_not_believed() {
     let (disk, mut storage) = fresh();
@@ -210,7 +212,7 @@ fn a_process_begins_in_the_segment_that_the_last_one_prepared() {
     assert_eq!(storage.restore(GROUPS[0]).unwrap(), expected);
 }
 
-/// Lives that end without a snapshot leave no more files than the log and a few that wait.
+/// Processes that end without a snapshot leave no more files than the log and a few free ones.
 #[test]
 fn segments_that_were_never_written_are_used_again() {
     let (disk, mut storage) = fresh();

@@ -13,7 +13,7 @@ fn segment(seq: u64) -> String {
     format!("/data/wal/00-{seq:016x}.wal")
 }
 
-/// A disk on which a node lived three times, with one segment and one entry from each life.
+/// A disk on which a node ran three times, with one segment and one entry from each run.
 fn three_lives() -> Arc<MemoryDisk> {
     let disk = blank();
     for life in 1..=3 {
@@ -200,7 +200,8 @@ fn a_single_good_copy_is_enough() {
     assert!(refusal(&disk).to_string().contains("segment header at byte 0"));
 }
 
-/// A directory that cannot be read or made is named, with the words of the operating system.
+/// The error for a directory that cannot be read or created names it, with the error of the
+/// operating system.
 #[test]
 fn an_unreadable_directory_is_named() {
     let directory = tempfile::tempdir().unwrap();
@@ -223,7 +224,7 @@ fn an_unreadable_directory_is_named() {
     is_named(&error, format!("create {}", below.display()));
 }
 
-/// Settings that cannot be are refused before anything is touched.
+/// Invalid settings are refused before anything is touched.
 #[test]
 fn a_bad_setting_is_refused() {
     for (bytes, rule) in [(4097, "a multiple of 4096"), (8192, "from 32 KiB to 4 GiB")] {

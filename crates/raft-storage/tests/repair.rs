@@ -1,5 +1,4 @@
-//! Missing entries: named by the log, given back by copies, never served before. Read next:
-//! `damage.rs`, which finds out what damage does.
+//! Missing entries: named by the log, given back by copies, never served before.
 
 use std::sync::Arc;
 
@@ -142,7 +141,7 @@ fn a_copy_that_rots_is_missing_again() {
 fn a_new_suffix_replaces_a_missing_entry() {
     let disk = damaged(3);
     let mut storage = open(&disk, 2, options()).unwrap();
-    // The commit hint is 4; a log whose hole is above it is made by damaging the last entry.
+    // The commit hint is 4, so damaging the last entry gives a missing entry above it.
     rot(&disk, 5);
     drop(storage);
     storage = open(&disk, 3, options()).unwrap();
@@ -156,8 +155,8 @@ fn a_new_suffix_replaces_a_missing_entry() {
     assert_eq!(found.tail.last().unwrap().id, id(2, 5));
 }
 
-/// A snapshot that covers the hole ends it, and the damaged segment is kept for people when nothing
-/// needs it any more.
+/// A missing entry needs no repair once a snapshot covers it. The damaged segment is kept for
+/// operators when it is obsolete.
 #[test]
 fn a_snapshot_covers_a_missing_entry() {
     let disk = damaged(3);

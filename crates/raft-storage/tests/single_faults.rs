@@ -1,7 +1,6 @@
 //! One fault in a real data directory: every block of every file is flipped, zeroed, unreadable or
 //! cut off, or a file is gone. The result is what the rules promise: nothing is lost, other members
-//! repair it, an unproven write is gone, or a refusal names the place. Read next:
-//! `single_faults/rules.rs`.
+//! repair it, an unproven write is gone, or a refusal names the place.
 
 mod directory;
 mod disk;

@@ -108,7 +108,7 @@ fn a_flipped_bit_is_noticed() {
     }
 }
 
-/// Builds a small snapshot of what so many commands led to.
+/// Builds a small snapshot of the state after this number of commands.
 fn build_after(manager: &SnapshotManager, commands: u64) -> SnapshotMeta {
     let mut pieces = Pieces { left: 100, seed: commands };
     manager.build(GROUP, &capture_after(commands), &mut pieces).unwrap()
@@ -164,8 +164,8 @@ fn what_was_fetched_stays_for_its_log() {
     assert_eq!(manager.open_source(GROUP, offered.id).err(), Some(SnapshotError::Gone));
 }
 
-/// The same for a snapshot that was built: after a crash a node may apply less than before, and the
-/// snapshots of what it applied then are newer.
+/// A snapshot that was built is kept for its log, too: after a crash a node may apply less than
+/// before, and the snapshots of what it applied then are newer.
 #[test]
 fn what_was_built_stays_for_its_log() {
     let manager = Arc::new(SnapshotManager::in_memory());
@@ -178,7 +178,8 @@ fn what_was_built_stays_for_its_log() {
     assert!(manager.open_source(GROUP, older.id).is_ok());
 }
 
-/// A state machine becomes what another was: through the applier, with what is behind its prologue.
+/// A state machine is restored from another's snapshot through the applier, which passes it the
+/// bytes after the prologue.
 #[test]
 fn a_state_machine_is_restored_from_a_snapshot() {
     let manager = Arc::new(SnapshotManager::in_memory());

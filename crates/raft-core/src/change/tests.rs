@@ -1,4 +1,4 @@
-//! What a request makes of a membership, and the way there.
+//! Tests of the membership that a request leads to, and of the steps toward it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;

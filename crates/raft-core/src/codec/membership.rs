@@ -44,11 +44,12 @@ pub fn encode_membership(membership: &Membership) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a membership and checks that it makes sense.
+/// Decodes a membership and checks that it is consistent.
 ///
 /// # Errors
 ///
-/// [`CodecError`] for another version, cut or doubled fields, or voters that are not members.
+/// [`CodecError`] for another version, truncated or duplicate fields, or voters that are not
+/// members.
 pub fn decode_membership(bytes: Bytes) -> Result<Membership, CodecError> {
     let mut reader = Reader::new(bytes);
     let membership = take_membership(&mut reader)?;
@@ -186,7 +187,7 @@ pub(crate) fn take_membership(reader: &mut Reader) -> Result<Membership, CodecEr
         if flags & 2 != 0 {
             outgoing.insert(node);
         }
-        // Ascending, so that equal memberships are equal bytes.
+        // Members must be in ascending order, so that equal memberships have equal bytes.
         if members.last_key_value().is_some_and(|(last, _)| *last >= node) {
             return Err(CodecError::Invalid("member node out of order", node.get()));
         }

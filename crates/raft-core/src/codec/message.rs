@@ -99,7 +99,7 @@ fn put_body(body: &Body, out: &mut BytesMut) {
         Body::ReadIndex(request) => put_varint(out, request.batch),
         Body::ReadIndexResponse(response) => {
             put_varint(out, response.batch);
-            // Zero is "cannot answer"; an index is shifted by one.
+            // Zero means that the node has no read index, so an index is sent plus one.
             put_varint(out, response.index.map_or(0, |index| index.next().get()));
         }
         Body::Propose(propose) => {
@@ -183,7 +183,7 @@ fn take_append(reader: &mut Reader) -> Result<AppendEntries, CodecError> {
     let broadcast_time = Duration::from_micros(reader.varint("broadcast time")?);
     let prev = take_id(reader)?;
     let count = reader.count("entries", ENTRY_MIN)?;
-    // Adding the count once bounds every index below it.
+    // This one check ensures that no index in the loop below overflows.
     if prev.index.get().checked_add(count as u64 + 1).is_none() {
         return Err(CodecError::Invalid("prev index", prev.index.get()));
     }
@@ -202,10 +202,10 @@ fn take_append(reader: &mut Reader) -> Result<AppendEntries, CodecError> {
     Ok(AppendEntries { slice, leader_commit, round, broadcast_time })
 }
 
-/// A term, a length, a seal and the tag of a body.
+/// Minimum size of an encoded entry in bytes: term, length, checksum and the tag of the body.
 const ENTRY_MIN: usize = 7;
 
-/// In the byte with the result of an append: the disk has no space for proposals.
+/// Flag in the result byte of an append: the sender's `has_room` is `false`.
 const UNFIT_TO_LEAD: u8 = 2;
 
 fn put_append_response(response: AppendEntriesResponse, out: &mut BytesMut) {

@@ -74,7 +74,7 @@ pub fn payload_len(payload: &Payload) -> usize {
 ///
 /// # Errors
 ///
-/// [`CodecError`] for an unknown kind or a header that is cut.
+/// [`CodecError`] for an unknown kind or a truncated header.
 pub fn decode_payload(body: Bytes, checksum: Checksum) -> Result<Payload, CodecError> {
     let mut reader = Reader::new(body);
     let tag = reader.byte("payload tag")?;

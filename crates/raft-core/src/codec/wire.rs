@@ -1,4 +1,4 @@
-//! Varints (LEB128, shortest form) and a reader that knows where it is.
+//! Varints (LEB128, shortest form) and a reader whose errors name the field.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -137,7 +137,8 @@ impl Reader {
     ///
     /// # Errors
     ///
-    /// As [`varint`](Self::varint); [`CodecError::Truncated`] if so many cannot be there.
+    /// As [`varint`](Self::varint); [`CodecError::Truncated`] if the remaining bytes are too few
+    /// for that count.
     pub fn count(&mut self, field: &'static str, least: usize) -> Result<usize, CodecError> {
         let count = self.varint(field)?;
         let fits = self.rest.len() / least.max(1);
@@ -156,7 +157,7 @@ impl Reader {
     ///
     /// # Errors
     ///
-    /// [`CodecError::Trailing`] if something is.
+    /// [`CodecError::Trailing`] if bytes remain.
     pub fn finish(self) -> Result<(), CodecError> {
         if self.rest.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.rest.len())) }
     }

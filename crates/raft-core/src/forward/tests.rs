@@ -1,4 +1,4 @@
-//! How long the ticket of a forwarded proposal waits (until the log, a refusal, a later term or a
+//! Tests of forwarding: how long a ticket waits (until the log, a refusal, a later term or a
 //! snapshot decides), and which messages a receiver takes for new.
 
 use alloc::vec;
@@ -93,10 +93,10 @@ fn waiting_bytes_are_counted_down_to_zero() {
     // Its caller went away.
     proposer.forget(t(2));
     assert_eq!((proposer.waiting(), proposer.waiting_bytes()), (3, costs[0] + costs[2] + costs[3]));
-    // The leader would not have it.
+    // The leader refuses the proposal.
     proposer.refused(t(1), RefusedProposal::TooLarge, &mut out);
     assert_eq!((proposer.waiting(), proposer.waiting_bytes()), (2, costs[2] + costs[3]));
-    // Its entry is here.
+    // The entry of the proposal arrives.
     proposer.appended(&mut log_with(&payloads[3..]), Index::new(1));
     assert_eq!((proposer.waiting(), proposer.waiting_bytes()), (1, costs[2]));
     // A later term committed without it.
@@ -186,7 +186,7 @@ fn a_later_term_that_commits_refuses_what_was_forwarded_before_it() {
     proposer.committed(Term::new(6), &mut out);
     assert_eq!(out.take_notices(), refused(&[2, 3]));
     assert_eq!((out.counters.proposals_failed, proposer.waiting()), (4, 0));
-    // Without waiting callers, commits notify none.
+    // Without waiting callers, a commit causes no notice.
     proposer.committed(Term::new(7), &mut out);
     assert_eq!(out.take_notices(), []);
 }
@@ -322,7 +322,7 @@ fn a_process_remembers_the_terms_after_the_one_it_began_in() {
     assert_eq!([3, 4, 9].map(remembers), [false, true, true]);
 }
 
-/// No callers of a term before the process began.
+/// Asking about a term from before the process began is a bug.
 #[test]
 #[should_panic(expected = "terms only grow")]
 fn a_term_before_the_process_began_does_not_come_back() {

@@ -2,7 +2,7 @@
 //!
 //! A start script cannot tell the first start from the one after a lost disk, so the member asks
 //! the others. The decision is not stored: a member asks again at each start while it has no entry,
-//! and a crash in the middle leaves nobody waiting.
+//! so a crash in the middle leaves no member waiting.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -64,7 +64,7 @@ impl ServerState {
         (self.is_founder() && !self.may_found()).then_some(self.replica.founder.ask_at)
     }
 
-    /// Asks the initial members, less often the longer it takes.
+    /// Asks the initial members for reports, with pauses that grow the longer this founder waits.
     pub(crate) fn ask_founders(&mut self, out: &mut Outbox) {
         if self.founding_at().is_none_or(|at| self.now < at) {
             return;
@@ -121,8 +121,9 @@ impl ServerState {
             && self.unfinished_founding().is_some_and(|longest| last >= longest)
     }
 
-    /// Decides to found, or to help a founding to its end, if the answers allow it. Returns a term
-    /// in which an earlier disk of this node may have voted, and this one must not.
+    /// Decides to found, or to help finish an interrupted founding, if the reports allow it.
+    /// Returns a term in which this disk must not vote, because an earlier disk of this node may
+    /// have.
     pub(crate) fn decide_founding(&mut self) -> Option<Term> {
         if !self.is_founder() || self.replica.founder.has_decided {
             return None;
@@ -181,7 +182,8 @@ impl ServerState {
             next.restates = Some(self.membership.last_change());
             return Some(next);
         }
-        // The initial membership knows no disks. From this entry on only recorded ones count.
+        // The initial membership records no disks. This entry records them, and from then on only
+        // recorded disks count in quorums.
         let history = self.membership.history().map(History::id);
         for (node, member) in &mut next.members {
             let known = self.replica.known.get(node).filter(|known| match history {

@@ -25,7 +25,7 @@ impl ServerState {
         if !is_earlier_version && must_ask {
             return false;
         }
-        // Without a report, the commit index is the best that the leader says about its log.
+        // Without a report, the commit index is all that this replica knows of the leader's log.
         #[expect(clippy::wildcard_enum_match_arm, reason = "only these two come from a session")]
         let committed = match body {
             Body::AppendEntries(request) => request.leader_commit,
@@ -36,7 +36,8 @@ impl ServerState {
         if self.is_empty() && !is_unasked_founder && committed > Index::ZERO {
             self.raise_floor(EntryId::new(term, committed));
         }
-        // Such a leader cannot readmit, so a replica whose disk went back has no vote under it.
+        // A leader without reports cannot readmit, so a replica whose disk went back follows it
+        // without a vote.
         true
     }
 
@@ -64,7 +65,8 @@ impl ServerState {
             return false;
         }
         let has_lost = self.has_lost(offer.acknowledged, report.term);
-        // A replica that has forgotten entries needs a log end that is newer than they are.
+        // A replica that has lost entries needs a floor that covers them. Only the answer to a
+        // request of this process is certain to be newer than the loss.
         let has_forgotten = has_lost || self.is_empty() && self.replica.has_returned;
         if has_forgotten && !is_answer {
             self.ask_for_report(out, leader.node);
@@ -95,7 +97,8 @@ impl ServerState {
             }
         }
         let session = Session { leader, term: report.term, epoch: Some(epoch) };
-        // The leader has no other way to know a disk that it has not recorded, or our version.
+        // The leader needs this report to learn of a disk that it has not recorded, or that this
+        // node reads histories.
         if self.replica.session.replace(session) != Some(session)
             && (recorded.is_none() || report.membership.history().is_none())
         {
@@ -136,8 +139,8 @@ impl ServerState {
         }
     }
 
-    /// The leader lacks entries that are committed here. This replica keeps them and takes no part
-    /// any more, because it may have their only copy.
+    /// Stops taking part in the group, because the leader lacks entries that are committed here.
+    /// This replica keeps them, since it may have their only copy.
     pub(crate) fn diverge(&mut self, out: &mut Outbox, leader: NodeId) {
         mark!("committed-entries-lost");
         self.replica.standing = Standing::Diverged;

@@ -20,7 +20,8 @@ pub(super) struct Removal {
     is_final: bool,
 }
 
-/// A replica waits for so many election timeouts, in which it may hear that it was added again.
+/// The number of election timeouts before a removal is final. Meanwhile the replica may hear that
+/// it was added again.
 const GRACE_TIMEOUTS: u32 = 3;
 
 impl ServerState {
@@ -35,7 +36,7 @@ impl ServerState {
         self.review_removal();
     }
 
-    /// Weighs the evidence again, after it has changed.
+    /// Decides anew whether this replica seems removed, after its log or a report has changed.
     pub(crate) fn review_removal(&mut self) {
         let lists_me = |membership: &&Membership| membership.members().contains_key(&self.me.node);
         let listing = self.log.memberships().iter().rfind(lists_me).map(Membership::id);
@@ -51,8 +52,9 @@ impl ServerState {
         removal.is_final &= is_unlisted;
     }
 
-    /// An election timeout has passed without a leader. A leader that still sends entries may have
-    /// added this replica again, so only now does a removal become final.
+    /// Makes a removal final once the grace period is over. It is called only after an election
+    /// timeout without a leader, because a leader that still sends entries may have added this
+    /// replica again.
     pub(crate) fn conclude_removal(&mut self) {
         self.review_removal();
         let (removal, grace) =

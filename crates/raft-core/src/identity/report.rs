@@ -30,27 +30,29 @@ pub(crate) struct Report {
     pub(crate) accepts_history: bool,
     /// Whether the sender is an empty initial member.
     pub(crate) may_found: bool,
-    /// Whether so many voters of the sender came back empty that the others are no quorum.
+    /// Whether too many of the sender's voters came back empty for the rest to be a quorum.
     pub(crate) lacks_quorum: bool,
     pub(crate) takes_you_for_foreign: bool,
     /// Whether the committed membership has the receiver; `None` if the sender knows none.
     pub(crate) lists_you: Option<bool>,
-    /// Only a leader makes one, to a node that it sends entries to.
+    /// Present only in a leader's report to a node that it replicates to.
     pub(crate) offer: Option<Offer>,
 }
 
 /// What a leader knows of the follower that it reports to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Offer {
-    /// The last entry that the follower acknowledged. Its term is zero if it has left the log.
+    /// The last entry that the follower acknowledged. Its term is zero if the leader has compacted
+    /// it.
     pub(crate) acknowledged: EntryId,
     pub(crate) readmission: Option<Readmission>,
 }
 
-/// The leader does not count a follower whose disk went back until the others commit an entry.
+/// The readmission of a follower whose disk went back. The leader does not count the follower until
+/// the other voters have committed `entry`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Readmission {
-    /// The process of the follower that said so.
+    /// The nonce of the follower's process that reported the loss.
     pub(crate) nonce: Term,
     pub(crate) entry: EntryId,
 }
@@ -63,7 +65,7 @@ impl Report {
         self.membership.history().map(History::id) == history.map(|history| history.id)
     }
 
-    /// The message that answers the question with this nonce.
+    /// Encodes the report as the response to the request with this nonce.
     pub(super) fn into_body(self, nonce: Term) -> Body {
         let found = Found::Entry(Payload::command(self.encode()));
         Body::FetchEntryResponse(FetchEntryResponse { id: EntryId::new(nonce, Index::ZERO), found })
@@ -108,7 +110,7 @@ impl Report {
         let flags = reader.varint("report flags")?;
         let flag = |bit: u32| flags >> bit & 1 == 1;
         let term = Term::new(reader.varint("report term")?);
-        // A replica adopts this term, and has to be able to count on from it.
+        // A replica adopts this term, and later increments must not overflow.
         if term.get() > u64::MAX / 2 {
             return Err(CodecError::Invalid("report term", term.get()));
         }

@@ -22,7 +22,7 @@ pub enum Trouble {
         /// A member that has data.
         holder: NodeId,
     },
-    /// So many voters came back with empty disks that the others are no quorum.
+    /// Too many voters came back with empty disks for the rest to be a quorum.
     MajorityEmpty {
         /// The members that are known to be empty.
         empty: Vec<NodeId>,
@@ -187,12 +187,13 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// `n1, n2`.
+/// Formats nodes as `n1, n2`.
 fn listed(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A peer that the membership does not count on is forgotten after so many election timeouts.
+/// The number of election timeouts after which the trouble of a silent peer outside the membership
+/// is no longer reported.
 const SILENT_TIMEOUTS: u32 = 10;
 
 impl ServerState {
@@ -233,7 +234,8 @@ impl ServerState {
             || self.now.since(known.heard_at) < SILENT_TIMEOUTS * self.config.election_timeout_max
     }
 
-    /// Why an empty initial member does not found. It says so once an election would have begun.
+    /// Why an empty initial member does not found. The trouble is reported only after the longest
+    /// election timeout.
     fn founding_trouble(&self) -> Option<Trouble> {
         let waited = self.now.since(self.replica.founder.started_at);
         if !self.is_founder() || self.may_found() || waited < self.config.election_timeout_max {

@@ -1,4 +1,5 @@
-//! Every invariant broken by hand, each with its sentence, and the legal states right beside them.
+//! Tests that break each invariant and expect its message, and tests of the legal states next to
+//! them.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -37,7 +38,7 @@ fn disk() -> Restored {
     }
 }
 
-/// The same disk with nothing but a snapshot of everything.
+/// Like `disk`, but with a snapshot of everything and no entries.
 fn disk_with_snapshot() -> Restored {
     let mut disk = disk();
     disk.snapshot = Some(snapshot(5));
@@ -190,7 +191,7 @@ fn a_leader_that_voted_for_another_is_noticed() {
     check(&state);
 }
 
-/// The same for a leader that remembers no vote at all.
+/// §5.2: a leader that remembers no vote at all breaks the invariant, too.
 #[test]
 #[should_panic(expected = "a leader voted for itself")]
 fn a_leader_without_a_vote_is_noticed() {
@@ -275,7 +276,7 @@ fn leading() -> Summary {
     Summary { hard, role: RoleName::Leader, leader: Some(n(1)), ..follower() }
 }
 
-/// The same in the next term.
+/// Returns this summary, moved to the next term.
 fn later(summary: &Summary) -> Summary {
     let hard = HardState { term: summary.hard.term.next(), ..summary.hard };
     Summary { hard, ..*summary }
@@ -285,7 +286,7 @@ fn voted(summary: &Summary, voted_for: Option<NodeId>) -> Summary {
     Summary { hard: HardState { voted_for, ..summary.hard }, ..*summary }
 }
 
-/// A snapshot of the state holds what later ones are compared with, and reports term, role and
+/// A summary of the state holds what later ones are compared with, and reports term, role and
 /// leader.
 #[test]
 fn a_snapshot_shows_the_state_it_was_taken_of() {

@@ -1,13 +1,11 @@
-//! Entries that the disk cannot give back any more: which they are is known, their payloads are
-//! not (protocol-aware recovery; Alagappan et al., FAST 2018).
+//! Entries whose ids are known but whose payloads are unreadable on this disk (protocol-aware
+//! recovery; Alagappan et al., FAST 2018).
 //!
 //! * A missing entry counts as an entry for votes and for the consistency check, because this node
 //!   acknowledged it.
 //! * A copy is accepted only with the same id and the same checksum, and replaces the missing entry
 //!   only once it is durable.
 //! * Truncating the log, or moving its base, removes the missing entries there.
-//!
-//! Read next: `server_state/repair.rs`, which requests copies from other members.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -44,7 +42,7 @@ impl MissingEntries {
         &self.open
     }
 
-    /// Those for which no copy is here yet.
+    /// The missing entries for which no copy has arrived yet.
     pub(super) fn wanted(&self) -> impl Iterator<Item = EntryId> {
         let is_here = |id: EntryId| {
             self.copies.iter().any(|copy| copy.id == id)
@@ -70,7 +68,7 @@ impl MissingEntries {
         !self.copies.is_empty()
     }
 
-    /// The copies that this write takes along.
+    /// Hands the waiting copies to this write.
     pub(super) fn begin(&mut self, write: WriteId) -> Vec<Entry> {
         let mut copies = mem::take(&mut self.copies);
         copies.sort_by_key(|copy| copy.id.index);
@@ -78,7 +76,7 @@ impl MissingEntries {
         copies
     }
 
-    /// A write is durable, and with it the copies it contained.
+    /// Marks the entries as repaired whose copies are durable with this write.
     pub(super) fn finish(&mut self, write: WriteId) {
         while self.in_flight.front().is_some_and(|(by, _)| *by <= write) {
             let (_, filled) = self.in_flight.pop_front().expect("it has a first copy");
@@ -86,7 +84,7 @@ impl MissingEntries {
         }
     }
 
-    /// The log keeps only what is at these indexes.
+    /// Forgets the missing entries and copies at indexes for which `keeps` returns `false`.
     pub(super) fn keep(&mut self, keeps: impl Fn(Index) -> bool) {
         self.open.retain(|missing| keeps(missing.id.index));
         self.copies.retain(|copy| keeps(copy.id.index));

@@ -20,14 +20,15 @@ pub struct Tail {
     bytes: u64,
 }
 
-/// A piece that costs so much is not added to: it is freed as a whole.
+/// No entry is added to a piece of this size, because the memory of a piece is only freed as a
+/// whole.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
-/// Pieces that are searched before all others.
+/// The number of newest pieces that are searched before all others.
 const NEWEST_PIECES: usize = 4;
 
 impl Tail {
-    /// Whether the bytes are those of the entries.
+    /// Whether `bytes` equals the total cost of the entries.
     #[cfg(test)]
     pub(crate) fn is_counted(&self) -> bool {
         self.bytes == self.iter_from(Index::ZERO).map(|entry| entry.payload.cost()).sum::<u64>()
@@ -42,7 +43,7 @@ impl Tail {
         self.bytes += entry.payload.cost();
         let (mut entry, mut capacity) = (Some(entry), 1);
         if let Some(piece) = self.pieces.back_mut() {
-            // Rounds resemble each other.
+            // The next batch is probably as long as the last one.
             capacity = piece.len();
             if piece.cost() < PIECE_BYTES_MAX {
                 entry = entry.and_then(|entry| piece.push(entry));
@@ -83,7 +84,7 @@ impl Tail {
         }
     }
 
-    /// Lets the oldest entries leave memory, down to the limit, but none above `keep_after`.
+    /// Evicts the oldest entries down to `bytes_max`, but none above `keep_after`.
     pub fn evict(&mut self, bytes_max: u64, keep_after: Index) {
         while self.bytes > bytes_max && self.first().is_some_and(|first| first <= keep_after) {
             let Some(piece) = self.pieces.pop_front() else { return };
@@ -107,12 +108,12 @@ impl Tail {
         }
     }
 
-    /// The entries of a range, as many as fit into the bytes, at least one. Only what lies in
-    /// several pieces is copied.
+    /// Returns the entries of a range: as many as fit into `bytes_max`, but at least one. They are
+    /// copied only if they span several pieces.
     ///
     /// # Panics
     ///
-    /// If the first of the range is not here.
+    /// If the first entry of the range is not in memory.
     pub fn entries(&self, range: Range<Index>, bytes_max: u64) -> Entries {
         let mut parts = self.parts(range).peekable();
         let first = parts.next().expect("the range is in memory");
@@ -152,18 +153,18 @@ impl Tail {
         entries
     }
 
-    /// The cost of those of a range that are in memory.
+    /// The cost of the entries of a range that are in memory.
     pub(crate) fn cost(&self, range: Range<Index>) -> u64 {
         self.parts(range).map(|part| part.cost()).sum()
     }
 
-    /// Those from `first` on.
+    /// Iterates over the entries from `first` on.
     pub fn iter_from(&self, first: Index) -> impl Iterator<Item = &Entry> {
         let pieces = self.pieces.range(self.piece_of(first)..);
         pieces.flat_map(|piece| piece.iter()).skip_while(move |entry| entry.id.index < first)
     }
 
-    /// What each piece has of a range.
+    /// The part of each piece that lies in the range.
     fn parts(&self, range: Range<Index>) -> impl Iterator<Item = Entries> {
         let pieces = self.pieces.range(self.piece_of(range.start)..);
         pieces

@@ -1,6 +1,6 @@
-//! The terms of a log as runs: the term of any entry without a disk.
+//! The terms of a log, stored as runs, so that the term of any entry is known without the disk.
 //!
-//! * Runs ascend in index and in term, for terms never fall along a log.
+//! * Runs ascend in index and in term, because terms never fall along a log.
 //! * The base is the place before the first run; its term comes from the snapshot.
 
 use alloc::vec::Vec;
@@ -45,7 +45,7 @@ impl Terms {
             if found <= term || index == self.base.index {
                 return EntryId::new(found, index);
             }
-            // The whole run is above: continue right before it.
+            // All entries of this run have too high a term, so continue before it.
             let run = self.runs.partition_point(|(first, _)| *first <= index) - 1;
             index = self.runs[run].0.prev();
         }
@@ -68,7 +68,7 @@ impl Terms {
         self.runs.retain(|(start, _)| *start < first);
     }
 
-    /// The log now begins after `base`, which is inside it.
+    /// Makes the log begin after `base`, which must be in the log.
     pub(super) fn compact(&mut self, base: EntryId) {
         assert!(self.term_at(base.index) == Some(base.term), "the new base is in the log");
         let next = base.index.next();

@@ -421,7 +421,7 @@ fn a_receipt_counts_for_the_entries_it_was_given_for() {
     }
 }
 
-/// The entry before the first one, at the base: one below, at it, one above (lesson 10).
+/// `prev` is tested one below the base, at the base, and one above it.
 #[test]
 fn prev_around_the_base_is_judged_by_what_is_committed() {
     let mut log = Log::new(Restored::default(), None);
@@ -456,8 +456,8 @@ fn prev_around_the_base_is_judged_by_what_is_committed() {
     assert_eq!(ask(at(5, 3), &[]), Err(SpliceError::Conflict { hint: at(4, 2) }));
 }
 
-/// No step of a log makes the durable mark pass its end, so only from inside can it be put there:
-/// the node then stops before it promises what it does not hold.
+/// No operation of a log moves the durable mark past its end, so the test sets it directly. The
+/// node then stops before it promises what it does not hold.
 #[test]
 #[should_panic(expected = "only what is in the log is durable")]
 fn a_durable_mark_beyond_the_log_is_noticed() {

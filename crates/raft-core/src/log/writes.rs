@@ -76,8 +76,8 @@ impl Writes {
         self.durable_hard = write.hard;
     }
 
-    /// A snapshot replaces the log up to `last`. The new log is durable only when the write with
-    /// its base is; no earlier write in flight makes it so.
+    /// Resets the durable mark because a snapshot replaces the log. The new log is durable only
+    /// with the write of its base, not with any earlier write in flight.
     pub(super) fn install(&mut self) {
         for write in &mut self.in_flight {
             write.last = Index::ZERO;
@@ -90,7 +90,7 @@ impl Writes {
         self.in_flight.front().map(|write| write.begun)
     }
 
-    /// The log lost everything from `first` on.
+    /// Clips the writes in flight and the durable mark after the log was truncated at `first`.
     pub(super) fn clip(&mut self, first: Index) {
         let last = first.prev();
         for write in &mut self.in_flight {

@@ -1,4 +1,4 @@
-//! Commands of the host. Refused at once, or accepted.
+//! The commands of the host. Each is either refused at once or accepted.
 
 use core::time::Duration;
 
@@ -25,8 +25,9 @@ pub enum ReadMode {
     /// Sees everything that was acknowledged before the read began (thesis §6.4).
     #[default]
     Linearizable,
-    /// The same as long as clocks keep their bound, without a round of messages at a leader that
-    /// holds a lease (thesis §6.4.1). Elsewhere as [`Linearizable`](Self::Linearizable).
+    /// Linearizable as long as clocks keep their bound. A leader that holds a lease answers without
+    /// a round of messages (thesis §6.4.1); other nodes read as with
+    /// [`Linearizable`](Self::Linearizable).
     Lease,
     /// May be stale by at most this age.
     Bounded {
@@ -154,8 +155,8 @@ impl RaftNode {
         begun
     }
 
-    /// Gives up waiting for a proposal that went to the leader. Its outcome stays unknown; what it
-    /// took of `forwarded_bytes_max` is free again. Does nothing for any other ticket.
+    /// Stops waiting for a forwarded proposal and frees its share of `forwarded_bytes_max`. Its
+    /// outcome stays unknown. Does nothing for any other ticket.
     pub fn forget(&mut self, ticket: Ticket) {
         self.state.server.forwarding.forget(ticket);
     }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl RaftNode {
-    /// The rules for every role, in order, then the table.
+    /// Applies the rules for all roles in order, then dispatches the message to the role.
     pub(super) fn receive(&mut self, message: Message) {
         let me = self.state.server.me.node;
         if message.to == me && message.from.node != me && self.exchange_reports(&message) {
@@ -42,7 +42,7 @@ impl RaftNode {
             mark!("vote-while-led");
             self.out.dropped("vote while a leader is heard");
             if let Role::Leader(leader) = role {
-                // The candidate hears it soon.
+                // An idle leader must send heartbeats soon, so that the candidate hears it.
                 leader.wake(state);
             }
             return vote::refuse(state, &mut self.out, from.node, epoch, &body);
@@ -70,7 +70,8 @@ impl RaftNode {
         self.transition(next);
     }
 
-    /// Identity: messages for other nodes, and of disks other than the recorded one, are dropped.
+    /// Drops a message that is for another node, or from another disk than the recorded one.
+    /// Returns whether the message may go on.
     fn is_known(&mut self, from: Peer, to: NodeId, body: &Body) -> bool {
         let state = &self.state.server;
         let reason = if to != state.me.node || from.node == state.me.node {
@@ -85,7 +86,8 @@ impl RaftNode {
         false
     }
 
-    /// A message of an earlier term: a leader or a pre-candidate that is stuck there learns ours.
+    /// Handles a message of an earlier term. A leader or candidate gets a rejection, from which it
+    /// learns the current term.
     fn on_stale_message(&mut self, to: NodeId, epoch: Epoch, body: &Body) {
         self.out.dropped("earlier term");
         let state = &self.state.server;
@@ -102,14 +104,15 @@ impl RaftNode {
                 Body::AppendEntriesResponse(AppendEntriesResponse { round, result, has_room })
             }
             Body::PreVote(_) => Body::PreVoteResponse(PreVoteResponse { granted: false }),
-            // Figure 2, RequestVote, receiver 1. The candidate may learn of it in no other way: a
-            // voter whose log lacks its own promotion never receives its vote request.
+            // Figure 2, RequestVote, receiver 1. The candidate may have no other way to learn the
+            // term: a voter whose log lacks its own promotion gets no vote requests from it.
             Body::RequestVote(_) => {
                 Body::RequestVoteResponse(RequestVoteResponse { granted: false })
             }
-            // True in every term.
+            // An entry is the same in every term, so the request is answered as usual.
             Body::FetchEntry(request) => return state.on_fetch_entry(&mut self.out, to, *request),
-            // Answers to questions of an earlier term, and askers that find out by themselves.
+            // Responses of an earlier term are obsolete, and the senders of these requests learn
+            // the term from other messages.
             Body::PreVoteResponse(_)
             | Body::RequestVoteResponse(_)
             | Body::AppendEntriesResponse(_)
@@ -239,7 +242,7 @@ fn may_be_recorded_later(state: &ServerState, body: &Body) -> bool {
     }
 }
 
-/// This node gave its vote to another.
+/// Reacts to a vote that this node has granted to another node.
 fn on_vote_given(role: &mut Role, state: &mut ServerState) -> Transition {
     match role {
         Role::Follower(follower) => {
@@ -252,7 +255,7 @@ fn on_vote_given(role: &mut Role, state: &mut ServerState) -> Transition {
     }
 }
 
-/// Proposals of a follower's callers, in any role.
+/// Handles proposals that a follower forwarded, in any role.
 fn on_propose(
     role: &mut Role,
     state: &mut ServerState,
@@ -266,7 +269,8 @@ fn on_propose(
     }
     match role {
         Role::Leader(leader) => leader.on_forwarded(state, out, from, propose),
-        // It may have led this term before a restart, and appended this then.
+        // This node may have led this term before a restart and appended these proposals then, so
+        // it must not refuse them.
         Role::Follower(_) | Role::Candidate(_) if !state.forwarding.remembers(state.term()) => {
             out.dropped("proposal to an earlier process");
         }

@@ -1,5 +1,5 @@
-//! Questions for entry zero, and the reports that answer them (`identity.rs`). They belong to no
-//! term, and come also from disks that the protocol refuses.
+//! Requests for entry zero, and the reports that answer them (`identity.rs`). They belong to no
+//! term, and are accepted also from disks that the protocol refuses.
 
 use super::RaftNode;
 use crate::identity::report::Report;
@@ -8,7 +8,7 @@ use crate::role::transition::Transition;
 use crate::{Body, Epoch, Found, Index, Message, Peer, RoleCause, Term};
 
 impl RaftNode {
-    /// Handles a question or a report. Returns `false` for every other message.
+    /// Handles a report or a request for one. Returns `false` for every other message.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the protocol handles all others")]
     pub(super) fn exchange_reports(&mut self, message: &Message) -> bool {
         let from = message.from;
@@ -61,7 +61,8 @@ impl RaftNode {
         }
     }
 
-    /// What this replica has learned may allow it to found, or forbid it to take part.
+    /// Acts on what reports have shown: founds the group if that is allowed now, or leaves the role
+    /// if this replica may no longer take part.
     pub(super) fn review_voice(&mut self) {
         if let Some(term) = self.state.server.decide_founding() {
             self.adopt_term(term);

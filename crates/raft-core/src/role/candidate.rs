@@ -1,6 +1,6 @@
 //! The candidate: pre-vote (thesis §9.6), then vote (§5.2).
 //!
-//! * One campaign, one epoch: answers to an earlier one are not counted.
+//! * Each campaign has its own epoch, so that responses to an earlier one are not counted.
 //! * The candidate's own pre-vote counts at once, because it promises nothing. Its own vote counts
 //!   when the disk holds it.
 
@@ -80,7 +80,7 @@ impl Candidate {
         &self.granted
     }
 
-    /// An answer to a ballot of this kind.
+    /// Counts a granted vote or pre-vote, if it belongs to this campaign.
     pub(crate) fn on_vote(
         &mut self,
         state: &ServerState,
@@ -99,7 +99,7 @@ impl Candidate {
         self.count(state, from)
     }
 
-    /// The disk holds what was written: the own vote counts from now on.
+    /// Counts the candidate's own vote once it is durable.
     pub(crate) fn on_persisted(&mut self, state: &ServerState) -> Transition {
         let mine = state.voted_for() == Some(state.me.node) && state.is_hard_state_durable();
         match self.ballot {
@@ -119,7 +119,7 @@ impl Candidate {
         }
     }
 
-    /// The campaign had no result in time: begin another (§5.2, split votes).
+    /// Begins another campaign if this one had no result in time (§5.2, split votes).
     pub(crate) fn on_timeout(&self, state: &mut ServerState, out: &mut Outbox) -> Transition {
         if state.now < self.deadline {
             return Transition::Stay;

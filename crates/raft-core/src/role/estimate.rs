@@ -1,9 +1,9 @@
-//! A smoothed span with its deviation, as TCP estimates round trips (RFC 6298, without clock
-//! grain).
+//! A smoothed duration with its deviation, as TCP estimates round trips (RFC 6298, without the
+//! clock granularity).
 
 use core::time::Duration;
 
-/// How long something lately took.
+/// The mean and the deviation of recent samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Estimate {
     mean: Option<Duration>,
@@ -11,7 +11,7 @@ pub(super) struct Estimate {
 }
 
 impl Estimate {
-    /// It took so long this time.
+    /// Adds a sample.
     pub(super) fn add(&mut self, sample: Duration) {
         let Some(mean) = self.mean else {
             (self.mean, self.deviation) = (Some(sample), sample / 2);
@@ -21,7 +21,7 @@ impl Estimate {
         self.mean = Some((7 * mean + sample) / 8);
     }
 
-    /// It hardly ever takes longer; whole microseconds, zero before the first time.
+    /// An upper bound that few samples exceed, in whole microseconds; zero before the first sample.
     pub(super) fn bound(&self) -> Duration {
         let bound = self.mean.unwrap_or_default() + 4 * self.deviation;
         Duration::from_micros(u64::try_from(bound.as_micros()).unwrap_or(u64::MAX))

@@ -31,7 +31,7 @@ pub struct Follower {
     leader_commit: Index,
     /// The newest round of this session that was answered.
     answered: Round,
-    /// Heartbeats without news, one after the other; see `leader/idle.rs`.
+    /// The number of consecutive heartbeats without new entries; see `leader/idle.rs`.
     idle_heartbeats: u32,
     election_deadline: Time,
     outgoing: Vec<Payload>,
@@ -67,7 +67,7 @@ impl Follower {
         }
     }
 
-    /// The first follower of a node's life.
+    /// Creates the follower as which a process starts.
     pub(crate) fn at_start(state: &mut ServerState) -> Self {
         // After a restart the node does not remember which leader it heard, and whose lease its
         // vote could break.
@@ -121,7 +121,8 @@ impl Follower {
                 return Self::respond(state, out, from, epoch, request, result);
             }
             Err(SpliceError::Committed(index)) => {
-                // The report could not show this if the replica has missed too many leaders.
+                // The leader's report does not reveal this conflict if the replica has missed more
+                // leaders than a history remembers.
                 if state.membership.history().is_some() {
                     state.diverge(out, from);
                 }
@@ -140,7 +141,8 @@ impl Follower {
         if spliced.membership_changed {
             state.adopt_membership(out);
         }
-        // What this message matched, not our last index: the rest may still be truncated.
+        // Only the entries up to the end of this message are known to match. Later ones may still
+        // be truncated.
         let matched = slice.last().index;
         let is_news = matched > self.accepted || request.round > self.answered;
         self.accepted = self.accepted.max(matched);
@@ -152,7 +154,7 @@ impl Follower {
             self.wait_longer_if_idle(state);
         }
         if slice.is_empty() && !is_news {
-            // It carried the commit index only; an answer would contain nothing new.
+            // The request carried only the commit index, so a response would contain nothing new.
             return;
         }
         self.answered = self.answered.max(request.round);
@@ -186,7 +188,8 @@ impl Follower {
         }
     }
 
-    /// A caller waits for the leader, or its connection broke: it has the usual time to be heard.
+    /// Returns to the usual election timeout, because a caller waits for the leader or the
+    /// connection broke.
     fn end_idleness(&mut self, state: &ServerState) {
         if self.is_idle(state) {
             let usual = state.now.after(state.config.election_timeout_max);
@@ -269,7 +272,7 @@ impl Follower {
         state.send(out, from, epoch, Body::InstallSnapshotResponse(response));
     }
 
-    /// A snapshot replaced the log: the acknowledgement leaves once that is durable.
+    /// Acknowledges an installed snapshot, with a promise that leaves once the new log is durable.
     pub(crate) fn on_installed(&mut self, state: &ServerState, out: &mut Outbox) {
         let Some(leader) = self.leader else { return };
         let match_index = state.log.last().index;
@@ -302,8 +305,8 @@ impl Follower {
         Ok(leader)
     }
 
-    /// The leader transfers leadership to this follower (thesis §3.10): it has the whole log, so no
-    /// time is lost with a pre-vote.
+    /// Campaigns because the leader transfers leadership to this follower (thesis §3.10). The
+    /// follower has the whole log, so it skips the pre-vote.
     pub(crate) fn on_timeout_now(
         &self,
         state: &ServerState,
@@ -322,8 +325,8 @@ impl Follower {
         Transition::Campaign(Ballot::Transfer, RoleCause::Election(ElectionCause::Transfer))
     }
 
-    /// A read of a local caller: the leader knows the read index (thesis §6.4). The index it gave
-    /// last will do for a read that may be as old.
+    /// Queues a local read until the leader sends a read index (thesis §6.4). A bounded read uses
+    /// the last read index instead, if that is recent enough.
     pub(crate) fn on_read(
         &mut self,
         state: &ServerState,
@@ -379,11 +382,11 @@ impl Follower {
         }
     }
 
-    /// Network lane: what local callers want from the leader, in as few messages as possible.
+    /// Sends the waiting proposals and reads to the leader, in as few messages as possible.
     pub(crate) fn drain(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let Some(leader) = self.leader else { return };
-        // Messages of a term that the disk does not hold yet leave later than those of afterwards;
-        // proposals must not overtake each other, so they wait.
+        // A message that waits for the term to be durable could be overtaken by a later one. The
+        // leader drops overtaken proposals, so they stay here until then.
         if !state.is_hard_state_durable() {
             return;
         }
@@ -417,10 +420,9 @@ impl Follower {
         self.reads.ask_again = Some(state.now.after(state.config.heartbeat_interval));
     }
 
-    /// The connection to a peer broke. If it was the leader, its process has probably ended: unless
-    /// it is heard again at once, this follower starts a pre-vote instead of waiting for the
-    /// election timeout. A leader that other nodes still hear is not disturbed, because they refuse
-    /// the pre-vote.
+    /// Handles a broken connection. If it was the leader's, that process has probably ended, so
+    /// this follower starts a pre-vote soon instead of waiting for the election timeout. A leader
+    /// that other nodes still hear is not disturbed, because they refuse the pre-vote.
     pub(crate) fn on_unreachable(&mut self, state: &mut ServerState, peer: NodeId) {
         if self.leader == Some(peer) {
             self.end_idleness(state);
@@ -435,7 +437,8 @@ impl Follower {
         self.election_deadline = self.election_deadline.min(state.suspicion_deadline(peer));
     }
 
-    /// What is due at `now`.
+    /// Repeats an unanswered request for a read index, and campaigns if the election timeout has
+    /// passed.
     pub(crate) fn on_timeout(&mut self, state: &mut ServerState, out: &mut Outbox) -> Transition {
         if let (Some(at), Some(leader)) = (self.reads.ask_again, self.leader)
             && state.now >= at
@@ -476,7 +479,7 @@ impl Follower {
         }
     }
 
-    /// The leader is gone, or this node is no longer a follower.
+    /// Fails the unsent proposals and the waiting reads, because the leader or the role changes.
     pub(super) fn leave(&mut self, state: &mut ServerState, out: &mut Outbox) {
         state.declined_at = None;
         for payload in mem::take(&mut self.outgoing) {

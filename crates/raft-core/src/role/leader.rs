@@ -1,13 +1,13 @@
-//! The leader: appends, replicates, counts and commits (§5.3, §5.4.2), and knows that it leads
-//! (thesis §6.2, §6.4).
+//! The leader: appends, replicates and commits entries (§5.3, §5.4.2), and confirms that it still
+//! leads (thesis §6.2, §6.4).
 //!
 //! * The log of a leader is only appended to.
 //! * Only entries of its own term are committed by counting; earlier ones with them (§5.4.2).
 //! * Its own log counts like a follower's: up to the durable mark.
-//! * Without an answer of a quorum to a round begun within the last election timeout it steps down.
+//! * It steps down if no quorum has answered a round that began within the last election timeout.
 //!
-//! Messages with entries are built when the network lane is drained, so everything appended since
-//! shares one message a follower. Read next: `leader/progress.rs`, `leader/read.rs`.
+//! Messages with entries are built when the host takes them, so each follower gets everything
+//! appended since then in as few messages as possible.
 
 mod change;
 mod idle;
@@ -43,12 +43,12 @@ use crate::{
 /// The state of a leader.
 #[derive(Debug)]
 pub struct Leader {
-    /// The no-op of this term: its commit commits all earlier entries.
+    /// The first entry of this term. Its commit commits all earlier entries.
     term_start: Index,
     elected_at: Time,
     progress: BTreeMap<NodeId, Progress>,
     round: Round,
-    /// When the rounds that matter were sent, ascending; the first is the one last confirmed.
+    /// When each round began, ascending, from the last confirmed one on.
     rounds: VecDeque<(Round, Time)>,
     heartbeat_at: Time,
     idle: Idle,
@@ -60,7 +60,7 @@ pub struct Leader {
     transfer: Option<Transfer>,
     /// Whether a node was sent `TimeoutNow` in this term: leases are void for the rest of it.
     is_lease_void: bool,
-    /// Not before then is it handed over to a preferred leader.
+    /// No automatic transfer begins before this time, which is set when a transfer fails.
     transfer_not_before: Option<Time>,
 }
 
@@ -127,8 +127,8 @@ impl Leader {
         state.log.append(state.term(), payload, ticket)
     }
 
-    /// Whether this many more bytes may be uncommitted. A single proposal always may: commands have
-    /// a limit of their own.
+    /// Whether `bytes` more stay within the limit of uncommitted bytes. A single proposal always
+    /// fits, because commands have a limit of their own.
     const fn fits_uncommitted(&self, bytes: u64, max: u64) -> bool {
         self.uncommitted_bytes == 0 || self.uncommitted_bytes + bytes <= max
     }
@@ -202,7 +202,7 @@ impl Leader {
         }
     }
 
-    /// A linearizable read: it waits for a round that begins after it arrived.
+    /// Queues a linearizable read, which waits for a round that begins after it arrived.
     fn on_read(&mut self, state: &ServerState, reader: Reader) -> Result<(), ReadError> {
         let max = state.config.limits.waiting_reads_max;
         if self.reads.len() >= max {
@@ -212,8 +212,8 @@ impl Leader {
         Ok(())
     }
 
-    /// A read of a local caller. Under a lease, or if it may be a little old, it is answered at
-    /// once; otherwise by a round.
+    /// Handles a read of a local caller. It is answered at once under a lease, or if the last
+    /// confirmed round is recent enough for a bounded read. Otherwise it waits for a round.
     pub(crate) fn on_local_read(
         &mut self,
         state: &ServerState,
@@ -244,15 +244,15 @@ impl Leader {
         (*round <= confirmed).then_some(*sent)
     }
 
-    /// No other node can lead before this time, within the clocks' bound (thesis §6.4.1): a quorum
-    /// answered a round, and refuses votes for that long.
+    /// The end of the lease. No other node can lead before it, within the clocks' bound
+    /// (thesis §6.4.1), because the quorum that answered a round refuses votes until then.
     pub(crate) fn lease_until(&self, state: &ServerState) -> Option<Time> {
         let bound = state.config.lease_reads.filter(|_| !self.is_lease_void)?;
         let sent = self.confirmed_at(state)?;
         Some(sent.after(bound.lease(state.config.election_timeout_min)))
     }
 
-    /// A linearizable read of a follower's callers.
+    /// Handles a follower's request for a read index.
     pub(crate) fn on_read_index(
         &mut self,
         state: &ServerState,
@@ -294,7 +294,7 @@ impl Leader {
         }
     }
 
-    /// An answer to AppendEntries, of this epoch or an earlier one.
+    /// Handles a response to AppendEntries. One of an earlier epoch is dropped.
     pub(crate) fn on_append_response(
         &mut self,
         state: &mut ServerState,
@@ -360,7 +360,7 @@ impl Leader {
         }
     }
 
-    /// The answer to an offer of a snapshot, of this epoch or an earlier one.
+    /// Handles the response to an offered snapshot. One of an earlier epoch is dropped.
     pub(crate) fn on_snapshot_response(
         &mut self,
         state: &mut ServerState,
@@ -394,7 +394,7 @@ impl Leader {
         self.progress.values().filter(answers).map(Progress::needs_after).min()
     }
 
-    /// The disk of this node wrote something: its own log counts up to there.
+    /// Counts the leader's own write toward the quorum, now that it is durable.
     pub(crate) fn on_persisted(&mut self, state: &mut ServerState, out: &mut Outbox) {
         self.commit(state, out);
         self.confirm_rounds(state, out);
@@ -449,7 +449,7 @@ impl Leader {
         }
     }
 
-    /// A round begins: it is sent when the network lane is drained.
+    /// Begins a round. Its heartbeats are built when the host takes the messages.
     fn begin_round(&mut self, state: &ServerState) {
         self.round = self.round.next();
         self.rounds.push_back((self.round, state.now));
@@ -466,7 +466,8 @@ impl Leader {
         self.confirm_rounds(state, out);
     }
 
-    /// What is due: a heartbeat round, unless contact to a quorum was lost (thesis §6.2).
+    /// Begins a heartbeat round if one is due, or steps down without contact to a quorum
+    /// (thesis §6.2).
     pub(crate) fn on_timeout(&mut self, state: &mut ServerState, out: &mut Outbox) -> Transition {
         if state.now < self.heartbeat_at {
             return Transition::Stay;
@@ -518,8 +519,8 @@ impl Leader {
         }
     }
 
-    /// Network lane: heartbeats of the newest round, entries, and the commit index for followers
-    /// that lack it.
+    /// Builds the messages to followers: heartbeats of the newest round, entries, and the commit
+    /// index for those that lack it.
     pub(crate) fn drain(&mut self, state: &ServerState, out: &mut Outbox) {
         if self.is_idle(state) && self.is_busy(state) {
             self.wake(state);
@@ -550,7 +551,8 @@ impl Leader {
                         has_entries |= !request.slice.is_empty();
                         state.send(out, *peer, progress.epoch(), Body::AppendEntries(request));
                     }
-                    // The state of this node may be wrong, and must not spread.
+                    // A leader that avoids leading offers no snapshot, because its state may be
+                    // wrong.
                     Step::Offer(_) if state.avoids_leading => {}
                     Step::Offer(offer) => {
                         state.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
@@ -573,7 +575,7 @@ impl Leader {
     /// See [`RaftNode::answers_awaited`](crate::RaftNode::answers_awaited).
     pub(crate) fn answers_awaited(&self, state: &ServerState) -> usize {
         let (commit, last) = (state.commit_index(), state.log.last().index);
-        // Everything but the replication of entries takes each answer as it comes.
+        // Responses may be collected only while the leader does nothing but replicate entries.
         let only_replicates = self.reads.len() == 0
             && self.transfer.is_none()
             && !state.is_changing()
@@ -591,7 +593,7 @@ impl Leader {
         quorum::majority(voters.len()).saturating_sub(have.count()).max(1)
     }
 
-    /// Entries for a follower came from the disk.
+    /// Sends a follower the entries that were loaded for it.
     pub(crate) fn on_loaded(
         &mut self,
         state: &ServerState,
@@ -614,19 +616,21 @@ impl Leader {
         }
     }
 
-    /// The transport lost its connection to a peer, and perhaps messages.
+    /// Handles a lost connection to a peer, which may have lost messages.
     pub(crate) fn on_unreachable(&mut self, state: &ServerState, peer: NodeId) {
         let Some(progress) = self.progress.get_mut(&peer) else { return };
         let is_known = progress.is_unreachable();
         progress.on_unreachable();
-        // With thousands of groups, none is woken for a member that it can do without.
+        // An idle leader that still reaches a quorum stays idle, so that one lost peer does not
+        // wake thousands of groups.
         let can_rest = self.is_idle(state) && self.reaches_quorum(state);
         if !is_known && !can_rest {
             self.wake(state);
         }
     }
 
-    /// Leadership ends. Proposals keep their tickets: their entries may still commit.
+    /// Fails the reads and the change under way when leadership ends. Proposals that were not held
+    /// back keep their tickets, because their entries may still commit.
     pub(super) fn leave(&mut self, state: &mut ServerState, out: &mut Outbox) {
         for ticket in state.log.drop_held() {
             out.counters.proposals_failed += 1;
@@ -646,7 +650,7 @@ impl Leader {
         }
     }
 
-    /// The log above the commit index.
+    /// The size of the log above the commit index.
     pub(crate) const fn uncommitted_bytes(&self) -> u64 {
         self.uncommitted_bytes
     }

@@ -14,7 +14,7 @@ pub enum Ballot {
 }
 
 impl Ballot {
-    /// Whether it is a vote in this term: the answers are the same.
+    /// Whether it is a real vote, which `RequestVoteResponse` answers, and not a pre-vote.
     pub(super) const fn is_vote(self) -> bool {
         match self {
             Self::PreVote => false,
@@ -27,7 +27,7 @@ impl Ballot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Transition {
-    /// Go on.
+    /// Keep the role.
     Stay,
     /// Follow: another node leads the term, or a higher term was seen.
     Follow {
@@ -43,7 +43,7 @@ pub(crate) enum Transition {
 }
 
 impl Transition {
-    /// Why it happens.
+    /// The cause of the transition, for logs and metrics.
     pub(crate) const fn cause(self) -> Option<RoleCause> {
         match self {
             Self::Stay => None,

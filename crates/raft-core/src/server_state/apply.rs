@@ -1,8 +1,6 @@
-//! What is committed goes into the state machine, and snapshots come out of it and into the log.
+//! Jobs for the state machine: applying committed entries, and capturing and installing snapshots.
 //!
-//! Applied stays at or below both the commit index and the durable mark.
-//!
-//! Read next: `compaction.rs`, which decides when a snapshot is due.
+//! The applied index never exceeds the commit index or the durable mark.
 
 use core::mem;
 
@@ -17,8 +15,8 @@ use crate::{
 };
 
 impl ServerState {
-    /// Application lane: an installed snapshot, a snapshot that is due, or the next committed
-    /// entries; nothing that this disk may lose.
+    /// Takes the next job for the state machine: an installed snapshot, a capture that is due, or
+    /// the next committed entries. A job never contains anything that is not durable here.
     pub(crate) fn take_apply(&mut self, out: &mut Outbox) -> Option<ApplyJob> {
         let durable = self.log.durable();
         if let Some(snapshot) = self.compaction.restore() {
@@ -28,7 +26,8 @@ impl ServerState {
             }
             let snapshot = self.compaction.restore().take()?;
             self.apply_handed = covered;
-            // A load that was under way when the log was replaced brought what lies before it.
+            // A load that was under way when the log was replaced may have brought entries from
+            // before the snapshot.
             self.apply_loaded = Entries::default();
             return Some(ApplyJob::Restore(Restore { snapshot }));
         }
@@ -92,8 +91,8 @@ impl ServerState {
         Some(Capture { last_included: EntryId::new(term, handed), membership })
     }
 
-    /// A snapshot of this node is durable: the log up to it may be dropped, except for the
-    /// configured margin and what followers still need, as given by `pinned`.
+    /// Handles the receipt of a capture. The log up to a durable snapshot is dropped, except for
+    /// the configured margin and what followers still need, as given by `pinned`.
     pub(crate) fn finish_capture(
         &mut self,
         captured: Captured,
@@ -108,7 +107,7 @@ impl ServerState {
         self.compaction.end_capture(None);
         let covered = snapshot.last_included.index;
         if self.log.snapshot().is_some_and(|newest| newest.last_included.index >= covered) {
-            // An installation came first.
+            // A snapshot that is at least as new was installed during the capture.
             mark!("capture-outrun");
             return out.notice(Notice::SnapshotTaken { snapshot });
         }
@@ -139,11 +138,11 @@ impl ServerState {
         }
     }
 
-    /// A leader's snapshot is published here and replaces the log (Figure 13, step 7).
+    /// Replaces the log by a leader's snapshot that was fetched (Figure 13, step 7).
     pub(crate) fn install(&mut self, snapshot: SnapshotMeta, out: &mut Outbox) {
         let covered = snapshot.last_included;
         assert!(covered.index > self.commit_index, "nothing committed is replaced");
-        // What was forwarded may be inside the snapshot, and its entry is never seen.
+        // Forwarded proposals may be inside the snapshot, so this node may never see their entries.
         self.forwarding.abandon(out);
         let (base, dropped) = self.log.install(snapshot.clone());
         for ticket in dropped {
@@ -159,8 +158,8 @@ impl ServerState {
         self.advance_commit(covered.index, out);
     }
 
-    /// A snapshot of another member is published here that covers missing entries of this log: it
-    /// takes the place of everything up to its end, and the rest is kept (Figure 13, step 6).
+    /// Installs a fetched snapshot that covers missing entries. It replaces the log up to its last
+    /// entry, and the rest is kept (Figure 13, step 6).
     pub(crate) fn install_over_missing(&mut self, snapshot: SnapshotMeta, out: &mut Outbox) {
         mark!("missing-covered");
         let covered = snapshot.last_included;
@@ -176,7 +175,8 @@ impl ServerState {
         self.advance_commit(covered.index, out);
     }
 
-    /// Entries for [`take_apply`](Self::take_apply) came from the disk.
+    /// Keeps loaded entries for [`take_apply`](Self::take_apply), if they are still the next to
+    /// apply.
     pub(crate) fn loaded_for_apply(&mut self, entries: Entries) {
         self.apply_loading = false;
         if entries.first().is_some_and(|entry| entry.id.index == self.apply_handed.next()) {

@@ -1,5 +1,5 @@
-//! Entries that do not read here are fetched from other members (protocol-aware recovery; Alagappan
-//! et al., FAST 2018).
+//! Entries that are unreadable on this disk are fetched from other members (protocol-aware
+//! recovery; Alagappan et al., FAST 2018).
 //!
 //! * By the Log Matching Property (Figure 3) an entry of this index and term is the same on every
 //!   node, so any node that has it may send it, leader or not.
@@ -7,8 +7,6 @@
 //!   may replace everything up to its end.
 //! * A missing entry is never dropped, because this node acknowledged it. It is repaired, or
 //!   truncated by a leader with another entry there, or it stays.
-//!
-//! Read next: `log/missing.rs`.
 
 use super::ServerState;
 use crate::log::Cached;
@@ -24,25 +22,26 @@ use crate::{
 pub(super) struct Repair {
     ask_at: Time,
     turn: usize,
-    /// Answers that are awaited.
+    /// The number of responses that have not arrived yet.
     awaited: usize,
 }
 
-/// Maximum number of entries per request.
+/// Maximum number of entries that are requested at a time.
 const REQUESTED_MAX: usize = 16;
 
 impl ServerState {
-    /// When the next question for missing entries is due, if any is missing.
+    /// When the missing entries are next requested, if there are any.
     pub(crate) fn repair_at(&self) -> Option<Time> {
         (!self.log.missing_entries().is_empty()).then_some(self.repair.ask_at)
     }
 
-    /// Asks one other member for what is missing, each time the next one.
+    /// Requests the missing entries from one other member, and from the next member the next time.
     pub(crate) fn ask_for_missing(&mut self, out: &mut Outbox) {
         if self.repair_at().is_none_or(|at| self.now < at) {
             return;
         }
-        // Time enough for large entries on a slow line: to ask again sooner would double them.
+        // Large entries on a slow link need this time. Asking again sooner would transfer them
+        // twice.
         self.repair.ask_at = self.now.after(self.config.election_timeout_min);
         let peers = self.peers();
         let Some(to) = peers.get(self.repair.turn % peers.len().max(1)).copied() else { return };
@@ -55,7 +54,7 @@ impl ServerState {
         }
     }
 
-    /// Another member misses an entry.
+    /// Answers another member's request for an entry that it is missing.
     pub(crate) fn on_fetch_entry(&self, out: &mut Outbox, from: NodeId, request: FetchEntry) {
         let index = request.id.index;
         if index > Index::ZERO && index <= self.log.base().index {
@@ -77,7 +76,7 @@ impl ServerState {
         }
     }
 
-    /// The entry that another member misses is in memory.
+    /// Sends an entry to the member that is missing it.
     pub(crate) fn send_entry(&self, out: &mut Outbox, to: NodeId, entry: Entry) {
         mark!("missing-answered");
         self.answer_fetch(out, to, entry.id, Found::Entry(entry.payload));
@@ -119,7 +118,7 @@ impl ServerState {
         }
     }
 
-    /// A snapshot covers an entry that is missing here: it is fetched.
+    /// Fetches the snapshot that a peer has named in place of a missing entry.
     fn fetch_covering_snapshot(
         &mut self,
         out: &mut Outbox,

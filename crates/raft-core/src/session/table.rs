@@ -140,7 +140,7 @@ impl SessionTable {
         }
     }
 
-    /// A command is not remembered any more.
+    /// Forgets an executed command and its answer.
     fn drop_answer(&mut self, executed: &Executed) {
         self.done.remove(&executed.id.index);
         if let Some(answer) = &executed.answer {
@@ -149,17 +149,18 @@ impl SessionTable {
         }
     }
 
-    /// A client sent a command: its session is renewed, and answers it has received are dropped.
+    /// Marks a session as used by the entry `at`, and drops the answers that its client has
+    /// received.
     fn renew(&mut self, at: Index, tag: SessionTag) {
         let Some(session) = self.sessions.get_mut(&tag.client) else { return };
         self.heard.remove(&session.heard);
         self.heard.insert(at, tag.client);
         session.heard = at;
-        // No command calls itself answered.
+        // A command cannot acknowledge its own answer, whatever its tag says.
         self.give_up(tag.client, tag.answered.min(tag.serial - 1));
     }
 
-    /// No serial up to this one matters any more.
+    /// Counts all serials up to this one as answered, and forgets their commands.
     fn give_up(&mut self, client: Index, serial: u64) {
         let Some(session) = self.sessions.get_mut(&client) else { return };
         session.answered = session.answered.max(serial);
@@ -169,7 +170,7 @@ impl SessionTable {
         }
     }
 
-    /// A command took effect.
+    /// Remembers an executed command, and evicts the oldest commands and answers beyond the limits.
     fn keep(&mut self, tag: SessionTag, executed: Executed) {
         let Some(session) = self.sessions.get_mut(&tag.client) else { return };
         self.done.insert(executed.id.index, (tag.client, tag.serial));

@@ -27,7 +27,7 @@ use crate::codec::put_varint;
 /// ```
 pub struct SnapshotItems<I>(I);
 
-/// A chunk ends with the item that reaches this.
+/// A chunk ends with the item that brings it to this size.
 const CHUNK_BYTES: usize = 64 << 10;
 
 impl<I, R> SnapshotItems<I>

@@ -1,7 +1,8 @@
-//! One node on a bench. The test is its peers: it says what they say and looks at what leaves.
+//! A test bench for one node. The test plays its peers: it sends their messages and examines the
+//! node's output.
 //!
 //! Messages are sent and writes done only by the test; `settle` writes and takes output until the
-//! node is quiet. Read next: `s5_2.rs`.
+//! node is quiet.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -119,7 +120,7 @@ pub(crate) fn granted() -> Body {
     Body::RequestVoteResponse(RequestVoteResponse { granted: true })
 }
 
-/// Steps after which a node that should be quiet is said to be busy for ever.
+/// The number of steps after which a node that should be quiet counts as busy for ever.
 const STEPS_MAX: usize = 1_000;
 
 /// A node, its disk, and a clock that stands still.
@@ -134,12 +135,12 @@ pub(crate) struct Bench {
     writing: VecDeque<Persist>,
     /// A snapshot that was offered and is being fetched.
     pub(crate) fetching: Option<Fetch>,
-    /// Snapshots that the state machine became.
+    /// The snapshots from which the state machine was restored.
     pub(crate) became: Vec<EntryId>,
 }
 
 impl Bench {
-    /// Node 1 of a group of so many, on a blank disk, without pre-vote: as the paper has it.
+    /// Node 1 of a group of `nodes`, on a blank disk and without pre-vote, as in the paper.
     pub(crate) fn new(nodes: u64) -> Self {
         Self::on_disk(Self::config(1, nodes), Disk::default())
     }
@@ -188,7 +189,7 @@ impl Bench {
         leader
     }
 
-    /// The same, asking before it campaigns (thesis §9.6).
+    /// Like `with_log`, but with pre-vote (thesis §9.6).
     pub(crate) fn with_pre_vote(nodes: u64, term: u64, terms: &[u64]) -> Self {
         let disk = Self::with_log(nodes, term, terms).disk;
         let mut config = Self::config(1, nodes);
@@ -229,7 +230,7 @@ impl Bench {
         self.raft = Self::process(&self.config, &self.disk, self.now, self.processes);
     }
 
-    // What the node hears.
+    // Input of the node.
 
     /// Hands over a message and settles. Returns what leaves.
     pub(crate) fn hears(&mut self, from: u64, term: u64, body: Body) -> Vec<Message> {
@@ -317,7 +318,7 @@ impl Bench {
         panic!("it still leads after twenty heartbeat rounds without an answer");
     }
 
-    // What the node does.
+    // Commands and output of the node.
 
     pub(crate) fn propose(&mut self, command: &'static str, ticket: u64) -> Vec<Message> {
         self.raft
@@ -326,7 +327,7 @@ impl Bench {
         self.settle()
     }
 
-    /// Pulls the network lane: what leaves without waiting for the disk.
+    /// Takes the messages that leave without waiting for the disk.
     pub(crate) fn pull(&mut self) -> Vec<Message> {
         let messages = self.raft.take_messages();
         if let Some(fetch) = self.raft.take_fetch() {
@@ -336,7 +337,7 @@ impl Bench {
         messages
     }
 
-    /// Pulls the disk lane: the writes begin, and do not end.
+    /// Takes the writes, which begin but do not end yet.
     pub(crate) fn begin_writes(&mut self) -> usize {
         while let Some(persist) = self.raft.take_persist() {
             self.writing.push_back(persist);
@@ -415,14 +416,14 @@ impl Bench {
         self.settle()
     }
 
-    /// What is being fetched cannot be had.
+    /// Fails the fetch under way.
     pub(crate) fn cannot_fetch(&mut self) {
         let fetch = self.fetching.take().expect("something is being fetched");
         self.raft.handle_fetched(self.now, fetch.into_failed());
         self.settle();
     }
 
-    // What the node is.
+    // The state of the node.
 
     pub(crate) fn status(&self) -> Status {
         self.raft.status()

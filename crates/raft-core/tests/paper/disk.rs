@@ -1,8 +1,7 @@
 //! A disk as the protocol sees it, in the simplest way: a list of entries, a hard state, the newest
 //! snapshot, and writes that are whole or not there.
 //!
-//! Written from the contract of `Persist` alone, so that it can disagree with the core. Read next:
-//! `figure_2.rs`.
+//! Written from the contract of `Persist` alone, so that it can disagree with the core.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

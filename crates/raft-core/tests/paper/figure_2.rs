@@ -1,7 +1,5 @@
-//! Figure 2: the rules in its four boxes that §5 does not say in a sentence of its own, and what
-//! "persistent" and "respond" mean on a disk that takes its time.
-//!
-//! Read next: `../properties.rs`.
+//! Figure 2: the rules in its four boxes that §5 does not state separately, and what "persistent"
+//! and "respond" mean with a slow disk.
 
 use std::time::Duration;
 
@@ -37,7 +35,7 @@ fn figure_2_a_vote_leaves_after_its_write() {
     assert_eq!(node.disk.hard().voted_for, node.status().voted_for);
 }
 
-/// Nor does a request for votes, which stands for the candidate's own vote.
+/// No vote request leaves before its write, because it stands for the candidate's own vote.
 #[test]
 fn figure_2_a_request_for_votes_leaves_after_its_write() {
     let mut node = Bench::new(3);
@@ -51,7 +49,7 @@ fn figure_2_a_request_for_votes_leaves_after_its_write() {
     assert_eq!(node.disk.hard().term.get(), 1);
 }
 
-/// Nor does an acknowledgement of entries.
+/// No acknowledgement of entries leaves before its write.
 #[test]
 fn figure_2_an_acknowledgement_leaves_after_its_write() {
     let mut node = Bench::new(3);
@@ -66,8 +64,8 @@ fn figure_2_an_acknowledgement_leaves_after_its_write() {
     assert_eq!(node.written(), [1, 1]);
 }
 
-/// Figure 2 initialises the commit index to zero; a hint on the disk may give more, never less than
-/// nothing, and never more than is committed.
+/// Figure 2 initialises the commit index to zero. A hint on the disk may raise it, but never above
+/// what is committed.
 #[test]
 fn figure_2_a_blank_node_has_committed_and_applied_nothing() {
     let node = Bench::with_log(3, 4, &[1, 2, 4]);
@@ -86,7 +84,7 @@ fn figure_2_the_commit_index_never_goes_back() {
     }
 }
 
-/// `nextIndex` starts behind the leader's last entry, `matchIndex` at zero, for each follower.
+/// `nextIndex` starts after the leader's last entry, and `matchIndex` at zero, for each follower.
 #[test]
 fn figure_2_next_index_starts_behind_the_last_entry_and_match_index_at_zero() {
     let mut node = Bench::with_log(3, 2, &[1, 1, 2]);
@@ -100,7 +98,7 @@ fn figure_2_next_index_starts_behind_the_last_entry_and_match_index_at_zero() {
     }
 }
 
-/// Both are made anew after every election.
+/// `nextIndex` and `matchIndex` are initialised anew after every election.
 #[test]
 fn figure_2_next_and_match_index_are_reinitialised_after_an_election() {
     let mut node = Bench::new(3);

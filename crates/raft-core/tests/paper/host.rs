@@ -1,7 +1,5 @@
-//! What a host and a state machine lean on: bounds, counters, digests, readers of snapshots, and
-//! the checks of what a disk gives back.
-//!
-//! Read next: `repair.rs`.
+//! What a host and a state machine rely on: limits, counters, digests, snapshot cursors, and the
+//! checks of restored state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -74,7 +72,8 @@ fn a_payload_that_changed_in_memory_is_noticed() {
     assert_eq!(with(read(b"\0y")), Err(at(2, 1)));
 }
 
-/// A follower forwards no more than its bound allows, and has room again when an entry arrived.
+/// A follower forwards no more than its limit allows, and accepts proposals again when an entry has
+/// arrived.
 #[test]
 fn a_follower_forwards_within_its_bound() {
     let mut config = Bench::config(1, 3);
@@ -168,8 +167,8 @@ fn a_host_is_told_how_many_answers_a_commit_takes() {
     assert_eq!(leader.raft.answers_awaited(), 1, "a read takes each answer");
 }
 
-/// Callers of a follower wait for the commit of what they proposed: it is told at once, while
-/// others learn of it with the next entries.
+/// A follower whose callers wait for a commit is sent the commit index at once. Other followers
+/// learn it with the next entries.
 #[test]
 fn a_follower_with_callers_learns_of_a_commit_at_once() {
     let mut leader = Bench::leading(3);
@@ -189,7 +188,7 @@ fn a_follower_with_callers_learns_of_a_commit_at_once() {
     assert_eq!(told.iter().map(|message| message.to).collect::<Vec<_>>(), [n(3)]);
 }
 
-/// Of two acknowledgements that wait for one write only the later is said.
+/// Of two acknowledgements that wait for one write, only the later is sent.
 #[test]
 fn an_acknowledgement_that_says_less_is_left_out() {
     let mut follower = Bench::new(3);
@@ -250,7 +249,7 @@ fn a_command_that_is_too_large_is_refused_with_the_limit() {
     assert_eq!(refused, Err(ProposeError::TooLarge { bytes: 16, max: 10 }));
 }
 
-/// What was applied counts for as much as it was handed out for.
+/// The receipt of an apply has the same cost as the entries that were handed out.
 #[test]
 fn applied_entries_count_for_what_they_weigh() {
     let mut alone = Bench::new(1);
@@ -284,8 +283,8 @@ fn no_entry_is_skipped_between_two_pages() {
     }
 }
 
-/// Only commands are proposed: a membership that is in force as soon as it is appended does not
-/// come in by this door.
+/// Only commands can be proposed. A membership would be in force as soon as it is appended, without
+/// the checks of a change.
 #[test]
 fn a_membership_is_not_proposed() {
     let mut leader = Bench::leading(3);

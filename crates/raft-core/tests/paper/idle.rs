@@ -29,7 +29,7 @@ fn answer(leader: &mut Bench, sent: &[Message]) {
     }
 }
 
-/// A leader whose followers have everything, after so many heartbeats.
+/// A leader whose followers have everything, after this number of heartbeats.
 fn leading(heartbeats: u32) -> Bench {
     let mut leader = node();
     let asked = leader.times_out();

@@ -3,13 +3,13 @@
 //! the name, and says in its first line what it shows, in words of our own.
 //!
 //! The tests play the peers of a single node (`bench.rs`); rules for a whole cluster are shown by
-//! the golden scripts and the worlds of `raft-sim`. Deviations: a pre-vote comes before a vote
+//! the golden scripts and the simulations of `raft-sim`. Deviations: a pre-vote comes before a vote
 //! (thesis §9.6), so these tests switch it off; a new leader appends a no-op (§8); a rejection
 //! carries a hint (§5.3, end).
 //!
-//! What the paper leaves open stands beside it: what a host leans on (`host.rs`), groups without
+//! Other files test what the paper leaves open: what a host relies on (`host.rs`), groups without
 //! work (`idle.rs`), entries that a disk lost (`repair.rs`), bugs that were found once
-//! (`stories.rs`), what people read (`texts.rs`).
+//! (`regressions.rs`), and the texts of errors and ids (`texts.rs`).
 
 mod bench;
 mod disk;

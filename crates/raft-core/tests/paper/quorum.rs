@@ -1,7 +1,5 @@
 //! Quorums (§5.3, §6) against counting by hand, over every membership of up to four nodes, joint
 //! ones included.
-//!
-//! Read next: `host.rs`.
 
 use std::collections::BTreeSet;
 

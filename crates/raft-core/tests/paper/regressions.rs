@@ -78,8 +78,8 @@ fn leader_that_knows_disks() -> Bench {
     leader
 }
 
-/// The disk of a voter is recorded in the membership; another one under the same id is a stranger,
-/// whatever it says.
+/// The disk of a voter is recorded in the membership. All messages of another disk under the same
+/// id are refused.
 #[test]
 fn another_disk_under_a_recorded_id_is_not_heard() {
     let mut leader = leader_that_knows_disks();
@@ -93,9 +93,8 @@ fn another_disk_under_a_recorded_id_is_not_heard() {
     assert!(told.contains(&Notice::PeerRefused { peer: from, reason }), "{told:?}");
 }
 
-/// A leader refuses another disk than the recorded one at the door; a follower does not, for its
-/// membership may be older than the disk of its next leader. What each message of it counts for is
-/// decided one by one.
+/// A leader refuses the connection of another disk than the recorded one. A follower accepts it and
+/// checks each message, because its membership may be older than the disk of its next leader.
 #[test]
 fn a_follower_lets_in_a_disk_that_it_does_not_know() {
     let mut node = leader_that_knows_disks();
@@ -162,7 +161,7 @@ fn heartbeats_do_not_wait_for_the_disk() {
 }
 
 /// Whatever the clock did, a node waits for an election timeout that begins now: after a restart,
-/// after a word of its leader, and after it campaigned too late because the clock had jumped.
+/// after a message of its leader, and after it campaigned too late because the clock had jumped.
 #[test]
 fn a_timeout_counts_from_the_present() {
     let day = Duration::from_hours(24);
@@ -185,8 +184,8 @@ fn a_timeout_counts_from_the_present() {
 }
 
 /// Pre-vote is switched on node by node, and the third node is down. The second one campaigned
-/// without it for long: its term is later, and its log is shorter. Whichever of the two asks
-/// already, the first one is elected.
+/// without it for long, so its term is later and its log is shorter. Whichever of the two has
+/// pre-vote already, the first one is elected.
 #[test]
 fn pre_vote_can_be_switched_on_node_by_node() {
     let node = |id, pre_vote, term, log: &[u64]| {
@@ -218,8 +217,8 @@ fn pre_vote_can_be_switched_on_node_by_node() {
     }
 }
 
-/// A follower whose disk lost what it had acknowledged is reported by its leader, once, instead of
-/// being fed in vain and in silence.
+/// A leader reports once that a follower's disk lost what it had acknowledged, instead of silently
+/// sending entries in vain.
 #[test]
 fn a_follower_that_lost_what_it_acknowledged_is_reported() {
     let mut leader = Bench::leading(3);
@@ -232,8 +231,8 @@ fn a_follower_that_lost_what_it_acknowledged_is_reported() {
     assert_eq!((told.count(), leader.role()), (1, RoleName::Leader));
 }
 
-/// Entries that were being loaded when a snapshot replaced the log came afterwards,
-/// were kept, and were handed out after the snapshot.
+/// Entries that were being loaded when a snapshot replaced the log arrive afterwards. They must not
+/// be applied after the snapshot.
 #[test]
 fn entries_loaded_before_an_installation_are_not_applied_after_it() {
     let (group, mut config) = (members(&[1, 2, 3], &[], &[]), Bench::config(1, 3));

@@ -1,6 +1,4 @@
 //! A node whose disk cannot give back some entries of its log (protocol-aware recovery).
-//!
-//! Read next: `stories.rs`.
 
 use raft_core::{
     AppendResult, Body, EntryId, FetchEntry, FetchEntryResponse, Found, HardState, Index, Message,
@@ -81,8 +79,8 @@ fn nobody_applies_past_a_missing_entry() {
     assert_eq!(node.missing_entries(), [0u64; 0], "the disk has the copy");
 }
 
-/// It did acknowledge the entry, so it votes with its real last entry; but it asks for no votes,
-/// not even when it is told to.
+/// A node has acknowledged its missing entry, so it votes with its real last entry. But it does not
+/// campaign, not even on request.
 #[test]
 fn a_node_with_a_missing_entry_votes_and_does_not_campaign() {
     let mut node = damaged(1, 3, &[3]);

@@ -1,6 +1,4 @@
 //! Thesis §3.10, leadership transfer; and §4.2.3, what it is exempt from.
-//!
-//! Read next: `s4.rs`.
 
 use std::time::Duration;
 
@@ -27,8 +25,8 @@ fn s3_10_the_leader_accepts_nothing_new_meanwhile() {
     assert_eq!(refused, Err(TransferError::InProgress { to: n(2) }));
 }
 
-/// Nor does it append automatically: a successor without that entry would get no votes from nodes
-/// that have it.
+/// During a transfer the leader appends no automatic change: a successor without that entry would
+/// get no votes from nodes that have it.
 #[test]
 fn s3_10_the_leader_adds_nothing_by_itself_meanwhile() {
     let mut config = Bench::config(1, 3);
@@ -149,7 +147,7 @@ fn s4_2_3_a_leader_ignores_requests_for_votes() {
     assert_eq!((leader.role(), leader.term()), (RoleName::Leader, 1));
 }
 
-/// Without a target named it is the one that lacks least, of those that answer.
+/// Without a named target, the leader chooses the most up-to-date voter that answers.
 #[test]
 fn s3_10_a_transfer_without_a_target_needs_a_voter_that_answers() {
     let mut leader = Bench::new(3);

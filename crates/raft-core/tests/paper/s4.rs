@@ -1,6 +1,4 @@
 //! §6 and thesis §4, membership changes: joint consensus, learners, and when a change is allowed.
-//!
-//! Read next: `s7.rs`.
 
 use raft_core::{
     Body, Change, ChangeError, ChangeRequest, Membership, Message, NodeId, Notice, Payload,
@@ -84,7 +82,7 @@ fn s6_a_joint_election_needs_a_majority_of_each() {
     }
 }
 
-/// The same for commitment.
+/// Commitment requires separate majorities of both memberships, too.
 #[test]
 fn s6_a_joint_commitment_needs_a_majority_of_each() {
     for (holding, commits) in
@@ -121,14 +119,14 @@ fn s6_memberships_are_cut_together_with_their_entries() {
     node.hears(2, 1, append_all(at(1, 1), stacked.to_vec(), 0));
     assert_eq!(voters(&node.status().membership), ids([1, 2, 3, 4, 5]));
 
-    // The upper one alone.
+    // Only the upper membership is truncated.
     let mut other = Bench::with_log(3, 1, &[1]);
     other.hears(2, 1, append_all(at(1, 1), stacked.to_vec(), 0));
     other.hears(3, 2, append(at(2, 1), &[2], 0));
     assert_eq!(voters(&other.status().membership), ids([1, 2, 3, 4]));
     assert_eq!(other.status().membership, one.brought_by(at(2, 1)));
 
-    // Both at once.
+    // Both memberships are truncated at once.
     node.hears(3, 2, append(at(1, 1), &[2, 2, 2], 0));
     assert_eq!(node.status().membership, members(&[1, 2, 3], &[], &[]));
     node.crash_and_restart();

@@ -1,6 +1,4 @@
 //! §5.1, Raft basics: servers, terms, and how terms are exchanged.
-//!
-//! Read next: `s5_2.rs`.
 
 use raft_core::{AppendResult, Body, EntryId, PreVote, RequestVote, RoleName};
 

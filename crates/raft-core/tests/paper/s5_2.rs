@@ -1,6 +1,4 @@
 //! §5.2, leader election.
-//!
-//! Read next: `s5_3.rs`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +44,8 @@ fn s5_2_granting_a_vote_begins_the_timeout_anew() {
     assert!(node.raft.deadline().at.since(node.now) >= Duration::from_millis(150));
 }
 
-/// A vote refused does not: a node that may not win must not keep others from trying.
+/// A refused vote does not restart the timeout, because a node that cannot win must not keep others
+/// from campaigning.
 #[test]
 fn s5_2_refusing_a_vote_leaves_the_timeout_alone() {
     let mut node = Bench::with_log(3, 1, &[1, 1]);

@@ -1,6 +1,4 @@
 //! §5.3, log replication.
-//!
-//! Read next: `s5_4.rs`.
 
 use raft_core::{AppendResult, Body, EntryId, Index, ProposeError, Ticket};
 

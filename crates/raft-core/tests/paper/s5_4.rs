@@ -1,6 +1,4 @@
 //! §5.4, safety: conditions for being elected, and for committing.
-//!
-//! Read next: `figure_2.rs`.
 
 use raft_core::{Body, EntryId, Message, RoleName};
 
@@ -130,8 +128,8 @@ fn s5_4_3_a_voter_that_accepted_an_entry_speaks_for_it() {
     assert_eq!(vote_in(&node.hears(3, 2, vote_for_me(at(2, 1)))), Some(true));
 }
 
-/// §5.4.3, State Machine Safety: what was applied at an index is never replaced; a leader that
-/// tries is accused.
+/// §5.4.3, State Machine Safety: what was applied at an index is never replaced. A leader that
+/// tries is reported as a violation.
 #[test]
 fn s5_4_3_an_applied_entry_is_never_replaced() {
     let mut node = Bench::new(3);

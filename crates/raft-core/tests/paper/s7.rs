@@ -2,8 +2,6 @@
 //!
 //! Deviation: InstallSnapshot offers a snapshot and carries no bytes; the follower fetches it. So
 //! steps 2 to 4 of Figure 13 are the business of the host.
-//!
-//! Read next: `s8.rs`.
 
 use raft_core::{AppendResult, Index, Member, Notice, Ticket, Violation};
 
@@ -12,7 +10,7 @@ use crate::bench::{
     vote_in,
 };
 
-/// A follower in term 2 that holds these terms, the first so many of which are committed.
+/// A follower in term 2 with entries of these terms, committed up to `commit`.
 fn follower(terms: &[u64], commit: u64) -> Bench {
     let mut node = Bench::with_log(3, 2, terms);
     let last =
@@ -198,7 +196,7 @@ fn s7_an_installation_is_acknowledged_when_it_is_durable() {
     assert!(node.apply().is_some());
 }
 
-/// A crash before that leaves the old log, whole.
+/// A crash before the installation is durable leaves the whole old log.
 #[test]
 fn s7_a_crash_before_the_installation_is_durable_leaves_the_old_log() {
     let mut node = follower(&[1, 1], 2);

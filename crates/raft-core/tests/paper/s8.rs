@@ -1,7 +1,5 @@
 //! §8 and thesis §6, clients: linearizable reads without log entries, leases, and when a leader
 //! knows that it leads no more.
-//!
-//! Read next: `figure_2.rs`.
 
 use std::time::Duration;
 
@@ -52,7 +50,8 @@ fn s8_a_leader_commits_a_no_op_at_the_start_of_its_term() {
     assert_eq!(leader.commit(), 3);
 }
 
-/// Until then it answers no read, for its commit index may be old (thesis §6.4, step 1).
+/// A leader answers no read before its no-op is committed, because its commit index may be old
+/// (thesis §6.4, step 1).
 #[test]
 fn s6_4_a_read_waits_for_the_first_commit_of_the_term() {
     for consistency in [ReadMode::Linearizable, ReadMode::Bounded { age_max: Duration::MAX }] {

@@ -1,7 +1,5 @@
 //! What people read of this crate, word by word: errors, and the notation of the glossary in which
 //! ids, entries, slices, memberships and times appear in logs.
-//!
-//! Read next: `../codec.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -30,7 +28,7 @@ fn check<T: Display>(cases: &[(T, &str)]) {
     }
 }
 
-/// Logs print what people read, not the insides.
+/// Checks that `Debug` prints the same text as `Display`.
 fn check_both<T: Display + Debug>(cases: &[(T, &str)]) {
     check(cases);
     for (value, text) in cases {
@@ -144,7 +142,7 @@ fn nodes_that_cannot_be_made_say_why() {
     ]);
 }
 
-/// Every fault of a disk that does not fit together has a sentence of its own.
+/// Every inconsistency of a restored state has its own message.
 #[test]
 fn disks_that_remember_what_cannot_be_say_what() {
     let run = |first, term| (Index::new(first), Term::new(term));

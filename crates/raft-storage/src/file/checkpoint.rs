@@ -1,8 +1,8 @@
-//! The Checkpoint: the first record of every segment, a second witness against the replay.
+//! The Checkpoint: the first record of every segment, against which recovery checks its replay.
 //!
 //! It records how the previous segment ended, so that its torn tail is never read again; the state
 //! of every group, so that a replay with another result is noticed; and everything needed to read
-//! the log from here when earlier segments are removed. Read next: `index.rs`.
+//! the log from here when earlier segments are removed.
 
 use std::collections::BTreeMap;
 
@@ -43,11 +43,11 @@ pub(super) struct Checkpoint {
     /// The oldest segment that is still needed.
     pub(super) oldest_seq: u64,
     pub(super) groups: BTreeMap<GroupId, GroupSummary>,
-    /// The same groups, whole; none in version 1.
+    /// The full state of each group; empty in version 1.
     pub(super) states: BTreeMap<GroupId, LogState>,
 }
 
-/// The ends of a group's log.
+/// The hard state of a group and the ends of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupSummary {
     pub(super) hard_state: HardState,
@@ -69,7 +69,7 @@ impl From<&LogState> for GroupSummary {
 }
 
 impl Checkpoint {
-    /// Whether it can be that of this segment: what it names came before.
+    /// Whether it can belong to segment `seq`: the segments that it names must not come later.
     pub(super) fn is_of(&self, seq: u64) -> bool {
         let is_first = self.previous_seq == 0;
         self.previous_seq < seq
@@ -172,7 +172,7 @@ impl LogState {
     }
 }
 
-/// Eight varints and a snapshot id.
+/// The minimum size of an encoded `GroupSummary`: eight varints and a snapshot id.
 const GROUP_BYTES_MIN: usize = 8 + 16;
 
 fn take_summary(reader: &mut Reader) -> Result<GroupSummary, CodecError> {
@@ -188,8 +188,8 @@ fn take_summary(reader: &mut Reader) -> Result<GroupSummary, CodecError> {
     Ok(GroupSummary { hard_state: HardState { term, voted_for, commit }, base, last, snapshot })
 }
 
-/// The state of a group that the facts lack: its first membership, its snapshot, the runs of its
-/// terms and the memberships in its log.
+/// Encodes what a `GroupSummary` lacks: the first membership, the snapshot, the runs of terms and
+/// the memberships in the log.
 fn put_state(state: &Restored, out: &mut Vec<u8>) {
     let created = state.created.as_ref().map(encode_membership).unwrap_or_default();
     put_bytes(&created, out);

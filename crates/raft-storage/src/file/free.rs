@@ -7,8 +7,6 @@
 //! * New ones are filled with zeros ahead of need, step by step.
 //! * A file gets a header only while it has a free name, and a free name only when that is durable:
 //!   after any crash, a file with a segment's name has that segment's header.
-//!
-//! Read next: `wal.rs`, which activates them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,16 +24,16 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 /// a time, and a log needs them one by one.
 const FILES_MAX: usize = 4;
 
-/// The files that wait, the one to be used next being the longest.
+/// The free files. The longest one is used next.
 pub(super) struct FreeList {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     options: FileOptions,
-    /// Listed before the first write of a process.
+    /// Ascending by length; `None` until the directory is listed for the first write.
     files: Option<Vec<Free>>,
 }
 
-/// A file that waits.
+/// A free file.
 pub(super) struct Free {
     number: u16,
     pub(super) path: PathBuf,
@@ -55,7 +53,7 @@ struct Usable {
 pub(super) enum Disposal {
     Recycled,
     Removed,
-    /// It was not there any more.
+    /// The file did not exist any more.
     Gone,
 }
 
@@ -64,12 +62,12 @@ impl FreeList {
         Self { disk, directory, options, files: None }
     }
 
-    /// Bytes of all of them, as far as they are known.
+    /// The total size of the free files, or zero before they are listed.
     pub(super) fn filled_bytes(&self) -> u64 {
         self.files.iter().flatten().map(|free| free.filled).sum()
     }
 
-    /// Bytes of the one that will be used next.
+    /// The size of the file that will be used next.
     pub(super) fn filled(&self) -> u64 {
         self.files.iter().flatten().map(|free| free.filled).max().unwrap_or(0)
     }
@@ -90,7 +88,7 @@ impl FreeList {
         Ok(grown)
     }
 
-    /// Hands out the one to be used next.
+    /// Takes the file to be used next.
     pub(super) fn take(&mut self) -> Result<Free, StorageError> {
         self.next()?;
         let files = self.files.as_mut().expect("listed above");
@@ -136,7 +134,7 @@ impl FreeList {
         Ok((filled <= self.options.segment_bytes).then_some(Usable { file, filled }))
     }
 
-    /// The longest, or a new one.
+    /// Returns the longest free file, and creates one if there is none.
     fn next(&mut self) -> Result<&mut Free, StorageError> {
         if self.listed()?.is_empty() {
             let path = free_path(&self.directory, 0);
@@ -147,7 +145,8 @@ impl FreeList {
         Ok(self.files.iter_mut().flatten().next_back().expect("there is one"))
     }
 
-    /// Files left by earlier processes. One that is longer than a segment is truncated.
+    /// Returns the free files. The first call lists those of earlier processes, and truncates any
+    /// that is longer than a segment.
     fn listed(&mut self) -> Result<&Vec<Free>, StorageError> {
         if self.files.is_none() {
             let paths = self.disk.list(&self.directory);

@@ -1,6 +1,6 @@
-//! One group of a `FileStorage`: what its writes make of it, and where its entries are.
+//! One group of a `FileStorage`: the state of its log, and where its entries are.
 //!
-//! Live writes and the replay of a WAL go through the same methods. Read next: `read.rs`.
+//! Live writes and the replay of a WAL go through the same methods.
 
 use std::collections::BTreeMap;
 
@@ -35,20 +35,20 @@ pub(super) struct GroupLog {
 /// Where an entry is that is not where it was written first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Moved {
-    /// Nowhere: it is damaged, and no copy has arrived yet.
+    /// The entry is damaged, and no copy has arrived yet.
     Missing(MissingEntry),
-    /// In the batch at this place, in a Rewrite record.
+    /// The entry is in a Rewrite record of the batch at this place.
     To { seq: u64, offset: u64 },
 }
 
 impl GroupLog {
-    /// Everything but term and vote is deleted.
+    /// Deletes everything but term and vote.
     pub(super) fn remove(&mut self) {
         self.replay.remove();
         *self = Self::from_state(core::mem::take(&mut self.replay));
     }
 
-    /// The first membership.
+    /// Records the first membership, or a note.
     pub(super) fn create(&mut self, membership: Membership) -> Result<(), RuleError> {
         self.replay.create(membership)
     }
@@ -63,14 +63,14 @@ impl GroupLog {
         Ok(())
     }
 
-    /// A newer snapshot covers the log, or takes its place.
+    /// Records a newer snapshot, which covers a part of the log or replaces it.
     pub(super) fn cover(&mut self, snapshot: SnapshotMeta) -> Result<(), RuleError> {
         self.replay.cover(snapshot)?;
         self.forget();
         Ok(())
     }
 
-    /// The log begins after this entry.
+    /// Makes the log begin after this entry.
     pub(super) fn purge(&mut self, upto: EntryId) -> Result<(), RuleError> {
         self.replay.purge(upto)?;
         self.forget();
@@ -95,7 +95,7 @@ impl GroupLog {
         self.moved.insert(missing.id.index, Moved::Missing(missing));
     }
 
-    /// A copy of an entry that the log holds, in the present batch.
+    /// Records that the current batch has a copy of this entry.
     pub(super) fn rewrite(&mut self, id: EntryId) -> Result<(), RuleError> {
         self.replay.check_rewritten(id)?;
         self.pending_copies.push(id.index);
@@ -116,8 +116,8 @@ impl GroupLog {
         missing.collect()
     }
 
-    /// The batch that holds an entry, up to where the following entries are in it too, and the kind
-    /// of its records; `None` if the entry is damaged.
+    /// Returns the batch that holds an entry, with the run of following entries that it holds too,
+    /// and the kind of their records; `None` if the entry is damaged.
     pub(super) fn find(&self, index: Index) -> Option<(Place, Kind)> {
         match self.moved.get(&index) {
             Some(Moved::Missing(_)) => return None,
@@ -150,7 +150,8 @@ impl GroupLog {
         self.forget();
     }
 
-    /// A group as a Checkpoint describes it, without places: what it holds is further on.
+    /// Creates a group from the state in a Checkpoint. The places of its entries are added as later
+    /// batches are read.
     pub(super) fn from_state(replay: LogState) -> Self {
         Self { replay, ..Self::default() }
     }
@@ -166,12 +167,12 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Term, vote and commit hint.
+    /// Records term, vote and commit hint.
     pub(super) fn set_hard_state(&mut self, next: HardState) -> Result<(), RuleError> {
         self.replay.set_hard_state(next)
     }
 
-    /// The present batch is at this place.
+    /// Records the place of the current batch for the entries and copies in it.
     pub(super) fn placed(&mut self, seq: u64, offset: u64) {
         if let Some(first) = self.pending.take() {
             self.index.push(seq, offset, first);
@@ -187,7 +188,7 @@ pub(super) fn is_membership(record: &Record) -> bool {
     record.kind == Kind::Entry && record.c == payload_kind(PayloadKind::Membership)
 }
 
-/// One record changes its group.
+/// Applies one record to its group.
 pub(super) fn apply(groups: &mut Groups, record: &Record, payload: &[u8]) -> Result<(), RuleError> {
     let id = record.id();
     let undecodable = |rule| RuleError { rule, last: EntryId::ZERO, found: id };

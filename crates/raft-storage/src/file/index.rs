@@ -1,8 +1,7 @@
 //! The places of entries: eight bytes per batch and group, whatever the number of entries.
 //!
 //! A place has the first entry of a batch, and is valid up to the next place. An entry that a later
-//! batch replaced stays in the older one and is hidden by the order of the places. Read next:
-//! `wal.rs`.
+//! batch replaced stays in the older one and is hidden by the order of the places.
 
 use std::collections::VecDeque;
 
@@ -46,7 +45,7 @@ impl GroupIndex {
     pub(super) fn push(&mut self, seq: u64, offset: u64, first: Index) {
         let first = first.get();
         if self.segments.back().is_none_or(|segment| segment.seq != seq) {
-            // No more comes into the one before: it gives back what it held in reserve.
+            // The previous segment gets no more places, so its spare capacity is freed.
             if let Some(full) = self.segments.back_mut() {
                 full.places.shrink_to_fit();
             }
@@ -60,8 +59,9 @@ impl GroupIndex {
         segment.places.push(PackedPlace { above, eighths });
     }
 
-    /// The places inside a segment, for the Checkpoint that follows it: `count`, and for each place
-    /// its first index and the eighth part of its offset, as steps from the place before.
+    /// Encodes the places inside a segment, for the first batch of the next one: their count, then
+    /// for each place its first index and its offset divided by eight, as differences from the
+    /// place before.
     pub(super) fn encode_segment(&self, seq: u64) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(segment) = self.segments.iter().find(|segment| segment.seq == seq) else {
@@ -105,7 +105,7 @@ impl GroupIndex {
         self.segments.front().map(|segment| segment.seq)
     }
 
-    /// Bytes of memory it takes, with what it holds in reserve.
+    /// Its memory in bytes, including spare capacity.
     pub(super) fn bytes(&self) -> usize {
         let places = |segment: &SegmentPlaces| segment.places.capacity() * size_of::<PackedPlace>();
         let fronts = self.segments.capacity() * size_of::<SegmentPlaces>();

@@ -1,6 +1,4 @@
 //! Settings of a `FileStorage`, each with its rule.
-//!
-//! Read next: `record.rs`.
 
 use crate::{StorageError, SyncMode};
 
@@ -34,7 +32,7 @@ pub enum Alignment {
 }
 
 impl Alignment {
-    /// The number.
+    /// The alignment in bytes.
     pub const fn bytes(self) -> u64 {
         match self {
             Self::Eight => 8,
@@ -89,8 +87,8 @@ impl FileOptions {
         self
     }
 
-    /// Does not write zeros ahead of need. For file systems that never write in place (btrfs, zfs),
-    /// where it costs and helps nothing.
+    /// Does not fill segments with zeros in advance. Use it on file systems that never write in
+    /// place (btrfs, zfs), where filling takes time and gains nothing.
     #[must_use]
     pub const fn without_zero_fill(mut self) -> Self {
         self.zero_fill = false;

@@ -1,7 +1,6 @@
 //! Reading entries back: from the index to the batch, from its table to the payload.
 //!
-//! Header, table and payloads are compared with their checksums at every read. Read next:
-//! `recovery.rs`.
+//! Header, table and payloads are compared with their checksums at every read.
 
 use std::collections::VecDeque;
 use std::io;
@@ -58,7 +57,7 @@ impl BatchReader {
         range: Range<Index>,
         bytes_max: u64,
     ) -> Result<Vec<Entry>, StorageError> {
-        // The old content may have been overwritten since.
+        // The file may have changed since the window was filled.
         self.window.clear();
         // A removed segment keeps its blocks while it is open.
         self.open.retain(|(seq, _)| wal.segment(*seq).is_some());
@@ -147,7 +146,7 @@ impl BatchReader {
         let at = table_at + (table_len + from) as u64;
         let bodies = self.window.get(file, place.seq, at, upto - from);
         let bodies = bodies.map_err(|error| spot.io(error))?;
-        // One piece of memory for neighbours: they come together, and are dropped together.
+        // The entries share one allocation, because they are usually dropped together.
         let bodies = Bytes::copy_from_slice(bodies);
         wanted.entries.reserve(run.len());
         for record in run {
@@ -256,8 +255,8 @@ fn read_header(
     Ok(header)
 }
 
-/// Where a piece of the log begins that ends here and is read at once: neighbouring batches of
-/// about a mebibyte, so that walking backwards does not mean reading backwards.
+/// Returns the start of the piece of the log that ends before `end` and is read at once:
+/// neighbouring batches of about 1 MiB. So `tail` walks backwards but reads the file forwards.
 fn piece_start(log: &GroupLog, end: Index) -> Index {
     let base = log.replay.base().index;
     let find = |index| log.index.find(index).expect("the index knows what the log holds");
@@ -278,7 +277,7 @@ fn piece_start(log: &GroupLog, end: Index) -> Index {
 /// How much of a log is read at once while walking backwards, in bytes of the segment.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// A segment for reading, opened when it is not.
+/// Returns an open segment, and opens it if it is not among the open ones.
 fn open<'a>(
     open: &'a mut VecDeque<(u64, Box<dyn DiskFile>)>,
     wal: &Wal,

@@ -1,12 +1,12 @@
 //! The bytes of a batch: header, table of records, body of payloads.
 //!
-//! * Identity (table) and content (body) have checksums of their own: the entry of a damaged
-//!   payload is still known.
+//! * Table and body have separate checksums, so the id of an entry with a damaged payload is still
+//!   known.
 //! * A header is covered by a checksum that begins with the salt of its segment: neither earlier
 //!   content of the file nor a payload can look like a batch.
 //! * An entry's payload is on the disk exactly as on the wire, and keeps the seal it came with.
 //!
-//! `docs/internals/WAL_FORMAT.md` draws it byte by byte. Read next: `segment.rs`.
+//! `docs/internals/WAL_FORMAT.md` draws it byte by byte.
 
 use std::io::IoSlice;
 
@@ -108,7 +108,7 @@ impl BatchHeader {
         Err(HeaderFault::Damaged { expected, found })
     }
 
-    /// What the next batch names as the one before it.
+    /// The checksum of the header, which the next batch stores as its `chain`.
     pub(super) fn sum(&self, salt: u128) -> u64 {
         crc64_nvme(&self.encode(salt))
     }
@@ -137,7 +137,7 @@ impl BatchHeader {
     }
 }
 
-/// Whether some bytes begin like a batch: a cheap look before the checksum.
+/// Whether the bytes begin with the magic of a batch, which is cheaper to test than the checksum.
 pub(super) fn looks_like_batch(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
@@ -168,7 +168,7 @@ pub(super) enum Kind {
     GroupCreate,
     /// The log of a group is deleted. Its term and vote stay.
     GroupDrop,
-    /// A copy of an entry that the log holds and that did not read where it was.
+    /// A copy of an entry whose original is unreadable.
     Rewrite,
     Checkpoint,
     /// The places of a group's entries in the previous segment. A version that does not know this
@@ -239,7 +239,8 @@ pub(super) const fn payload_kind(kind: PayloadKind) -> u64 {
     }
 }
 
-/// Group and a are those of the record before, b is one more; all three are left out.
+/// The record has the `group` and `a` of the record before, and its `b` plus one. All three are
+/// left out.
 const FLAG_FOLLOWS: u8 = 1;
 
 /// One line of the table.
@@ -295,8 +296,8 @@ impl Record {
         }
     }
 
-    /// The same bytes without a check, for callers that have another proof of their content or
-    /// check later.
+    /// Returns the payload without comparing its checksum, for callers that have another proof of
+    /// its content or check it later.
     pub(super) fn unverified_payload<'a>(&self, body: &'a [u8]) -> Option<&'a [u8]> {
         body.get(self.body_at..self.body_at.checked_add(self.len)?)
     }
@@ -415,7 +416,7 @@ pub(super) struct BatchEncoder {
     head: Vec<u8>,
     /// Payloads that were copied.
     copied: Vec<u8>,
-    /// The body in order: copied up to a place, or somewhere else.
+    /// The parts of the body, in order.
     pieces: Vec<Piece>,
     body_len: u64,
     records: u32,
@@ -425,7 +426,7 @@ pub(super) struct BatchEncoder {
 
 #[derive(Debug)]
 enum Piece {
-    /// Copied bytes up to this place.
+    /// The bytes of `copied` up to this offset.
     Copied(usize),
     Shared(Bytes),
 }
@@ -454,13 +455,13 @@ impl BatchEncoder {
         self.records
     }
 
-    /// A record without payload.
+    /// Adds a record without a payload.
     pub(super) fn put_record(&mut self, kind: Kind, group: GroupId, [a, b, c]: [u64; 3]) {
         self.line(kind, group, [a, b, c], 0);
         self.before = None;
     }
 
-    /// A record with a payload of its own.
+    /// Adds a record with a payload that is not an entry's.
     pub(super) fn put_record_with_payload(
         &mut self,
         kind: Kind,
@@ -476,14 +477,14 @@ impl BatchEncoder {
         self.before = None;
     }
 
-    /// An entry: identity and seal into the table, header and bytes into the body. Answers whether
-    /// the payload still is what was sealed.
+    /// Adds an entry: its id and checksum to the table, its header and bytes to the body. Returns
+    /// whether the payload matches its checksum.
     #[must_use]
     pub(super) fn entry(&mut self, group: GroupId, entry: &Entry) -> bool {
         self.entry_as(Kind::Entry, group, entry)
     }
 
-    /// The same for a copy of an entry that did not read where it was.
+    /// Like `entry`, for a copy of an entry whose original is unreadable.
     #[must_use]
     pub(super) fn rewrite(&mut self, group: GroupId, copy: &Entry) -> bool {
         self.before = None;
@@ -583,17 +584,17 @@ impl BatchEncoder {
     }
 }
 
-/// A little-endian integer at a place that exists.
+/// Reads a little-endian `u32` at an offset that must be in bounds.
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("a range of four bytes"))
 }
 
-/// A little-endian integer at a place that exists.
+/// Reads a little-endian `u64` at an offset that must be in bounds.
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("a range of eight bytes"))
 }
 
-/// A little-endian integer at a place that exists.
+/// Reads a little-endian `u128` at an offset that must be in bounds.
 pub(super) fn u128_at(bytes: &[u8], at: usize) -> u128 {
     u128::from_le_bytes(bytes[at..at + 16].try_into().expect("a range of sixteen bytes"))
 }

@@ -14,14 +14,13 @@
 //! one it is a torn tail: the log ends before x. "A later batch is valid" alone proves nothing,
 //! because several batches may share a sync and a disk may write them in any order. That the
 //! operating system did not restart proves nothing either: after a failed sync or write-back it
-//! calls the pages clean and drops what it likes of them, one by one.
+//! marks the pages clean and may drop any of them.
 //!
 //! If only payloads of commands are damaged, the batch is accepted with *missing entries*: other
 //! members send copies.
 //!
 //! Recovery writes nothing but the end of the recovered log to `SUPER`, before any node uses it.
-//! New batches go to a new segment, whose Checkpoint records where this one ended. Read next:
-//! `recovery/classify.rs`, then `log_state.rs` beside `file.rs`, the rules of the log.
+//! New batches go to a new segment, whose Checkpoint records where this one ended.
 
 mod classify;
 mod fault;
@@ -128,7 +127,7 @@ pub(super) fn recover(
     recover_before(disk, wal, superblock, None, reading)
 }
 
-/// The same before a cut, if there is one.
+/// Like `recover`, but ignores the log from `cut` on.
 fn recover_before(
     disk: &dyn Disk,
     wal: &Path,
@@ -136,7 +135,8 @@ fn recover_before(
     cut: Option<Cut>,
     reading: Reading,
 ) -> Result<Recovered, StorageError> {
-    // What was durable behind the cut does not prove anything about earlier batches.
+    // With a cut the log is meant to end early, so the durable end in `SUPER` is not used as a
+    // proof.
     let superblock = &Super {
         durable_lsn: if cut.is_some() { 0 } else { superblock.durable_lsn },
         ..*superblock
@@ -194,7 +194,7 @@ struct Segment {
     header: SegmentHeader,
     /// Bytes that may hold batches.
     limit: u64,
-    /// Bytes of its file: behind them are zeros.
+    /// The length of the file. Bytes beyond it read as zeros.
     written: u64,
 }
 
@@ -274,8 +274,8 @@ impl<'a> Recovery<'a> {
         Ok(recovery)
     }
 
-    /// Follows the Checkpoints from the newest segment that has one back to the oldest it names as
-    /// needed; that one's Checkpoint comes along.
+    /// Follows the Checkpoints from the newest segment that has one back to the oldest that is
+    /// needed. Returns the segments in order, and the Checkpoint of the oldest.
     fn links(&mut self) -> Result<(Vec<Link>, Option<Checkpoint>), StorageError> {
         let mut links = Vec::new();
         let mut oldest = 0;
@@ -308,8 +308,8 @@ impl<'a> Recovery<'a> {
         Ok((links, next))
     }
 
-    /// Segments before the oldest needed one are removed or obsolete: the replay starts from the
-    /// state in its Checkpoint.
+    /// Starts the replay from the state in the oldest needed Checkpoint, because the segments
+    /// before it are removed or obsolete.
     fn begin_with(&mut self, first: Option<Checkpoint>) {
         let Some(first) = first.filter(|first| first.previous_seq > 0) else { return };
         mark!("log-begins-later");
@@ -352,7 +352,7 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Reads what is at a place.
+    /// Reads the batch at a place, or finds out why there is none.
     fn batch(&mut self, seq: u64, offset: u64) -> Result<Result<Batch, Fault>, StorageError> {
         let segment = &self.segments[&seq];
         let io = |error| StorageError::io("read", &segment.path, error);
@@ -498,7 +498,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Compares the second witness with the replay.
+    /// Compares a Checkpoint with the state that the replay has reached.
     fn check_checkpoint(
         &self,
         seq: u64,
@@ -533,7 +533,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Segments after the tail, which have a header but no readable first batch.
+    /// Checks the segments after the tail, which have a header but no readable first batch, and
+    /// that the log reaches the durable end in `SUPER`.
     fn check_unused(&mut self) -> Result<(), StorageError> {
         for seq in self.segments.range(self.tail.seq + 1..).map(|(seq, _)| *seq).collect::<Vec<_>>()
         {
@@ -565,8 +566,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Every group passes the checks of a node, so that a Checkpoint can hold it, and every entry
-    /// of its log is in a segment that still exists.
+    /// Checks that every group passes a node's validation, so that a Checkpoint can hold it, and
+    /// that the entries of its log are in segments that still exist.
     fn check_places(&self, links: &[Link]) -> Result<(), StorageError> {
         let Some(first) = links.first() else { return Ok(()) };
         for (group, log) in &self.groups {
@@ -597,7 +598,7 @@ impl<'a> Recovery<'a> {
         }))
     }
 
-    /// Damage under a checksum that holds.
+    /// The error for invalid content whose checksum matches.
     fn damage(
         &self,
         seq: u64,

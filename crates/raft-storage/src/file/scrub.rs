@@ -4,8 +4,6 @@
 //!   is read once, slowly and between jobs.
 //! * Damage is recorded and counted, and the node keeps running: the next start reads the whole
 //!   log, and other members repair it.
-//!
-//! Read next: `recovery/pass.rs`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! * A file that has a segment's name has a durable header: the name comes after the sync.
 //! * A segment is written by one process only; the next process begins another one.
-//!
-//! Read next: `superblock.rs`.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -49,7 +47,7 @@ pub(super) struct SegmentHeader {
     /// Counts the uses of the file, from one on. In a recycled file, old content follows the last
     /// batch.
     pub(super) activation: u32,
-    /// For people.
+    /// The time of creation, for operators only.
     pub(super) created_unix_ns: u64,
 }
 
@@ -170,7 +168,8 @@ fn is_valid(copy: &[u8]) -> bool {
     copy.starts_with(&MAGIC) && crc32_iscsi(&copy[..CRC_AT]) == u32_at(copy, CRC_AT)
 }
 
-/// Refuses versions and features this code does not know; both file formats keep them at 10.
+/// Refuses versions and features that this code does not know. Segments and `SUPER` both store them
+/// from byte 10 on.
 pub(super) fn check_version(path: &Path, bytes: &[u8], known: u32) -> Result<(), StorageError> {
     let found = u16::from_le_bytes([bytes[10], bytes[11]]);
     if found > FORMAT_VERSION {

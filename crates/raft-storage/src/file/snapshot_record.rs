@@ -1,12 +1,10 @@
 //! The payload of a Snapshot record: the description of the snapshot that a log begins after.
-//!
-//! Read next: `recovery.rs`.
 
 use bytes::{BufMut, Bytes};
 use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
 use raft_core::{EntryId, SnapshotId, SnapshotMeta};
 
-/// Without the last entry, which is in the table.
+/// Encodes a snapshot's description without its last entry, which is in the record's table.
 pub(super) fn encode(snapshot: &SnapshotMeta) -> Vec<u8> {
     let mut out = Vec::new();
     out.put_u128_le(snapshot.id.get());
@@ -15,7 +13,7 @@ pub(super) fn encode(snapshot: &SnapshotMeta) -> Vec<u8> {
     out
 }
 
-/// Puts it together again with the last entry from the table.
+/// Decodes a snapshot's description, given the last entry from the table.
 pub(super) fn decode(payload: &[u8], last_included: EntryId) -> Result<SnapshotMeta, CodecError> {
     let mut reader = Reader::new(Bytes::copy_from_slice(payload));
     let id = SnapshotId::new(reader.u128("snapshot id")?);

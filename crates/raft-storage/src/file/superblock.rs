@@ -2,10 +2,8 @@
 //!
 //! * Four copies, written two by two with a sync between, so that two are whole at any time. After
 //!   a torn update these may be the only ones, and the next update leaves them for last.
-//! * Its facts only ever grow; a reader takes the highest valid copy.
+//! * Every update has a higher number, and a reader takes the valid copy with the highest one.
 //! * It is not needed to find the log, only to notice that a part of it is missing.
-//!
-//! Read next: `checkpoint.rs`.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -34,7 +32,7 @@ const CONTENT_BYTES: usize = 112;
 /// not open the disk.
 const FEATURE_UNSYNCED: u32 = 1;
 
-/// The node's facts.
+/// The content of `SUPER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Super {
     pub(super) identity: Identity,
@@ -54,8 +52,8 @@ pub(super) struct Super {
     pub(super) durable_lsn: u64,
     /// Which half of the copies an update writes first. Not on the disk.
     pub(super) first: Half,
-    /// Whether all copies are equal. After a torn update only one copy may hold the newest facts.
-    /// Not stored.
+    /// Whether all copies are equal. After a torn update only one copy may be current. Not on the
+    /// disk.
     pub(super) is_everywhere: bool,
 }
 
@@ -171,7 +169,7 @@ impl Super {
         })
     }
 
-    /// The highest valid copy.
+    /// Reads the valid copy with the highest update number.
     pub(super) fn read(file: &dyn DiskFile, path: &Path) -> Result<Self, StorageError> {
         let io = |error| StorageError::io("read", path, error);
         let mut best: Option<Self> = None;

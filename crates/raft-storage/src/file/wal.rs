@@ -1,12 +1,10 @@
 //! The WAL stream: batches into segments, one sync for all of them.
 //!
-//! * A batch is acknowledged only after the sync that follows it; a failed sync is the end.
+//! * A batch is acknowledged only after the sync that follows it. A failed sync is final.
 //! * A segment gets its first batch only after all earlier segments are durable.
-//! * Blocks are there ahead of need, recycled or filled with zeros, so that a sync carries data and
-//!   no change of the file. The next segment is *prepared*: it has its name and its header when the
-//!   present one ends, and costs the write that begins it nothing but a Checkpoint.
-//!
-//! Read next: `recovery.rs`, which reads what this writes.
+//! * Blocks are allocated in advance, by recycling a file or filling it with zeros, so that a sync
+//!   writes data but no metadata. The next segment is *prepared*: it has its name and its header
+//!   before the active one ends, so the write that begins it only adds a Checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -38,8 +36,8 @@ pub(super) struct Wal {
     superblock: Super,
     /// Every segment the log is in; readers need salts and alignments.
     segments: BTreeMap<u64, SegmentHeader>,
-    /// Segments that are no longer needed: recorded as such by a Checkpoint that waits for its
-    /// sync, and by a durable one.
+    /// Segments that are no longer needed. They are `obsolete` until the Checkpoint that says so is
+    /// durable, and `reusable` from then on.
     obsolete: Vec<u64>,
     reusable: Vec<u64>,
     /// Segments behind an accepted truncation: moved to `quarantine` before the next one is begun.
@@ -50,7 +48,7 @@ pub(super) struct Wal {
     /// Segments before this one were written by a version whose Checkpoints lack what is needed to
     /// start from them.
     whole_from: u64,
-    /// Names in use, with those of segments that never got a batch.
+    /// The highest segment number in use, including segments that never got a batch.
     newest_seq: u64,
     active: Option<Active>,
     /// The segment after the active one: it is durable and holds nothing.
@@ -76,7 +74,7 @@ struct Active {
     header: SegmentHeader,
     /// Where the next batch begins.
     at: u64,
-    /// Up to here there are blocks.
+    /// The end of the allocated blocks.
     filled: u64,
     /// Whether a batch waits for its sync.
     dirty: bool,
@@ -85,9 +83,9 @@ struct Active {
 /// When the next segment is prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// In the time between writes.
+    /// Between writes.
     Early,
-    /// During a write, if there was no such time.
+    /// During a write, if there was no idle time.
     Late,
 }
 
@@ -145,7 +143,7 @@ impl Wal {
             super_file: opened.super_file,
             superblock: opened.superblock,
             segments: opened.segments,
-            // The Checkpoint of the next segment passes over those without a batch.
+            // The Checkpoint of the next segment skips the segments without a batch.
             obsolete: opened.unused,
             reusable: opened.reusable,
             quarantined: opened.quarantined,
@@ -175,7 +173,7 @@ impl Wal {
         self.segments.get(&seq)
     }
 
-    /// Bytes that are on the disk already and hold nothing yet.
+    /// Bytes that are allocated on the disk and hold no batch yet.
     pub(super) fn filled_bytes(&self) -> u64 {
         let begun = self.active.iter().chain(&self.prepared);
         begun.map(|segment| segment.filled - segment.at).sum::<u64>() + self.free.filled_bytes()
@@ -188,13 +186,14 @@ impl Wal {
         }
     }
 
-    /// The same for damage found after the start: the next start has to read the whole log.
+    /// Like `note_damage`, for damage found after the start. It also marks `SUPER`, so that the
+    /// next start reads the whole log.
     pub(super) fn record_damage(&mut self, path: &Path) {
         self.note_damage(path);
         if !self.superblock.damaged {
             self.superblock =
                 Super { update: self.superblock.update + 1, damaged: true, ..self.superblock };
-            // If not even this can be written, the next start finds the damage as late as this one.
+            // If this write fails, the next start merely finds the damage as late as this one did.
             let _ = self.write_super();
         }
     }
@@ -280,8 +279,8 @@ impl Wal {
         Ok((active.seq, offset))
     }
 
-    /// Batches are about to be acknowledged: makes them durable, unless the sync mode allows to do
-    /// so later, and nothing in them is urgent.
+    /// Syncs the batches before they are acknowledged, unless the sync mode allows a later sync. In
+    /// mode `Normal` an urgent write is synced at once.
     pub(super) fn sync_per_mode(&mut self, is_urgent: bool) -> Result<(), StorageError> {
         match self.options.sync_mode {
             SyncMode::Full => return self.sync(),
@@ -302,8 +301,8 @@ impl Wal {
         Ok(due.into_iter().flatten().min())
     }
 
-    /// A later batch proves that earlier ones were durable, but there is none after the last: its
-    /// number is recorded in `SUPER` soon after it was written.
+    /// Records the number of the last batch in `SUPER` soon after its sync, because no later batch
+    /// proves that it was durable. Returns when it has to be called again.
     fn record_durable_end_if_due(&mut self) -> Result<Option<Duration>, StorageError> {
         if self.active.is_none() || self.durable_lsn <= self.superblock.durable_lsn {
             return Ok(None);
@@ -354,9 +353,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Acknowledged writes without a sync are lost: after the error the kernel may mark their pages
-    /// clean. This equals a crash of the machine, and `SUPER` should record it. If that fails, too,
-    /// the loss stays unnoticed: a risk of the sync modes below `Full`.
+    /// Records in `SUPER`, as for a crash of the machine, that acknowledged but unsynced writes may
+    /// be lost: after a failed sync the kernel may mark their pages clean. If this write fails too,
+    /// the loss stays unnoticed, which is a risk of the sync modes below `Full`.
     fn note_loss(&mut self) {
         if self.unsynced_since.is_some() {
             self.environment.boot_id = 0;
@@ -401,7 +400,7 @@ impl Wal {
         if active.filled < full && active.at + step / 4 > active.filled {
             let ahead = full.min(active.filled + step) - active.at;
             return match self.fill_active(ahead) {
-                // They are not needed yet: `make_room` tries again.
+                // The blocks are not needed yet, and `ensure_space` tries again.
                 Err(StorageError::Full { .. }) => Ok(()),
                 result => result,
             };
@@ -443,7 +442,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Goes on in the segment that was prepared, or activates one now, and writes its Checkpoint.
+    /// Continues in the prepared segment, or activates one now, and writes its Checkpoint.
     fn begin_segment(&mut self, bytes: u64, groups: &Groups) -> Result<(), StorageError> {
         let quarantined = core::mem::take(&mut self.quarantined);
         self.set_aside(&quarantined)?;
@@ -466,7 +465,8 @@ impl Wal {
                 prepared
             }
             small => {
-                // Numbers ascend along the log: the one that is too small is passed over.
+                // Segment numbers ascend along the log, so a prepared segment that is too small is
+                // skipped for good.
                 self.obsolete.extend(small.map(|small| small.seq));
                 let step = self.options.fill_step().max(needed).min(full);
                 let step = if self.options.zero_fill { step } else { BATCHES_AT };
@@ -508,7 +508,7 @@ impl Wal {
         // A process that was killed may have left its name and its header in memory only.
         let synced = file.sync_data().and_then(|()| self.disk.sync_directory(&self.directory));
         synced.map_err(|error| StorageError::io("sync", &path, error))?;
-        // The options may have changed since: batches are placed by those of now.
+        // The alignment may have been configured differently when the segment was prepared.
         let alignment = self.options.alignment.bytes();
         let header = SegmentHeader::former(file.as_ref()).ok().flatten();
         let Some(header) = header.filter(|header| header.alignment == alignment) else {
@@ -541,7 +541,8 @@ impl Wal {
                 if error.kind() != io::ErrorKind::CrossesDevices {
                     return Err(error);
                 }
-                // The log is on a file system of its own, where it ignores other names.
+                // The WAL is on a file system of its own. Recovery ignores a file with this
+                // extension.
                 self.disk.rename(&from, &from.with_extension("quarantined"))
             });
             moved.map_err(|error| io("rename", &from, error))?;
@@ -552,8 +553,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Where the entries of every group are in the segment that ends, so that a start need not read
-    /// it. Nothing if some are elsewhere than they were written first.
+    /// Encodes where the entries of every group are in the segment that ends, so that a start need
+    /// not read it. Returns nothing if any entry is missing or was rewritten.
     fn places(&self, groups: &Groups) -> Vec<(GroupId, Vec<u8>)> {
         if self.tail.seq == 0 || groups.values().any(|log| !log.moved.is_empty()) {
             return Vec::new();
@@ -588,8 +589,8 @@ impl Wal {
         if needed < self.whole_from { first } else { needed }
     }
 
-    /// The first segment to keep if the log is not to become longer than this; `None` if it is far
-    /// from that. Compaction takes time, so it begins at half of the length and ends at a quarter.
+    /// The first segment to keep if the log is to stay below `bytes_max`; `None` if it is far from
+    /// that. Compaction takes time, so it begins at half of the limit and aims at a quarter.
     pub(super) fn first_kept(&self, bytes_max: u64) -> Option<u64> {
         let all: u64 = self.segments.values().map(|segment| segment.bytes).sum();
         let mut left = bytes_max / 4;
@@ -690,16 +691,16 @@ impl Wal {
     }
 }
 
-/// In mode `normal` a batch waits for its sync at most this long,
+/// In mode `Normal`, the longest time that a batch waits for its sync.
 const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// and until this many bytes wait.
+/// In mode `Normal`, the number of unsynced bytes that forces a sync.
 const UNSYNCED_BYTES_MAX: u64 = 256 << 10;
 
-/// Header, table line and checksums around a Checkpoint, generously.
+/// An upper bound for the batch header, table line and checksums around a Checkpoint.
 const CHECKPOINT_FRAME_BYTES: u64 = 256;
 
-/// The table line of the places of a group, generously.
+/// An upper bound for the table line of the places of a group.
 const PLACES_FRAME_BYTES: u64 = 32;
 
 /// The durable end is recorded in `SUPER` at the latest this long after a write.

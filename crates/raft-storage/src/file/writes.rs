@@ -2,8 +2,6 @@
 //!
 //! * The state of a group is updated while its records are encoded, by the rules of `log_state.rs`.
 //! * A call is one batch, unless it is too large for one, and one sync.
-//!
-//! Read next: `record.rs`, the bytes; `wal.rs`, where they go.
 
 use raft_core::codec::{PAYLOAD_HEADER_MAX, encode_membership};
 use raft_core::{Base, Entry, EntryId, GroupId, NodeId, PayloadKind, Persist, SnapshotMeta, mark};
@@ -117,7 +115,7 @@ fn take_fitting(rest: &[(GroupId, Persist)], bytes_max: u64) -> Result<(usize, u
     Ok((count, bytes))
 }
 
-/// At most this many bytes of records and payloads are in a write.
+/// An upper bound for the size of a write's records and payloads.
 fn bound(persist: &Persist) -> u64 {
     let base = match persist.base() {
         None => 0,
@@ -191,7 +189,7 @@ fn encode(
     Ok(())
 }
 
-/// A newer snapshot.
+/// Encodes a newer snapshot and applies it to the group.
 fn encode_cover(
     out: &mut BatchEncoder,
     log: &mut GroupLog,
@@ -208,7 +206,7 @@ fn encode_cover(
     Ok(())
 }
 
-/// A later beginning of the log.
+/// Encodes a new base of the log and applies it to the group.
 fn encode_purge(
     out: &mut BatchEncoder,
     log: &mut GroupLog,

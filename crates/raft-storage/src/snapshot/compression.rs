@@ -1,11 +1,11 @@
-//! Chunks made smaller, and back.
+//! Compression and decompression of snapshot chunks.
 //!
 //! * One crate compresses, another decompresses: a chunk is stored compressed only after it was
 //!   decompressed correctly, so that a bug of the compressor costs space and never data.
-//! * To unpack takes memory for the chunk that the manifest announces, and never for what the bytes
-//!   themselves announce.
-//! * The packer is built without code that depends on the processor: equal chunks are packed into
-//!   equal bytes wherever the same version runs.
+//! * Decompression allocates the size that the manifest states, never one that the compressed bytes
+//!   state.
+//! * The compressor is built without code that depends on the processor, so equal chunks give equal
+//!   bytes wherever the same version runs.
 
 use bytes::Bytes;
 use rusty_zstd::CompressOptions;
@@ -37,7 +37,7 @@ impl SnapshotCompression {
 /// The fastest of the levels that code literals: higher ones cost twice the time for a tenth less.
 const LEVEL: i32 = 1;
 
-/// A chunk packed, if that is smaller and can be undone.
+/// Compresses a chunk; `None` unless the result is smaller and decompresses to the same bytes.
 pub(super) fn pack(raw: &[u8]) -> Option<Vec<u8>> {
     // The manifest has a checksum of each chunk already.
     let options = CompressOptions { level: LEVEL, checksum: false };

@@ -1,6 +1,4 @@
 //! Files of snapshots: written whole, and never read without their checksums.
-//!
-//! Read next: `receive.rs`.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -15,7 +13,7 @@ use super::manifest::{CHUNK_BYTES, ChunkMeta};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
 
-/// The same as [`Checksum::of`], with the instructions of the CPU: a start reads all chunks.
+/// Like [`Checksum::of`], but with the instructions of the CPU, because a start reads all chunks.
 fn checksum(bytes: &[u8]) -> Checksum {
     Checksum::new(crc32_iscsi(bytes))
 }
@@ -31,14 +29,14 @@ pub(super) struct Writer {
     periodic_sync: PeriodicSync,
 }
 
-/// Lets a file become durable bit by bit. All of it at its end would keep the syncs of the log
-/// waiting for as long as the disk needs for the whole file.
+/// Syncs a file in steps while it is written. A single sync at the end would delay the syncs of the
+/// log for as long as the disk needs for the whole file.
 #[derive(Debug, Default)]
 pub(super) struct PeriodicSync {
     unsynced_bytes: u64,
 }
 
-/// Written between two syncs.
+/// The number of bytes written between two syncs.
 const PACE_BYTES: u64 = 4 << 20;
 
 impl PeriodicSync {

@@ -39,18 +39,18 @@ pub(super) struct Manifest {
 /// A chunk as the manifest knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkMeta {
-    /// Where it begins among the stored ones.
+    /// Its offset in the data file.
     pub(super) offset: u64,
     /// Bytes as it is stored and sent.
     pub(super) len: u32,
     /// Bytes as the state machine wrote them.
     pub(super) raw_len: u32,
-    /// Of the stored bytes.
+    /// The checksum of the stored bytes.
     pub(super) checksum: Checksum,
 }
 
 impl ChunkMeta {
-    /// A chunk that does not get smaller is stored as it is.
+    /// Whether the chunk is stored compressed. One that does not get smaller is stored as it is.
     pub(super) const fn is_packed(self) -> bool {
         self.len < self.raw_len
     }

@@ -1,12 +1,11 @@
-//! A snapshot on its way from a peer: chunks into files, published when all are there.
+//! Receives a snapshot from a peer: writes its chunks to files, and publishes it when it is
+//! complete.
 //!
 //! * The parts are `NAME.data.part` and `NAME.manifest.part`. A repeated fetch finds them, keeps
 //!   what matches the manifest, and requests the rest.
 //! * Only durable data is accepted: it is synced before it is read back, and discarded after a
 //!   failed sync.
-//! * One receiver of a group at a time: the latest. Those before it publish nothing any more.
-//!
-//! Read next: `../snapshot.rs`.
+//! * Only the latest receiver of a group may publish a snapshot.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -35,7 +34,7 @@ pub struct Receiver {
     draft: Option<Draft>,
 }
 
-/// What has arrived.
+/// The manifest and the chunks that have arrived.
 struct Draft {
     manifest: Manifest,
     bytes: Bytes,
@@ -66,7 +65,7 @@ impl Receiver {
         Ok(receiver)
     }
 
-    /// The right to give names to files, if no other receiver took it since.
+    /// Takes the `names` lock. Fails if a later receiver of this group has begun.
     fn names(&self) -> Result<MutexGuard<'_, Names>, SnapshotError> {
         let names = self.manager.names();
         if names.receivers.get(&self.group) != Some(&self.number) {
@@ -106,7 +105,8 @@ impl Receiver {
         self.manager.state().stats.chunks_resumed += u64::from(self.draft.is_some());
     }
 
-    /// The chunks that have arrived and match the manifest.
+    /// Opens or creates the data file, and finds out which chunks are missing or do not match the
+    /// manifest.
     fn draft(&self, manifest: Manifest, bytes: Bytes) -> Result<Draft, SnapshotError> {
         let data = self.path("data.part");
         let numbers = (1..).zip(&manifest.chunks);
@@ -149,7 +149,7 @@ impl Receiver {
         Some(file)
     }
 
-    /// A manifest that is the one that was offered.
+    /// Decodes a manifest and checks that it belongs to the offered snapshot.
     fn checked(&self, bytes: &Bytes) -> Result<Manifest, SnapshotError> {
         let (manifest, id) = Manifest::decode(bytes).map_err(SnapshotError::Malformed)?;
         if id != self.meta.id || manifest.group != self.group || manifest.meta(id) != self.meta {
@@ -219,7 +219,7 @@ impl Receiver {
             }
         }
         if !is_packed_well || <[u8; 32]>::from(hasher.finalize()) != manifest.digest {
-            // Chunk by chunk it was right: the manifest itself lies.
+            // Every chunk matched its checksum, so the manifest itself is wrong.
             self.discard()?;
             return Err(SnapshotError::malformed("the data that the manifest describes"));
         }
@@ -227,14 +227,14 @@ impl Receiver {
         if !self.manager.is_published(self.group, self.meta.id) {
             self.manager.publish(self.meta.id, &data, manifest, bytes)?;
         }
-        // A leftover of it would be removed before the next fetch.
+        // If this fails, the next fetch removes the file.
         let _ = self.manager.disk.remove(&self.path("manifest.part"));
         self.keep();
         self.manager.prune(self.group, &names);
         Ok(())
     }
 
-    /// Its log is about to name it.
+    /// Protects the snapshot from removal, because the log is about to name it.
     fn keep(&self) {
         self.manager.state().fetched.insert(self.group, self.meta.id);
     }

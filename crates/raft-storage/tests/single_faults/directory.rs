@@ -1,6 +1,4 @@
 //! A small data directory as a node leaves it, what is true of it, and a map of what is where.
-//!
-//! Read next: `rules.rs`.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
@@ -23,7 +21,7 @@ use crate::support::{command, identity, membership, membership_entry, state};
 /// What a disk damages at once.
 pub(crate) const BLOCK: u64 = 4096;
 
-/// What a node wrote, and how far it was told that it is durable.
+/// What a node wrote, and how much of it the storage acknowledged as durable.
 pub(crate) struct Life {
     /// What was true after each write, beginning with nothing.
     pub(crate) states: Vec<ModelGroup>,
@@ -33,13 +31,13 @@ pub(crate) struct Life {
 enum Step {
     /// One call.
     Write(Vec<Write>),
-    /// A snapshot after so many commands, and the log begins after it.
+    /// A snapshot after this number of commands, after which the log begins.
     Compact(u64),
     /// A clean stop, and a start.
     Restart,
 }
 
-/// The state of a machine after so many commands.
+/// The state of a machine after this number of commands.
 pub(crate) fn machine(commands: u64) -> Pieces {
     Pieces { left: 10_000, seed: commands }
 }
@@ -81,7 +79,7 @@ impl Life {
         Self { states: vec![ModelGroup::default()], acknowledged: 0 }
     }
 
-    /// Lives in a blank directory until the end or the first error.
+    /// Runs the steps in a blank directory, until the end or the first error.
     pub(crate) fn run(
         &mut self,
         disk: &Arc<WornDisk>,
@@ -135,7 +133,7 @@ impl Life {
     }
 }
 
-/// How the last life on a directory ended.
+/// How the last process on a directory ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// Right after a call.
@@ -148,7 +146,7 @@ pub(crate) enum Ending {
 
 /// A data directory on which a node lived.
 pub(crate) struct Directory {
-    /// The group has so many members on record.
+    /// The number of members in the group's membership.
     pub(crate) members: u64,
     pub(crate) ending: Ending,
     /// Every file, by its path in the directory.
@@ -168,7 +166,7 @@ pub(crate) struct Batch {
     pub(crate) at: u64,
     pub(crate) lsn: u64,
     pub(crate) durable_lsn: u64,
-    /// So many writes are in it.
+    /// The number of writes in the batch.
     pub(crate) writes: usize,
     /// Without the zeros at its end.
     pub(crate) pieces: Vec<Piece>,
@@ -208,7 +206,7 @@ impl Directory {
         let mut items = Vec::new();
         dump(&RealDisk, root.path(), &mut |item| items.push(item)).unwrap();
         let segments = map(&items, root.path(), life.states.last().unwrap());
-        // What a killed process leaves is what is there while it lives.
+        // The files were copied while the storage was open, which is what a killed process leaves.
         drop(storage);
         Self { members, ending, files, states: life.states, segments }
     }

@@ -35,9 +35,9 @@ impl WornDisk {
         FileStorage::open_with(Arc::clone(self) as _, environment, root, small(Alignment::Page))
     }
 
-    /// No calls until nothing is due any more.
+    /// Lets time pass without writes, until no background work is due.
     pub(crate) fn rest(&self, storage: &mut FileStorage) -> Result<(), StorageError> {
-        // Without a time some steps are left that prepare the next segment.
+        // Some steps that prepare the next segment are left even when `idle` returns no time.
         for _ in 0..16 {
             while let Some(due) = storage.idle()? {
                 let due = u64::try_from(due.as_millis()).unwrap_or(u64::MAX);
@@ -47,7 +47,7 @@ impl WornDisk {
         Ok(())
     }
 
-    /// To read this block of this file fails.
+    /// A disk on which reading this block of this file fails.
     pub(crate) fn with_unreadable(file: PathBuf, block: u64) -> Self {
         Self { unreadable: Some((file, block)), ..Self::default() }
     }
@@ -67,7 +67,7 @@ fn count(calls: &AtomicU64, fails_at: Option<u64>) -> io::Result<()> {
     if fails_at == Some(call) { Err(input_output_error()) } else { Ok(()) }
 }
 
-/// What Linux says of a bad sector.
+/// The error that Linux returns for a bad sector.
 fn input_output_error() -> io::Error {
     const EIO: i32 = 5;
     io::Error::from_raw_os_error(EIO)
@@ -127,7 +127,7 @@ struct WornFile {
 }
 
 impl DiskFile for WornFile {
-    /// As the kernel does: what is before the bad block comes, then the error.
+    /// Like the kernel, it returns the bytes before the bad block first, and then the error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let end = offset + buffer.len() as u64;
         let bad = self.unreadable.map(|block| block * BLOCK..(block + 1) * BLOCK);

@@ -1,8 +1,6 @@
 //! What must come of a fault, worked out from `docs/internals/WAL_FORMAT.md` and
 //! `docs/internals/SNAPSHOT_FORMAT.md` and from what lies on the disk, and not from what a start
 //! does.
-//!
-//! Read next: `table.rs`.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
@@ -48,7 +46,7 @@ pub(crate) enum Expected {
 pub(crate) struct Opens {
     /// Entries that others have to give.
     pub(crate) missing: Vec<Index>,
-    /// So many of the last writes are gone.
+    /// The number of last writes that are gone.
     pub(crate) lost: usize,
     /// Where a torn write is reported.
     pub(crate) torn: Option<u64>,
@@ -182,7 +180,7 @@ impl Directory {
             // The lock is only for operators, a free file holds nothing, and old snapshots are not
             // restored.
             Kind::Lock | Kind::Free | Kind::OldSnapshot => whole,
-            // Four copies.
+            // `SUPER` has four copies, so it survives the loss of some.
             Kind::Super => match fault.kind {
                 FaultKind::Missing | FaultKind::Cut(0) => Expected::Refused(None),
                 FaultKind::Flip(_)
@@ -190,7 +188,7 @@ impl Directory {
                 | FaultKind::Unreadable(_)
                 | FaultKind::Cut(_) => whole,
             },
-            // The log begins after it.
+            // The log begins after this snapshot and cannot do without it.
             Kind::Data | Kind::Manifest => Expected::Refused(None),
             Kind::Segment => self.expected_of_segment(fault),
         }
@@ -203,7 +201,7 @@ impl Directory {
                 let is_missed = !segment.batches.is_empty() || segment.seq == self.promised().0;
                 if is_missed { Expected::Refused(None) } else { Expected::Opens(Opens::default()) }
             }
-            // Both copies of the header.
+            // The cut removes both copies of the header.
             FaultKind::Cut(0) => Expected::Refused(None),
             FaultKind::Unreadable(block) => self.expected_of_unreadable(segment, block),
             FaultKind::Flip(_) | FaultKind::Zeros(_) | FaultKind::Cut(_) => {
@@ -216,7 +214,7 @@ impl Directory {
         }
     }
 
-    /// The table of verdicts.
+    /// The expected result for changed bytes, by the table in `docs/internals/WAL_FORMAT.md`.
     fn expected_of_bytes(&self, segment: &Segment, old: &[u8], new: &[u8]) -> Expected {
         let is_changed = |at: &Range<u64>| cut_out(old, at) != cut_out(new, at);
         let mut opens = Opens::default();
@@ -264,7 +262,8 @@ impl Directory {
         segment.seq < self.newest() || self.promised().1 >= batch.lsn
     }
 
-    /// What cannot be read may have been anything, so it must not have mattered.
+    /// An unreadable block may have held anything, so a start must refuse unless it does not need
+    /// the block.
     fn expected_of_unreadable(&self, segment: &Segment, block: u64) -> Expected {
         let (end, trailer) = (segment.end() / BLOCK, segment.bytes / BLOCK - 1);
         let is_needed = match block {
@@ -322,8 +321,8 @@ impl Directory {
     }
 }
 
-/// Whether something was written at a place where no batch reads. Zeros are the end, and so is what
-/// an earlier life of the file left: there the salt of this one is missing.
+/// Whether something was written at a place that holds no valid batch. Zeros are the end of the
+/// log, and so are bytes from an earlier use of the file, which lack the current salt.
 fn is_torn(segment: &[u8], at: u64) -> bool {
     let Some(found) = segment.get(usize::try_from(at).unwrap()..).filter(|rest| rest.len() >= 64)
     else {

@@ -1,5 +1,5 @@
 //! What the tests of storages share: files in memory, a naive model, and random writes. Disks that
-//! fail and forget are in `raft-sim/tests/crash_points.rs`. Read next: `model.rs`.
+//! fail and forget are in `raft-sim/tests/crash_points.rs`.
 
 #![expect(clippy::unwrap_used, reason = "these are tests")]
 
@@ -22,7 +22,7 @@ pub(crate) fn blank() -> Arc<MemoryDisk> {
     Arc::default()
 }
 
-/// What is in files, past the storage that writes them.
+/// Direct access to the files, without the storage that writes them.
 pub(crate) trait Files {
     fn paths(&self) -> Vec<PathBuf>;
     fn read(&self, path: impl AsRef<Path>) -> Vec<u8>;
@@ -157,8 +157,8 @@ pub(crate) fn batches(segment: &[u8], alignment: usize) -> Vec<usize> {
     found
 }
 
-/// The disk as a process leaves it that was killed after it believed what another one left: no
-/// clean stop, and every batch is vouched for.
+/// The disk as a killed process leaves it after it has recovered another one's log: there was no
+/// clean stop, and `SUPER` covers every batch.
 pub(crate) fn killed(disk: &MemoryDisk, options: FileOptions) -> Arc<MemoryDisk> {
     let disk = disk.copy();
     drop(open(&disk, 99, options).unwrap());

@@ -14,7 +14,7 @@ use super::{GROUPS, Random, identity};
 
 pub(crate) const GROUP: GroupId = GROUPS[0];
 
-/// A state of so many bytes, in pieces that are no chunks.
+/// A state of `left` bytes, in pieces that do not match chunks.
 pub(crate) struct Pieces {
     pub(crate) left: usize,
     pub(crate) seed: u64,
@@ -93,7 +93,7 @@ pub(crate) fn committed_with(payloads: Vec<Payload>) -> (Vec<Apply>, Capture) {
     (found, capture.unwrap())
 }
 
-/// What a node of one asks for after so many commands.
+/// The capture that a group of one requests after this number of commands.
 pub(crate) fn capture_after(commands: u64) -> Capture {
     committed_with((0..commands).map(|_| Payload::command("x")).collect()).1
 }

@@ -1,9 +1,9 @@
 //! The leader drives membership changes (§6, thesis §4).
 //!
 //! 1. A change is refused unless the leader has committed an entry of its term, no other change is
-//!    under way, and the caller saw the present membership.
-//! 2. Guard rails: a quorum of the new voters is in contact, and a new voter has nearly the whole
-//!    log.
+//!    under way, and the membership is the one that the caller expects.
+//! 2. To protect availability, a quorum of the new voters must be in contact, and a new voter must
+//!    have nearly the whole log.
 //! 3. If the set of voters changes, the joint membership comes first; once it is committed, the
 //!    leader leaves it automatically. A membership is in force as soon as it is in the log.
 //! 4. A leader that loses its vote keeps leading until the last entry of the change is committed,
@@ -28,9 +28,10 @@ use crate::{
 pub(super) struct Changes {
     /// The caller's ticket, until the last entry of the change is appended.
     ticket: Option<Ticket>,
-    /// Members that left, until they know or their time is up.
+    /// Removed members that the leader still replicates to, until they know of their removal or a
+    /// timeout passes.
     departing: Vec<Departing>,
-    /// An automatic change failed its guard rails: not before then again.
+    /// When the leader next tries an automatic promotion, after one failed its checks.
     retry_at: Option<Time>,
 }
 
@@ -38,12 +39,12 @@ pub(super) struct Changes {
 struct Departing {
     node: NodeId,
     member: Member,
-    /// The entry it should see committed.
+    /// The entry that removed it, which it should see committed.
     last: Index,
     until: Time,
 }
 
-/// A promoted learner lacks at most so many committed entries.
+/// The maximum number of committed entries that a learner may lack when it is promoted.
 const BEHIND_MAX: u64 = 1_000;
 
 /// Consecutive catch-up rounds that a learner completes in time before it is promoted automatically
@@ -69,7 +70,8 @@ impl Leader {
         Ok(id)
     }
 
-    /// The membership aimed at, if the moment is right and the guard rails allow it.
+    /// Returns the membership that the request aims at, if a change may begin now and passes the
+    /// checks.
     fn target_membership(
         &self,
         state: &ServerState,
@@ -146,7 +148,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Appends a membership: it is in force at once.
+    /// Appends a membership, which is in force at once, and adapts the replication sessions to it.
     fn change(
         &mut self,
         state: &mut ServerState,
@@ -213,7 +215,7 @@ impl Leader {
         }
     }
 
-    /// Automatic changes, at every heartbeat.
+    /// Makes the automatic changes. The leader calls it at every heartbeat.
     pub(super) fn maintain_membership(&mut self, state: &mut ServerState, out: &mut Outbox) {
         self.drop_departed(state, out);
         for progress in self.progress.values_mut() {
@@ -236,8 +238,8 @@ impl Leader {
         self.transfer.is_none() && !state.is_changing() && state.commit_index() >= self.term_start
     }
 
-    /// A voter that was not there when the group was founded has acknowledged entries. The group
-    /// has no spare voter until it is recorded, so that does not wait for a heartbeat.
+    /// Records the disk of a voter that missed the founding, as soon as it acknowledges entries.
+    /// The voter counts in no quorum until then, so this does not wait for a heartbeat.
     pub(super) fn record_late_founder(
         &mut self,
         state: &mut ServerState,
@@ -337,7 +339,7 @@ impl Leader {
         self.changes.departing.iter().map(|left| (left.node, &left.member))
     }
 
-    /// Leadership ends: whether the change under way comes about is unknown.
+    /// Reports the outcome of the change under way as unknown, because leadership ends.
     pub(super) fn abandon_change(&mut self, out: &mut Outbox) {
         if let Some(ticket) = self.changes.ticket.take() {
             mark!("change-abandoned");

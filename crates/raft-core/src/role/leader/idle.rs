@@ -1,10 +1,10 @@
 //! Idle groups: a leader whose followers have everything sends heartbeats less often.
 //!
 //! * Only timers change. Terms, votes, logs and commitment are not touched.
-//! * A follower that has heard nothing new for some rounds waits longer before it campaigns. A
-//!   leader begins later than its followers, so that none of them misses it.
-//! * Both rely on the transport, which reports a broken connection or a silent peer. Then, and with
-//!   each request, the group is as it always is.
+//! * A follower that has heard nothing new for some rounds waits longer before it campaigns. The
+//!   leader becomes idle later than its followers, so that none of them times out.
+//! * Both rely on the transport to report a broken connection or a silent peer. Such a report, or a
+//!   request, returns the group to the usual timers.
 
 use super::Leader;
 use crate::server_state::ServerState;
@@ -13,20 +13,20 @@ use crate::{Round, Time};
 /// Whether a leader is idle.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
-    /// The last round before there was nothing to do; `None` while there is something.
+    /// The last round before the leader ran out of work; `None` while it has work.
     quiet_after: Option<Round>,
     /// Rounds that began while the leader was idle; zero if it is not.
     rounds: u32,
-    /// When the leader was idle for the last time: it had contact to a quorum until then.
+    /// When the leader was last idle. It counts as in contact with a quorum until then.
     pub(super) ended_at: Time,
 }
 
-/// When all reachable followers have answered so many rounds without work, a leader is idle. The
-/// answers may be late: a node with thousands of new leaders needs its time for them, and would
-/// never have less to do if they waited for answers in time.
+/// The number of rounds without work that all reachable followers must answer before a leader is
+/// idle. Late responses count, too: a node with thousands of new leaders answers slowly, and its
+/// load would never fall if the leaders waited for timely responses.
 const LEADER_ROUNDS: u64 = FOLLOWER_ROUNDS as u64 + 2;
 
-/// After so many heartbeats without news a follower is idle.
+/// The number of consecutive heartbeats without new entries after which a follower is idle.
 pub(crate) const FOLLOWER_ROUNDS: u32 = 2;
 
 impl Leader {
@@ -41,13 +41,14 @@ impl Leader {
         let usual = state.config.heartbeat_interval;
         let Some(idle) = state.config.idle_interval() else { return state.now.after(usual) };
         let interval = match self.idle.rounds {
-            // Answers that are late become later with each heartbeat.
+            // While rounds are unanswered the interval grows, because more heartbeats would only
+            // delay the responses further.
             0 => {
                 let unanswered = u32::try_from(self.rounds.len()).unwrap_or(u32::MAX);
                 let longest = usual.max(state.config.election_timeout_min / 3);
                 usual.saturating_mul(unanswered.saturating_sub(1).max(1)).min(longest)
             }
-            // Groups that became idle together do not stay together for ever.
+            // A random first interval spreads out groups that became idle at the same time.
             1 => usual.max(state.rng.span(idle / 4, idle)),
             _ => idle,
         };
@@ -57,7 +58,7 @@ impl Leader {
         Time::from_nanos(at - early)
     }
 
-    /// Whether something is to be done that takes more than one round.
+    /// Whether the leader has work that keeps it from becoming idle.
     pub(super) fn is_busy(&self, state: &ServerState) -> bool {
         let last = state.log.last().index;
         state.commit_index() < last
@@ -69,7 +70,8 @@ impl Leader {
             || !self.progress.values().all(|progress| progress.is_idle(last))
     }
 
-    /// Before a round: whether the ones before were answered and left nothing to do.
+    /// Decides before each round whether the leader is idle: it has no work, and the earlier rounds
+    /// were answered.
     pub(super) fn update_idleness(&mut self, state: &ServerState) {
         let was_idle = self.is_idle(state);
         if was_idle {
@@ -97,8 +99,8 @@ impl Leader {
         state.membership.has_quorum(is_reached)
     }
 
-    /// There is or was something to do: the next round is due after the usual interval, and rounds
-    /// without work are counted anew, as followers count them.
+    /// Ends idleness. The next round is due after the usual interval, and the count of rounds
+    /// without work restarts, as it does on the followers.
     pub(crate) fn wake(&mut self, state: &ServerState) {
         if self.is_idle(state) {
             mark!("leader-woken");

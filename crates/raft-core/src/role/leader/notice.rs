@@ -1,33 +1,35 @@
 //! When followers learn that entries are committed: with the next entries if these come soon,
 //! otherwise in a message of its own.
 //!
-//! While one command follows the other, a message for each commit would be every third one, and
-//! would wake each follower once more.
+//! Under a steady stream of commands, a message for each commit would make up a third of all
+//! messages, and would wake each follower once more.
 
 use core::time::Duration;
 
 use crate::{Index, Time};
 
-/// Whether the next entries come soon after a commit, as far as the last ones tell.
+/// Predicts from the last commits whether new entries will follow soon enough to carry the commit
+/// index.
 #[derive(Debug, Default)]
 pub(super) struct CommitNotice {
     /// The commit index when messages were last built.
     commit: Index,
-    /// Entries that come before this time after the commit index grew can carry it.
+    /// The time until which a new commit index may wait for entries to carry it.
     until: Option<Time>,
-    /// How often entries came in time, without an exception.
+    /// The number of consecutive commits that entries followed in time.
     followed: u32,
 }
 
-/// After so many times the next ones are expected.
+/// The value of `followed` from which the commit index waits for entries.
 const FOLLOWED_MIN: u32 = 8;
 
-/// A follower learns at most so much later of a commit as the commit itself took; within these
-/// bounds, of which the lower is what timers of a host can measure.
+/// The bounds of the wait, which is otherwise one round trip. The lower bound is the resolution of
+/// a host's timers.
 const WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(10));
 
 impl CommitNotice {
-    /// Messages are built now. Whether the commit index can wait for entries.
+    /// Whether the commit index can wait for entries. The leader calls it before it builds
+    /// messages.
     pub(super) fn waits(&mut self, now: Time, commit: Index, round_trip: Duration) -> bool {
         if commit > self.commit {
             self.commit = commit;
@@ -36,7 +38,7 @@ impl CommitNotice {
         self.followed >= FOLLOWED_MIN && self.until.is_none_or(|until| now < until)
     }
 
-    /// Messages were built.
+    /// Records whether the messages just built carried entries in time.
     pub(super) fn built(&mut self, now: Time, has_entries: bool) {
         let is_late = self.until.is_some_and(|until| now >= until);
         if is_late {
@@ -46,7 +48,7 @@ impl CommitNotice {
         }
     }
 
-    /// When the commit index has waited for long enough.
+    /// When a waiting commit index must be sent without entries.
     pub(super) fn due(&self) -> Time {
         self.until.filter(|_| self.followed >= FOLLOWED_MIN).unwrap_or(Time::NEVER)
     }
@@ -58,8 +60,8 @@ mod tests {
 
     const ROUND_TRIP: Duration = Duration::from_millis(2);
 
-    /// One command after the other: after some of them their commit index travels with the next
-    /// one. When none comes it leaves in time, and the next commits are reported at once.
+    /// After some commands in quick succession, the commit index travels with the next command. If
+    /// none comes it is sent at its deadline, and the next commits are reported at once.
     #[test]
     fn a_commit_waits_for_entries_only_while_they_follow() {
         let (mut notice, mut now) = (CommitNotice::default(), Time::ZERO);

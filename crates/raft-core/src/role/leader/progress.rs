@@ -1,8 +1,9 @@
-//! `Progress`: a follower in the leader's eyes (Figure 2, `nextIndex` and `matchIndex`).
+//! `Progress`: what the leader knows of one follower (Figure 2, `nextIndex` and `matchIndex`).
 //!
 //! * `match_index < next_index`, and `match_index` only grows inside an epoch.
-//! * Probe: one message at a time, to find where the logs match. Replicate: pipelined, bounded in
-//!   bytes. Snapshot: the entries it needs left the log.
+//! * There are three modes. *Probe* sends one message at a time, to find where the logs match.
+//!   *Replicate* pipelines messages, up to a limit in bytes. *Snapshot* offers a snapshot, because
+//!   the entries that the follower needs were compacted.
 //! * Bytes in flight return to zero when everything is acknowledged.
 //! * A transport reports a broken connection, and with it lost messages. For transports that do
 //!   not, messages are sent again if nothing has moved for an election timeout. A slow disk is not
@@ -27,15 +28,16 @@ pub(crate) struct Progress {
     mode: ProgressMode,
     epoch: Epoch,
     match_index: Index,
-    /// The leader's round when `match_index` last grew: later requests build on it.
+    /// The leader's round when `match_index` last grew. Requests of later rounds were sent after
+    /// that acknowledgement.
     matched_in: Round,
-    /// The follower was found to have lost an acknowledged entry; reported once.
+    /// Whether the loss of an acknowledged entry was reported already.
     lost: bool,
     next_index: Index,
     accepted: Index,
-    /// A probe is out: the next goes with the next heartbeat.
+    /// Whether a probe is unanswered. The next one waits for the next heartbeat.
     paused: bool,
-    /// Entries for this follower are being loaded from the disk.
+    /// Whether entries for this follower are being loaded from the disk.
     loading: bool,
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
@@ -45,16 +47,16 @@ pub(crate) struct Progress {
     round_sent: Round,
     round_echoed: Round,
     heard: Option<Time>,
-    /// Its connection broke, and it has not answered since.
+    /// Whether the connection broke and the follower has not answered since.
     is_unreachable: bool,
-    /// Whether its disk has space for proposals.
+    /// Whether the follower is fit to lead, according to its last response.
     pub(super) is_fit_to_lead: bool,
     in_contact: bool,
     /// The incarnation of the follower in this session.
     incarnation: Option<Incarnation>,
-    /// What it has to have for the lap under way, and when that began (thesis §4.2.1).
+    /// The index that ends the current catch-up round, and when that round began (thesis §4.2.1).
     catch_up_round: Option<(Index, Time)>,
-    /// Laps in time, one after the other.
+    /// The number of consecutive catch-up rounds that ended in time.
     catch_up_rounds: u32,
     watch: Option<LossWatch>,
     /// The newest round in which a snapshot was offered.
@@ -67,27 +69,27 @@ pub(crate) struct Progress {
     pub(super) readmission: Option<Readmission>,
 }
 
-/// What was out at a heartbeat, to see at the next whether it arrived.
+/// The state at a heartbeat with entries in flight, from which later heartbeats detect their loss.
 #[derive(Clone, Copy, Debug)]
 struct LossWatch {
     sent: Index,
     accepted: Index,
     /// Heartbeats since it was created.
     waited: u64,
-    /// The round whose echo decides; unknown until it begins.
+    /// The round whose response shows whether the entries are lost; `None` until that round begins.
     decided_by: Option<Round>,
 }
 
 /// What the leader can do next for a follower.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Send this.
+    /// Send this request.
     Send(AppendEntries),
     /// Offer the newest snapshot.
     Offer(InstallSnapshot),
     /// Load entries from here on first.
     Load(Index),
-    /// Nothing now.
+    /// Send nothing now.
     Wait,
 }
 
@@ -102,7 +104,7 @@ impl Step {
     }
 }
 
-/// The values that all messages of a moment share.
+/// The values that all messages of one call of `drain` share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AppendContext {
     pub(crate) commit: Index,
@@ -116,7 +118,7 @@ pub(crate) struct AppendContext {
 }
 
 impl Progress {
-    /// A new replication session: nothing is known to match (Figure 2).
+    /// Begins a replication session in which no entry is known to match (Figure 2).
     pub(crate) fn new(epoch: Epoch, next_index: Index) -> Self {
         Self {
             mode: ProgressMode::Probe,
@@ -149,7 +151,7 @@ impl Progress {
         }
     }
 
-    /// The same for a follower that may be unreachable.
+    /// Sets whether the transport can reach the follower.
     pub(super) fn reachable(self, is_reachable: bool) -> Self {
         Self { is_unreachable: !is_reachable, ..self }
     }
@@ -186,7 +188,7 @@ impl Progress {
         self.is_unreachable || self.round_echoed >= round
     }
 
-    /// It answers.
+    /// Records that the follower has answered.
     pub(crate) const fn record_contact(&mut self, now: Time) {
         (self.heard, self.in_contact) = (Some(now), true);
         self.is_unreachable = false;
@@ -202,13 +204,14 @@ impl Progress {
         *self.incarnation.get_or_insert(incarnation) == incarnation
     }
 
-    /// Laps of replication in time, one after the other: how well it keeps up.
+    /// The number of consecutive catch-up rounds that ended in time.
     pub(crate) const fn catch_up_rounds(&self) -> u32 {
         self.catch_up_rounds
     }
 
-    /// A heartbeat: a lap is over when the follower has what the log ended with when it began; in
-    /// time if that took no longer than the lower election timeout.
+    /// Updates the catch-up round at a heartbeat. A round ends when the follower has the entry that
+    /// was last when the round began. It is in time if that took no longer than the lower election
+    /// timeout.
     pub(crate) fn update_catch_up_round(&mut self, state: &ServerState) {
         let (now, last) = (state.now, state.log.last().index);
         let limit = state.config.election_timeout_min;
@@ -232,7 +235,8 @@ impl Progress {
         self.match_index >= index && self.commit_sent >= index
     }
 
-    /// Callers of this follower wait until it has applied this entry.
+    /// Records that callers of this follower wait for the commit of this entry, so that its notice
+    /// is not delayed.
     pub(super) fn awaits(&mut self, index: Index) {
         self.awaited = self.awaited.max(index);
     }
@@ -258,8 +262,8 @@ impl Progress {
         }
     }
 
-    /// A periodic heartbeat round began: probes may be sent again, and losses are detected. What
-    /// has not moved for `patience` rounds counts as lost.
+    /// Allows the next probe and watches for losses, at each periodic heartbeat. Entries in flight
+    /// count as lost if nothing has arrived for `loss_rounds` rounds.
     pub(crate) fn on_heartbeat(&mut self, round: Round, loss_rounds: u64) {
         self.paused = false;
         if let Some(watch) = &mut self.watch {
@@ -303,7 +307,8 @@ impl Progress {
             return Step::Wait;
         }
         let last = log.released();
-        // A probe counts as well: a follower that never answers is not sent the whole log.
+        // The limits hold for probes too, so that a follower that never answers is not sent the
+        // whole log.
         let entries = self.next_index.since(self.match_index.next());
         let fits = self.in_flight_bytes < context.inflight_bytes_max
             && (entries < context.inflight_entries_max || self.in_flight.is_empty());
@@ -326,7 +331,7 @@ impl Progress {
             };
         }
         if open && self.mode == ProgressMode::Probe {
-            // The log ends here: ask whether it matches.
+            // There are no entries to send, so an empty probe asks whether the logs match.
             return Step::Send(self.pack(log, context, Entries::default()));
         }
         let is_due = context.is_commit_due || self.commit_sent < self.awaited;
@@ -336,7 +341,7 @@ impl Progress {
         Step::Wait
     }
 
-    /// The entries this follower needs left the log (§7).
+    /// Switches to snapshots, because the entries that this follower needs were compacted (§7).
     fn enter_snapshot(&mut self) {
         mark!("snapshot-mode");
         self.probe_from(self.match_index.next());
@@ -344,22 +349,24 @@ impl Progress {
         (self.round_offered, self.offered) = (Round::ZERO, Index::ZERO);
     }
 
-    /// The newest snapshot, once a round: an offer may be lost, or come when none can be taken.
+    /// Offers the newest snapshot once in each round, because an offer may be lost or arrive during
+    /// another fetch.
     fn offer(&mut self, log: &Log, context: AppendContext) -> Step {
         if self.round_offered >= context.round {
             return Step::Wait;
         }
         self.round_offered = context.round;
         let snapshot = log.snapshot().expect("what left the log is in a snapshot").clone();
-        // What the follower fetches is the first that it was offered.
+        // The follower fetches the first snapshot that it was offered, so the log is kept from
+        // there on.
         if self.offered == Index::ZERO {
             self.offered = snapshot.last_included.index;
         }
         Step::Offer(InstallSnapshot { snapshot, round: context.round })
     }
 
-    /// The answer to an offer: everything up to `match_index` is committed and durable there.
-    /// Returns whether `match_index` grew.
+    /// Handles the response to an offer, which says that everything up to `match_index` is
+    /// committed and durable on the follower. Returns whether `match_index` grew.
     pub(crate) fn on_snapshot_response(
         &mut self,
         log: &Log,
@@ -418,7 +425,7 @@ impl Progress {
         }
     }
 
-    /// Entries came from the disk: the message, if they are still what is sent next.
+    /// Returns the request for loaded entries, if they are still the next ones to send.
     pub(crate) fn on_loaded(
         &mut self,
         log: &Log,
@@ -438,12 +445,13 @@ impl Progress {
     /// acknowledged: it rejects a request that was sent after the acknowledgement had arrived.
     pub(crate) fn has_lost(&mut self, round: Round, rejected: Index) -> bool {
         let loses = rejected <= self.match_index && round > self.matched_in;
-        // A machine that went back with its memory still has its session, and asks for no report.
+        // A machine that was rolled back with its memory still has its session and asks for no
+        // report, so the leader sends one unasked.
         self.is_new |= loses;
         loses && !core::mem::replace(&mut self.lost, true)
     }
 
-    /// `match_index` grew while this was the leader's newest round.
+    /// Records the leader's newest round at the time when `match_index` grew.
     pub(crate) fn matched_in(&mut self, round: Round) {
         self.matched_in = round;
     }
@@ -454,8 +462,8 @@ impl Progress {
         self.round_echoed = self.round_echoed.max(round);
         match result {
             AppendResult::Matched { match_index, accepted } => {
-                // A report from before a restart of the follower may claim more than its memory
-                // holds now; that of the newest round is current.
+                // A response from before a restart of the follower may claim more than its memory
+                // holds now. The response to the newest round is current.
                 self.accepted = if newest { accepted } else { self.accepted.max(accepted) };
                 let grew = self.on_matched(match_index, round);
                 self.leave_snapshot(log);
@@ -521,7 +529,7 @@ impl Progress {
             mark!("rejection-ignored");
             return;
         }
-        // Below the base only a snapshot helps, as the next step finds out.
+        // A hint below the base is taken as it is; the next `step` then offers a snapshot.
         let from = if hint.index < log.base().index {
             hint
         } else {
@@ -536,7 +544,8 @@ impl Progress {
         core::mem::take(&mut self.is_new)
     }
 
-    /// The follower dropped what was out, because it had not compared the logs yet.
+    /// Sends the entries in flight again. The follower dropped them, because it had not compared
+    /// the logs yet.
     pub(super) fn send_again(&mut self) {
         match self.mode {
             // The next probe shows where the logs match.
@@ -552,7 +561,7 @@ impl Progress {
         }
     }
 
-    /// The connection broke: what was out may be lost.
+    /// Probes again after a broken connection, because the messages in flight may be lost.
     pub(crate) fn on_unreachable(&mut self) {
         self.is_unreachable = true;
         self.accepted = self.match_index;

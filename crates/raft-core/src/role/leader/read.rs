@@ -1,7 +1,7 @@
-//! Linearizable reads by ReadIndex (thesis §6.4), many to a round.
+//! Linearizable reads by ReadIndex (thesis §6.4). Many reads share one heartbeat round.
 //!
-//! 1. A read waits until an entry of this leader's term is committed: only then its commit index is
-//!    known to be the newest.
+//! 1. A read waits until an entry of this leader's term is committed, because only then is its
+//!    commit index known to be the newest.
 //! 2. All waiting reads share the next round: they note the commit index, then a heartbeat round
 //!    begins.
 //! 3. A quorum of echoes of that round, or of a later one, proves that no other node led when the
@@ -32,7 +32,8 @@ pub(crate) struct Reads {
     count: usize,
 }
 
-/// Rounds begun for reads and not yet confirmed. Two: one is under way while the next one fills.
+/// The maximum number of unconfirmed rounds for reads. With two, a new round can begin while one is
+/// under way.
 const ROUNDS_MAX: usize = 2;
 
 impl Reads {
@@ -51,14 +52,15 @@ impl Reads {
         !self.waiting.is_empty() && self.rounds.len() < ROUNDS_MAX
     }
 
-    /// A round begins now: the waiting reads are answered with this index once it is confirmed.
+    /// Assigns the waiting reads to a round that begins now. They get this index once the round is
+    /// confirmed.
     pub(crate) fn attach(&mut self, round: Round, commit_index: Index) {
         if !self.waiting.is_empty() {
             self.rounds.push_back((round, commit_index, mem::take(&mut self.waiting)));
         }
     }
 
-    /// A quorum echoed this round.
+    /// Takes the reads that are confirmed now that a quorum has echoed this round.
     pub(crate) fn confirmed(&mut self, round: Round) -> Vec<(Reader, Index)> {
         let mut ready = Vec::new();
         while self.rounds.front().is_some_and(|(begun, _, _)| *begun <= round) {
@@ -69,7 +71,7 @@ impl Reads {
         ready
     }
 
-    /// All reads, when leadership ends.
+    /// Takes all reads, when leadership ends.
     pub(crate) fn abandon(&mut self) -> Vec<Reader> {
         self.count = 0;
         let begun = mem::take(&mut self.rounds).into_iter().flat_map(|(_, _, readers)| readers);

@@ -10,7 +10,8 @@ use crate::server_state::ServerState;
 use crate::{EntryId, Epoch, NodeId, Payload, Peer, Term};
 
 impl Leader {
-    /// A node asks for the report. Returns the offer to it, if this leader sends it entries.
+    /// Handles a request for the report. Returns the offer to the requester, if this leader
+    /// replicates to it.
     pub(crate) fn on_report_request(
         &mut self,
         state: &mut ServerState,

@@ -4,8 +4,8 @@
 //!   catches up. Then it receives `TimeoutNow`, and voters grant its request although they hear the
 //!   old leader.
 //! * Bounded in time: without a new leader after an election timeout this one keeps leading.
-//! * Leases end before `TimeoutNow` is sent, and for good: it may arrive at any later time, so no
-//!   lease of this term is safe any more.
+//! * The leader gives up leases for the rest of its term before it sends `TimeoutNow`, because that
+//!   message may be delayed without limit.
 
 use super::Leader;
 use super::progress::Progress;
@@ -22,7 +22,7 @@ pub(super) struct Transfer {
 }
 
 impl Leader {
-    /// Begins to hand over to a voter; without one named, to the one that lacks least.
+    /// Begins a transfer to the voter `to`, or else to the best successor.
     pub(crate) fn on_transfer(
         &mut self,
         state: &ServerState,
@@ -49,7 +49,7 @@ impl Leader {
         Ok(to)
     }
 
-    /// The most up-to-date voter that answers, preferably one whose disk has space.
+    /// The most up-to-date voter that answers, preferably one that is fit to lead.
     fn best_successor(&self, state: &ServerState) -> Option<NodeId> {
         let voters = state.membership.voters().iter();
         let known = voters.filter_map(|node| Some((*node, self.progress.get(node)?)));
@@ -93,7 +93,7 @@ impl Leader {
         state.send(out, transfer.to, state.epoch(), Body::TimeoutNow);
     }
 
-    /// The transfer timed out, or its target lost its vote: this leader keeps leading.
+    /// Gives up a transfer that timed out or whose target lost its vote. This leader keeps leading.
     pub(super) fn end_transfer(&mut self, state: &ServerState, out: &mut Outbox) {
         let Some(transfer) = self.transfer else { return };
         let is_void = !state.membership.voters().contains(&transfer.to);
@@ -145,5 +145,6 @@ impl Leader {
     }
 }
 
-/// Laps of replication in time, one after the other, before a preferred node is trusted to lead.
+/// The number of consecutive timely catch-up rounds before leadership is transferred to a preferred
+/// node.
 const STEADY_CATCH_UP_ROUNDS: u32 = 20;

@@ -25,7 +25,8 @@ impl Fixture {
         self.execute(open, "", &bytes).0
     }
 
-    /// The entry by which it took effect, and its answer: the number of commands before it.
+    /// Executes a command. Returns the entry by which it took effect, and its answer, which is the
+    /// number of commands before it.
     fn command(
         &mut self,
         (client, serial, answered): (u64, u64, u64),
@@ -72,7 +73,7 @@ fn a_repeated_command_takes_effect_once() {
     assert_eq!(fixture.applied, ["b", "a"]);
 }
 
-/// What a client called answered or gave up takes no effect when it arrives late.
+/// A command that its client has acknowledged or abandoned takes no effect when it arrives late.
 #[test]
 fn what_was_given_up_never_takes_effect() {
     let mut fixture = Fixture::new();
@@ -123,8 +124,8 @@ fn an_answer_that_is_gone_is_called_gone() {
     assert_eq!(fixture.applied, ["a", "b"]);
 }
 
-/// A client that never calls anything answered loses its earliest commands, not the table its
-/// bound.
+/// If a client never acknowledges an answer, its earliest commands are forgotten, so that the table
+/// stays within its limit.
 #[test]
 fn unanswered_commands_are_bounded() {
     let mut fixture = Fixture::new();

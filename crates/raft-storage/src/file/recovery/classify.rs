@@ -1,7 +1,5 @@
 //! Classifies a place where the next batch should be but is unreadable: end of the log, torn write,
 //! damage, or damage that other members can repair.
-//!
-//! Read next: `docs/internals/WAL_FORMAT.md`, the table of verdicts.
 
 use raft_core::mark;
 
@@ -16,18 +14,18 @@ use crate::file::segment::{BATCHES_AT, segment_path};
 pub(super) enum TailKind {
     /// The log ends before it.
     Ends,
-    /// A batch of which only payloads of commands are gone.
+    /// The place holds a batch in which only payloads of commands are damaged.
     Missing(Batch),
 }
 
 /// Valid batch headers after an unreadable place.
 #[derive(Clone, Copy, Default)]
 struct Later {
-    /// Any header with the salt of the segment.
+    /// Whether there is any header with the salt of the segment.
     any: bool,
-    /// One that promises that the batch in question was durable.
+    /// Whether one of them proves that the unreadable batch was durable.
     promise: bool,
-    /// The highest number among them.
+    /// The highest batch number among them.
     lsn_max: u64,
 }
 
@@ -49,7 +47,8 @@ impl Batch {
 }
 
 impl Recovery<'_> {
-    /// Torn or corrupt: decides about a place where the next batch should be.
+    /// Decides whether an unreadable batch is a torn tail or corruption.
+    /// `docs/internals/WAL_FORMAT.md` has the table of cases.
     pub(super) fn classify(
         &mut self,
         seq: u64,
@@ -111,8 +110,8 @@ impl Recovery<'_> {
         Ok(TailKind::Ends)
     }
 
-    /// A batch is missing where nothing looks damaged. Says so if it may have been the first of the
-    /// next segment, or in one that is gone.
+    /// Looks for the cause when a durable batch is missing but its place is blank. Returns an error
+    /// if the batch may have been the first of the next segment, or in a segment that is gone.
     fn check_next_segment(
         &mut self,
         seq: u64,
@@ -137,7 +136,8 @@ impl Recovery<'_> {
         if newer.any || !first.is_blank() {
             return Err(self.corrupt(next, BATCHES_AT, &first, proof));
         }
-        // The next segment may have waited for its first batch, or lost all it had.
+        // It is unknown whether the batch was lost here or in the next segment, so the error names
+        // both.
         let mut error = self.corrupt(seq, offset, fault, proof);
         if let StorageError::Corrupt(damage) = &mut error {
             let next = self.segments[&next].path.display();

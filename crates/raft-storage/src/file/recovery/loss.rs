@@ -142,7 +142,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Looks at every batch of a segment that reads, from a place on.
+    /// Records the batch numbers and voters in the readable batches of a segment, from offset
+    /// `from` on.
     fn look_through(&mut self, seq: u64, from: u64) -> Result<(), StorageError> {
         let Segment { header, limit, written, .. } = &self.segments[&seq];
         let (alignment, limit) = (header.alignment, *limit.min(written));

@@ -56,7 +56,7 @@ impl Recovery<'_> {
         let bytes = segment.file.bytes();
         let bytes = bytes.map_err(|error| StorageError::io("measure", &segment.path, error))?;
         if bytes < next.previous_end {
-            return Ok(false); // Cut off: reading it tells what is lost.
+            return Ok(false); // The file is truncated; reading it shows what is lost.
         }
         let places = self.places_recorded_in(next_seq)?;
         let describes_all = !places.is_empty() && places.keys().eq(next.states.keys());
