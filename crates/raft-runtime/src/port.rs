@@ -37,9 +37,12 @@ pub use raft_core::{
     Restored, SessionTag, SnapshotCursor, SnapshotError, SnapshotId, SnapshotItems, SnapshotMeta,
     SnapshotSource, StateMachine, Term,
 };
+#[expect(deprecated, reason = "programs use the earlier name")]
+#[doc(no_inline)]
+pub use raft_net::Roster;
 pub use raft_net::{
     Class, InboundHandler, Inbox, InboxLimits, InboxPermit, NetError, NetStats, PeerAddress,
-    PeerStats, Refusal, RefusalCode, Roster, RpcClient, RpcError, RpcServer, RpcTransport,
+    PeerList, PeerStats, Refusal, RefusalCode, RpcClient, RpcError, RpcServer, RpcTransport,
     SendError, TcpConfig, Transport, TransportEvent,
 };
 pub use raft_storage::{

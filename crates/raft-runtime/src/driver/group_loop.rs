@@ -622,12 +622,12 @@ impl HostLoop {
         let is_before = |other: &NodeId| {
             leader != Some(*other) && (leader == Some(me) && *other != me || *other < me)
         };
-        u32::try_from(self.node.roster().keys().filter(|other| is_before(other)).count())
+        u32::try_from(self.node.peer_list().keys().filter(|other| is_before(other)).count())
             .unwrap_or(u32::MAX)
     }
 
     fn update_roster(&self) {
-        self.groups.update_roster(&*self.transport, self.group, self.node.roster());
+        self.groups.update_roster(&*self.transport, self.group, self.node.peer_list());
     }
 
     /// Answers all callers after the last job was done. `left`: what was still queued.

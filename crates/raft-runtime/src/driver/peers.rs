@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft_core::{Member, NodeId};
-use raft_net::{PeerAddress, Roster, Transport};
+use raft_net::{PeerAddress, PeerList, Transport};
 
 /// Updates the roster of the transport. If no member has an address, the transport keeps the roster
 /// that the application set.
@@ -11,7 +11,7 @@ pub(crate) fn update_roster(transport: &dyn Transport, members: &BTreeMap<NodeId
     if members.values().all(|member| member.address.is_empty()) {
         return;
     }
-    let roster: Roster = members
+    let roster: PeerList = members
         .iter()
         .map(|(node, member)| {
             let address = String::from_utf8_lossy(&member.address).into_owned();

@@ -204,7 +204,7 @@ impl Builder {
 
         let (groups, group) = (Arc::new(Groups::default()), events_of(GroupId::ZERO));
         groups.add(group.id, Arc::clone(&group.events));
-        groups.update_roster(&*transport, group.id, recovered.node.roster());
+        groups.update_roster(&*transport, group.id, recovered.node.peer_list());
         // The only group bounds its log itself.
         let log_bytes_max = u64::MAX;
         let (parts, network) =

@@ -442,7 +442,7 @@ impl GroupHost {
         let mut settings = (*self.settings).clone();
         settings.config = settings.config.with_group(none);
         let recovered = recover(&self.parts.opened, restored, state, &settings.config)?;
-        let (roster, transport) = (recovered.node.roster(), &*self.parts.transport);
+        let (roster, transport) = (recovered.node.peer_list(), &*self.parts.transport);
         self.parts.groups.update_roster(transport, id, roster);
         let (raft, group, ended) = self.parts.group(group, recovered, &settings);
         let host = self.clone();

@@ -138,7 +138,7 @@ impl Simulation {
             }
             Notice::EntryRepaired { id } => format!("has a copy of {id}"),
             Notice::RosterChanged => {
-                let nodes: Vec<String> = raft.roster().keys().map(ToString::to_string).collect();
+                let nodes: Vec<String> = raft.peer_list().keys().map(ToString::to_string).collect();
                 format!("reaches {}", nodes.join(" "))
             }
             Notice::TransferFailed { to } => format!("ends the transfer to {to}"),

@@ -180,7 +180,7 @@ impl Simulation {
         let is_owed = oldest.is_some_and(|(_, taken)| now.since(*taken) >= 2 * limit);
         let known = recorded(process.raft.state().membership(), id);
         let has_other_disk = known.is_some() && known != disk;
-        let misses = !process.raft.state().log().holes().is_empty();
+        let misses = !process.raft.state().log().missing_entries().is_empty();
         let state = process.raft.state();
         let declines = process.leading != Leading::Allowed
             || !state.has_voice()

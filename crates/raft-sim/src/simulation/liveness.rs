@@ -458,7 +458,7 @@ impl Simulation {
             let known = recorded(group, target.id);
             let is_heard = group.members().contains_key(&target.id)
                 && (known.is_none() || known == target.incarnation);
-            let entry = target.process()?.raft.state().log().holes().first()?;
+            let entry = target.process()?.raft.state().log().missing_entries().first()?;
             is_heard.then(|| format!("{} still misses {}", target.id, entry.id))
         });
         missing.next()
@@ -478,7 +478,7 @@ impl Simulation {
                 && !group.members().contains_key(&node)
                 && own.id() != EntryId::ZERO
                 && own.id() < group.id()
-                && raft.state().log().holes().is_empty()
+                && raft.state().log().missing_entries().is_empty()
                 && core.iter().any(|peer| own.members().contains_key(&self.machines[*peer].id))
                 && raft.state().has_voice()
                 && !raft.is_removed();
