@@ -265,8 +265,11 @@ async fn empty_members_found_no_group_beside_a_restored_one() {
     for host in &hosts[1..] {
         host.create(GROUP, THREE).unwrap();
     }
-    let [_one, two, _three] = hosts.each_ref().map(start);
-    assert_eq!(trouble(&two, "not_admitted").await, Trouble::NotAdmitted { holder: node(1) });
+    let [one, two, _three] = hosts.each_ref().map(start);
+    for replica in [&one, &two] {
+        let said = trouble(replica, "majority_empty").await;
+        assert!(matches!(said, Trouble::MajorityEmpty { survivor, .. } if survivor == node(1)));
+    }
     stays_silent(&two).await;
     stop(hosts).await;
 }

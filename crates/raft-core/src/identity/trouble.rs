@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::Known;
 use crate::server_state::ServerState;
-use crate::{EntryId, History, HistoryId, NodeId};
+use crate::{EntryId, History, HistoryId, Index, NodeId};
 
 /// Why a replica, or one of its peers, takes no part in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -249,13 +249,15 @@ impl ServerState {
 
     /// The voters that came back empty, if the others are no quorum without them.
     pub(super) fn lost_voters(&self) -> Option<Vec<NodeId>> {
-        if self.commit_index() <= self.origin().index || self.membership.is_empty() {
+        if self.commit_index() == Index::ZERO || self.membership.is_empty() {
             return None;
         }
+        // A peer that was just restored lacks nothing until a leader has committed more.
+        let is_past_origin = self.commit_index() > self.origin().index;
         let is_lost = |(node, known): &(&NodeId, &Known)| {
             let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
-            let is_empty =
-                (known.extent == Extent::default() || known.may_found) && known.accepts_history;
+            let is_empty = (known.extent == Extent::default() || known.may_found && is_past_origin)
+                && known.accepts_history;
             is_empty && !is_recorded && self.membership.is_voter(**node)
         };
         let lost: Vec<NodeId> =
@@ -266,14 +268,16 @@ impl ServerState {
 
     fn empty_majority(&self) -> Option<Trouble> {
         let known = || self.replica.known.iter().filter(|(_, known)| !known.is_foreign);
-        let empty = if self.is_unled() {
+        let empty = if let Some(lost) = self.lost_voters() {
+            lost
+        } else if self.is_unled() {
             known().find(|(_, known)| known.lacks_quorum)?;
             let peers = known().filter(|(_, known)| known.extent.last <= self.origin());
             let mut empty: Vec<_> = peers.map(|(node, _)| *node).chain([self.me.node]).collect();
             empty.sort_unstable();
             empty
         } else {
-            self.lost_voters()?
+            return None;
         };
         let logs = known().map(|(node, known)| (known.extent.last, *node));
         let (last, survivor) = logs.chain([(self.log.last(), self.me.node)]).max()?;

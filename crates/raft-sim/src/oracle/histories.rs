@@ -90,7 +90,12 @@ impl Oracle {
 
     /// Whether a leader has committed an entry. That of a backup does not count.
     pub(crate) fn has_been_led(&self) -> bool {
-        self.committed() > usize::from(self.memberships[0].history().is_some())
+        self.committed() > usize::from(self.is_restored())
+    }
+
+    /// Whether the group began from a backup.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.memberships[0].history().is_some()
     }
 
     /// Remembers which initial members know of a commit, when the first disk is about to be lost.

@@ -172,7 +172,20 @@ impl Simulation {
             || oracle.has_lost_a_disk();
         let founders = if is_new && must_ask_all { self.parameters.nodes } else { 0 };
         let needs = Needs { able, possible, founders };
-        (!oracle.is_forked && needs.is_met_by(&needs.able)).then_some(needs)
+        let is_lost = oracle.is_forked || is_new && self.has_backup_on_a_minority();
+        (!is_lost && needs.is_met_by(&needs.able)).then_some(needs)
+    }
+
+    /// Whether the group began from a backup that some disks still hold, but no quorum of them. The
+    /// empty members must then wait for the operator, as they do after any other loss of a majority.
+    fn has_backup_on_a_minority(&self) -> bool {
+        let oracle = &self.group.oracle;
+        let holds = |node: NodeId| oracle.images[machine_of(node)].last() > EntryId::ZERO;
+        oracle.is_restored()
+            && self
+                .possible()
+                .iter()
+                .any(|it| it.voters().iter().any(|node| holds(*node)) && !it.has_quorum(holds))
     }
 
     /// Draws a set of machines that is enough for every group that can work. If a group has forked,
