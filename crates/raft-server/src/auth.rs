@@ -1,16 +1,13 @@
 //! Identifies callers, and checks their permission for each method of the API.
 //!
-//! * Every call comes through here before its service sees it ([`Users::admit`]); what it may do
-//!   with single keys is decided where the keys are, in `raft-kv`.
+//! * Every call passes [`Users::admit`] before its service sees it. `raft-kv` checks the
+//!   permissions for single keys.
 //! * A caller is identified by a token, else by the common name of its verified client certificate.
 //! * A call that waited for the cluster is checked again (`Users::must_still_have`), and one that
 //!   stays open is checked for each message (`auth/opener.rs`).
 //! * While authentication is off, nothing here runs.
 //! * No password leaves the member that received it, and none is logged.
 //! * All errors are in etcd's codes and words.
-//!
-//! Read next: `auth/access.rs`, the table of methods; `auth/tokens.rs`, `auth/jwt.rs`, the two
-//! kinds of tokens; `api/auth.rs`, the service.
 
 pub mod audit;
 mod method_permissions;
@@ -46,7 +43,7 @@ pub use passwords::Passwords;
 pub struct Caller {
     user: Arc<str>,
     auth_revision: u64,
-    /// What the user showed; absent if it was a certificate.
+    /// The token that the user presented; `None` for a certificate.
     token: Option<HeaderValue>,
 }
 
@@ -73,7 +70,7 @@ impl Caller {
         &self.user
     }
 
-    /// What the user showed, to be shown to other members; nothing if it was a certificate.
+    /// The token that the user presented, for calls to other members; `None` for a certificate.
     pub fn token(&self) -> Option<&HeaderValue> {
         self.token.as_ref()
     }
@@ -150,7 +147,8 @@ impl Users {
         Ok(Caller { user, auth_revision, token: Some(token) })
     }
 
-    /// A token of all members. One that this member has not heard of may still be on its way to it.
+    /// Looks up a simple token. If it is unknown and this member has not applied its entry yet, the
+    /// member catches up first.
     async fn read_simple(&self, text: &str, index: u64) -> Result<(Arc<str>, u64), Status> {
         let mut found = self.tokens.find(text);
         if found.is_none() && self.log.raft.applied_index().get() < index {
@@ -165,7 +163,7 @@ impl Users {
         Ok((user, auth.revision()))
     }
 
-    /// A signed token is valid until users or roles change.
+    /// Verifies a signed token, which is valid until users or roles change.
     async fn read_jwt(&self, keys: &JwtKeys, text: &str) -> Result<(Arc<str>, u64), Status> {
         let claims = keys.verify(text).ok_or(EtcdError::InvalidAuthToken)?;
         if self.store.auth().revision() < claims.revision {
@@ -203,8 +201,8 @@ impl Users {
         checked.map_err(|error| protobuf::refused(&error.into()))
     }
 
-    /// Checks a caller again after its call has waited for the cluster: the users that admitted it
-    /// may have been old.
+    /// Checks a caller again after its call has waited for the cluster, because the users may have
+    /// been out of date when it was admitted.
     pub(crate) fn must_still_have(
         &self,
         access: Access,
@@ -221,8 +219,8 @@ impl Users {
         if access == Access::Root { self.must_be_root(Some(caller)) } else { Ok(()) }
     }
 
-    /// The caller at the current auth revision. This member may have been behind when it identified
-    /// the caller, which must not fail the write.
+    /// Checks the caller's permission for a command. This member may have been behind when it
+    /// identified the caller, so it catches up and checks again before it refuses the write.
     pub(crate) async fn checked(
         &self,
         caller: Option<Caller>,
@@ -238,7 +236,8 @@ impl Users {
         Ok(Some(caller))
     }
 
-    /// The same caller after everything that happened until now, if it still is the same user.
+    /// Catches up, and returns the caller at the current auth revision. Fails if the credentials of
+    /// that user have changed meanwhile.
     pub(crate) async fn renewed(&self, caller: Caller) -> Result<Caller, Status> {
         self.log.linearizable().await?;
         let auth = self.store.auth();
@@ -275,7 +274,7 @@ impl Users {
     pub async fn authenticate(&self, user: &str, password: String) -> Result<String, Status> {
         for _ in 0..AUTHENTICATE_TRIES {
             self.log.linearizable().await?;
-            // From here on this member hears of new tokens when they are new.
+            // This member has caught up, so the tokens that it applies from now on are new ones.
             self.tokens.listen();
             let auth = self.store.auth();
             if !auth.is_enabled() {
@@ -311,8 +310,8 @@ impl Users {
         })?;
         let answer = match self.log.raft.try_propose(proposal.clone()).await {
             Ok(answer) => answer,
-            // Clients must be able to read and to take a backup however full the disks are, so
-            // this member alone remembers the token.
+            // Clients must be able to read and to take a backup even if the disks are full, so the
+            // token is stored only on this member.
             Err(WriteError::StorageFull) => {
                 let applied = self.tokens.apply(EntryId::ZERO, &proposal[1..], &self.store.auth());
                 applied.map_err(Status::internal)?
@@ -322,7 +321,7 @@ impl Users {
         Ok(simple_tokens::issued_at(&answer).map(|index| format!("{letters}.{index}")))
     }
 
-    /// A token to ask another member with, for this member itself; none is needed without users.
+    /// A token for this member's own calls to other members; `None` while authentication is off.
     pub(crate) async fn token_of_root(&self) -> Result<Option<HeaderValue>, Status> {
         let auth = self.store.auth();
         if !auth.is_enabled() {
@@ -340,7 +339,7 @@ impl Users {
         if caller.token.is_some() {
             return Ok(caller.token.clone());
         }
-        // A certificate cannot be handed on.
+        // A client certificate cannot be forwarded, so its user gets a token.
         self.issue_value(&caller.user, caller.auth_revision).await.map(Some)
     }
 

@@ -23,7 +23,7 @@ use check_config::Findings;
 pub enum Command {
     /// Runs a member of a cluster.
     Serve(Box<Config>),
-    /// Say whether a member would start.
+    /// Reports whether a member would start.
     CheckConfig(Findings),
     /// Runs a cluster on this machine.
     Dev(DevOptions),

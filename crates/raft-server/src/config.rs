@@ -4,8 +4,6 @@
 //! * As with etcd, a setting that is both a flag and a variable is refused, and a file counts
 //!   before both.
 //! * What is accepted without effect leaves a warning in [`Config::warnings`].
-//!
-//! Read next: `config/table.rs`, the flags; `identity.rs`, the ids made from them.
 
 mod addresses;
 mod auth;
@@ -54,7 +52,7 @@ pub const ETCD_VERSION: &str = "3.6.14";
 
 /// The version of the stored data and of the cluster, as etcd would name it.
 pub const STORAGE_VERSION: &str = "3.6.0";
-/// The same as in metrics.
+/// The major and minor version of the cluster, as metrics and downgrades name it.
 pub(crate) const CLUSTER_VERSION: &str = "3.6";
 
 /// The version of this product.
@@ -169,7 +167,8 @@ impl Config {
         Self::examine(arguments, environment, &mut Vec::new())
     }
 
-    /// Reads and checks the settings of a member, and adds what it warns of even if they are wrong.
+    /// Like [`Config::parse`], but adds the warnings to `warnings` even if the settings are
+    /// invalid.
     pub(crate) fn examine(
         arguments: &[String],
         environment: &[(String, String)],
@@ -180,9 +179,9 @@ impl Config {
         validate::check(parsed, warnings)
     }
 
-    /// Reads the settings of a member and flags beyond those, without the rules; what it warns of
-    /// comes with it. A command with more flags is no member, so its flags and variables count
-    /// before a file.
+    /// Reads the settings of a member and the flags in `more`, without validation, and returns them
+    /// with their warnings. A command that has more flags is not a member, so its flags and
+    /// variables take precedence over a file.
     pub(crate) fn read(
         arguments: &[String],
         environment: &[(String, String)],
@@ -228,7 +227,7 @@ impl Config {
         (parsed, warnings)
     }
 
-    /// Checks what was read.
+    /// Validates the settings that [`Config::read`] returned.
     pub(crate) fn check(parsed: Parsed, mut warnings: Vec<String>) -> Result<Self, ConfigError> {
         validate::check(parsed, &mut warnings)
     }
@@ -243,8 +242,8 @@ impl Config {
         usize::try_from(self.max_request_bytes.saturating_add(512 << 10)).unwrap_or(usize::MAX)
     }
 
-    /// Whether a request in plaintext may have these headers. Their host tells a web page that got
-    /// here by DNS rebinding from a client (CVE-2018-5702).
+    /// Whether the `Host` header of a plaintext request is allowed. The header distinguishes a
+    /// client from a web page that got here by DNS rebinding (CVE-2018-5702).
     pub(crate) fn allows_host(&self, headers: &HeaderMap) -> bool {
         let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         let name = host.as_ref().map_or("", Authority::host).trim_matches(['[', ']']);
@@ -306,8 +305,8 @@ fn modern(arguments: &[String], rows: &[Row], warnings: &mut Vec<String>) -> Vec
     arguments.iter().map(rewrite).collect()
 }
 
-/// Says that a setting has a name without `experimental-`. One without effect has a warning of its
-/// own.
+/// The warning for a setting that was given with the old prefix `experimental-`. A setting without
+/// effect gets none, because it has a warning of its own.
 fn old_name(dashes: &str, row: &Row) -> Option<String> {
     let name = row.flag.name;
     (row.support == Support::Works).then(|| {
@@ -330,7 +329,7 @@ fn etcd_variables<'a>(
         if text.len() < value.len() {
             trimmed.push(variable.as_str());
         }
-        // Upstream reads an empty variable as no variable.
+        // etcd treats an empty variable as unset.
         if !text.is_empty() && variable != "ETCD_UNSUPPORTED_ARCH" {
             variables.push((variable.as_str(), text));
         }

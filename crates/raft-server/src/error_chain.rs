@@ -1,6 +1,6 @@
 //! The text of an error with its causes, for logs and terminals.
 
-/// An error with all its causes, but for those that its text has already.
+/// Formats an error with all its causes, except those that its text already contains.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |error| error.source()) {

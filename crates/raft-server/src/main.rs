@@ -1,6 +1,6 @@
 //! The program `raftd`.
 //!
-//! Everything else is in the library. Read next: `command.rs`.
+//! Everything else is in the library.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -75,7 +75,8 @@ async fn return_freed_memory() {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        // The allocator has no thread of its own, so an idle member would keep the last part.
+        // The allocator has no thread of its own, so an idle member would never return the last
+        // freed memory.
         mimalloc::collect(false);
     }
 }

@@ -56,7 +56,7 @@ pub(crate) const HAS_LEADER: &str = "hasleader";
 pub struct Member {
     /// The handle of the Raft node.
     pub raft: Raft,
-    /// The log, for requests of clients.
+    /// Proposes the commands of clients to the replicated log.
     pub log: Log,
     /// The local store, for reads.
     pub store: SharedStore,
@@ -82,7 +82,7 @@ pub struct Member {
     pub(crate) catch_up: CatchUp,
     /// Whether this cluster is the destination of a mirror.
     pub(crate) mirror: Mirror,
-    /// Permits for renewals that the leader answers in the place of this member.
+    /// Permits for lease renewals that this member asks the leader to answer.
     pub(crate) renewals_at_leader: Semaphore,
     /// Permits for concurrent backups.
     pub backups: Arc<Semaphore>,
@@ -111,7 +111,7 @@ impl Member {
         Limits { max_txn_ops: self.config.max_txn_ops }
     }
 
-    /// Refuses writes while the alarm about other data is raised, here or by a client.
+    /// Refuses writes while the alarm CORRUPT is raised, by this member or by a client.
     pub(crate) fn must_not_be_corrupt(&self) -> Result<(), EtcdError> {
         if self.has_raised(AlarmType::Corrupt) {
             return Err(EtcdError::Corrupt);
@@ -168,7 +168,7 @@ impl Member {
         checked.map_err(|error| protobuf::refused(&error.into()))
     }
 
-    /// Reserves room for a write that makes the store larger by `cost` bytes.
+    /// Reserves quota for a write that makes the store larger by `cost` bytes.
     pub(crate) fn reserve_room(&self, cost: u64) -> Result<quota::Room<'_>, EtcdError> {
         if cost > 0 && self.has_raised(AlarmType::Nospace) {
             return Err(EtcdError::NoSpace);
@@ -198,12 +198,12 @@ impl Member {
         self.log.propose(command.encode_for(known(caller.as_ref()))).await
     }
 
-    /// Waits until there was no leader for three election timeouts, and gives what a client hears
-    /// that wants to know.
+    /// Returns the error for streams that require a leader, after three election timeouts without
+    /// one.
     ///
-    /// etcd's clients take `no leader` for final and end their watches. So a member that has never
-    /// had a leader since its start answers with an error after which clients try another member:
-    /// etcd does not listen for clients then.
+    /// etcd's clients treat `no leader` as final and end their watches. So a member that has had no
+    /// leader since its start returns an error after which clients try another member. etcd does
+    /// not listen for clients at that time.
     pub(crate) async fn lost_leader(&self) -> Status {
         let (mut heard_at, timeout) = (Instant::now(), self.config.election_timeout);
         while heard_at.elapsed() <= 3 * timeout {
@@ -217,9 +217,9 @@ impl Member {
         self.no_leader()
     }
 
-    /// Refuses a call that requires a leader ([`HAS_LEADER`]) when there is none for an election
-    /// timeout. Between two leaders there is none for a moment, just when the clients of the former
-    /// one connect here. After the start, the call waits for the first leader.
+    /// Refuses a call that requires a leader ([`HAS_LEADER`]) after an election timeout without
+    /// one. The wait covers the gap between two leaders, in which the clients of the former one
+    /// connect here. After the start, the call waits for the first leader.
     pub(crate) async fn must_have_leader(&self) -> Result<(), Status> {
         if self.leader() != 0 {
             return Ok(());
@@ -256,7 +256,8 @@ impl Member {
             client_urls: urls(&self.config.advertise_client_urls),
             is_learner: false,
         };
-        // What is already known needs no entry; to know that, this member must have caught up.
+        // An unchanged announcement needs no entry, but only a member that has caught up can
+        // compare.
         loop {
             let caught_up = self.raft.barrier(Consistency::Linearizable).await;
             if caught_up == Err(ReadError::Stopped) {
@@ -266,7 +267,8 @@ impl Member {
                 sleep(ANNOUNCE_PAUSE).await;
                 continue;
             }
-            // One that has not caught up would take tokens of the past for new ones.
+            // Tokens are stored only from here on, because replayed entries would revive expired
+            // ones.
             self.users.tokens.listen();
             me.peer_urls = self.own_peer_urls(&self.raft.membership().await);
             if self.announced.get(me.id).as_ref() == Some(&me) {
@@ -286,28 +288,27 @@ impl Member {
     }
 }
 
-/// The length of a request as etcd writes it into its log. It is what etcd's limit is about, and so
-/// the limit of a client's value is the same here to the byte.
+/// The length of a request as etcd writes it into its log. etcd applies its size limit to this
+/// length, so both servers accept the same requests, to the byte.
 fn entry_len(message: &impl Message) -> usize {
     let len = message.encoded_len();
     // The first byte is the kind of the request.
     ENTRY_HEADER_BYTES + 1 + length_delimiter_len(len) + len
 }
 
-/// etcd numbers each entry: the tag and the length of its header, and in it a tag and a number of
+/// The header in which etcd numbers each entry: its tag and length, and in it a tag and a number of
 /// the greatest length.
 const ENTRY_HEADER_BYTES: usize = 2 + 1 + 1 + 10;
 
-/// After a catch-up that ended early.
+/// The pause before `announce` retries a failed catch-up.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The largest value of a put, the largest key of a deletion and the largest value of a put in
-    /// a transaction that a genuine etcd accepted with a limit of 1.5 MiB; one byte more it
-    /// refused.
+    /// These are the largest requests that a real etcd accepted with a limit of 1.5 MiB: puts, a
+    /// deletion, and a put in a transaction. It refused one byte more.
     #[test]
     fn the_largest_requests_are_those_of_etcd() {
         let bytes = |len| vec![b'x'; len].into();

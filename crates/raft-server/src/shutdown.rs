@@ -67,8 +67,8 @@ impl Shutdown {
     }
 }
 
-/// A thread of its own, because a read of stdin cannot be cancelled and must not delay the end of
-/// the runtime.
+/// Waits for the end of stdin on a thread of its own, because a read of stdin cannot be cancelled
+/// and must not delay the end of the runtime.
 fn watch_stdin() -> io::Result<oneshot::Receiver<()>> {
     let (gone, receiver) = oneshot::channel();
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
@@ -83,6 +83,6 @@ fn watch_stdin() -> io::Result<oneshot::Receiver<()>> {
 
 /// Waits until the server stops.
 pub(crate) async fn asked_to_stop(stopped: &mut watch::Receiver<bool>) {
-    // A sender that is gone means that the server is: the same.
+    // An error means that the sender was dropped, so the server has stopped too.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }

@@ -1,4 +1,4 @@
-//! What a member tells its operator: the log, the metrics, and notices to systemd.
+//! What a member reports to its operator: the log, the metrics, and notifications for systemd.
 
 pub mod certificate_expiry;
 pub mod logging;

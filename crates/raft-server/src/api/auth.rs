@@ -1,7 +1,7 @@
-//! The Auth service: users, roles, the switch, and tokens.
+//! The Auth service: users, roles, tokens, and turning authentication on and off.
 //!
-//! The permissions are in `../auth/access.rs`. Passwords are hashed here, before anything is
-//! proposed. Read next: `../auth.rs`.
+//! The permissions are in `auth/method_permissions.rs`. Passwords are hashed here, before anything
+//! is proposed.
 
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::auth_server::Auth;
@@ -15,7 +15,7 @@ use crate::auth::{Access, Caller, audit};
 use crate::store::protobuf;
 
 impl Api {
-    /// Makes a change; gives the header of the answer.
+    /// Applies a change, and returns the header of the response.
     async fn change_users(
         &self,
         caller: Option<Caller>,
@@ -26,8 +26,8 @@ impl Api {
         Ok(self.0.header(revision))
     }
 
-    /// Waits until this member knows of all changes, and checks the caller against them; gives the
-    /// header of the answer.
+    /// Waits until this member has applied all changes of users, and checks the caller against
+    /// them. Returns the header of the response.
     async fn look(
         &self,
         access: Access,
@@ -224,7 +224,8 @@ impl Auth for Api {
         let authpb::Permission { perm_type, key, range_end } =
             perm.ok_or(EtcdError::PermissionNotGiven)?;
         let access = protobuf::access(perm_type).ok_or(EtcdError::InvalidAuthMgmt)?;
-        // Refused here and not where it is applied: members of all versions apply alike.
+        // The check is here and not in the store, because members of all versions must apply an
+        // entry alike.
         if key.is_empty() {
             return Err(EtcdError::InvalidAuthMgmt.into());
         }

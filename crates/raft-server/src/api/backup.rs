@@ -2,14 +2,14 @@
 //!
 //! * It is a database of etcd (`backup/database.rs`) or has raftd's own format: see
 //!   [`BackupFormat`].
-//! * It holds every write acknowledged, anywhere, before it was asked for; any member gives it. A
-//!   member without a quorum gives what it has, as with etcd, and says so.
+//! * It holds every write that any member acknowledged before the request, and any member serves
+//!   it. A member without a quorum sends what it has, as with etcd, and marks the response.
 //! * Entries are applied during a backup: the state is frozen between two entries, which copies
 //!   nothing.
 //! * Its length has to be known before its first byte, so the frozen state is read twice.
 //!
-//! Read next: `restore.rs`, the way back. The bytes are drawn in
-//! `docs/internals/SNAPSHOT_FORMAT.md`.
+//! The format is described in `docs/internals/SNAPSHOT_FORMAT.md`, and `commands/restore.rs` reads
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub type BackupStream = BoxStream<pb::SnapshotResponse>;
 /// Maximum number of concurrent backups. Each keeps in memory what is overwritten while it runs.
 pub const BACKUPS_MAX: usize = 4;
 
-/// How long a client may take nothing, before what is kept in memory for it is let go.
+/// Time after which the backup of a client that reads nothing is aborted, to free its memory.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
 /// Messages that wait for the client: enough that both sides work at the same time.
@@ -56,7 +56,7 @@ const MESSAGES_MAX: usize = 8;
 pub enum BackupFormat {
     /// A database of etcd, which `etcdutl` reads.
     Etcd,
-    /// The one of the crate `raft-backup`.
+    /// The format of the crate `raft-backup`.
     Raftd,
 }
 
@@ -103,9 +103,9 @@ enum Content {
     Etcd(Export),
     Raftd {
         keys: u64,
-        /// To be counted.
+        /// The snapshot that is read to learn the length.
         first: Box<dyn SnapshotSource>,
-        /// To be sent.
+        /// The snapshot that is sent.
         second: Box<dyn SnapshotSource>,
     },
 }
@@ -177,7 +177,7 @@ async fn run(member: Arc<Member>, frozen: Frozen, sender: Sender, _: OwnedSemaph
             tracing::info!(revision, "backup aborted: the client disconnected");
         }
         Err(Ended::ClientIdle) => {
-            // It sees a stream without the hash at its end.
+            // The client sees a stream that lacks the final hash.
             tracing::warn!(revision, "backup aborted: the client read no data for 60 s");
         }
         Err(Ended::Failed(error)) => {
@@ -246,7 +246,7 @@ async fn send_all(member: &Member, frozen: Frozen, sender: &Sender) -> Result<u6
     }
 }
 
-/// Bytes of a state.
+/// Reads a snapshot to its end, and returns its length.
 async fn count(mut source: Box<dyn SnapshotSource>, sender: Sender) -> Result<u64, Ended> {
     let counted = spawn_blocking(move || {
         let mut bytes = 0;
@@ -261,7 +261,7 @@ async fn count(mut source: Box<dyn SnapshotSource>, sender: Sender) -> Result<u6
     counted.await.map_err(|_| interrupted())?
 }
 
-/// Work on another thread did not come to its end.
+/// The error for a blocking task that panicked or was cancelled.
 fn interrupted() -> Ended {
     Ended::Failed(SnapshotError::Io("the thread that reads the store stopped early".to_owned()))
 }

@@ -2,7 +2,7 @@
 //!
 //! Two things differ from etcd. A member that is added as a voter is a learner until it has caught
 //! up, and is then promoted automatically; the answer comes as soon as it is a member. And there
-//! may be any number of learners. Read next: `member/changes.rs`.
+//! may be any number of learners.
 
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::cluster_server::Cluster;
@@ -15,7 +15,7 @@ use crate::auth::{Access, Caller};
 use crate::member::{RequestOrigin, etcd};
 
 impl Api {
-    /// Makes one change; gives all members afterwards and the one that was added.
+    /// Makes one change. Returns the members after it, and the id of the one that was added.
     async fn change(
         &self,
         kind: Kind,

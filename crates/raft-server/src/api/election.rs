@@ -1,6 +1,4 @@
 //! The Election service: clients elect a leader among themselves, which announces a value.
-//!
-//! Read next: `waiter.rs`.
 
 use std::sync::Arc;
 
@@ -47,8 +45,7 @@ impl Election for Api {
         let (caller, pb::ProclaimRequest { leader, value }) = Caller::take(request);
         let leader = leader.ok_or_else(no_proof)?;
         if leader.rev == 0 {
-            // There was no leader at that revision: the answer of etcd for a key that does not
-            // exist.
+            // Revision 0 would match a key that does not exist, for which etcd returns this error.
             return Err(not_leader());
         }
         let still = created_at(&leader.key, leader.rev);
@@ -127,8 +124,8 @@ impl Api {
     }
 
     /// Sends the elected client and its value after each change, until the caller closes the
-    /// stream. Of several announcements at once it may be the last one only. What the client's
-    /// request holds counts for as long, with the key that is watched.
+    /// stream. Of several changes in quick succession, only the last may be sent. The request and
+    /// the watched key count against the memory budget until then.
     async fn send_elected(
         &self,
         opener: &Opener,

@@ -13,7 +13,7 @@ use raft_api::tonic::body::Body;
 pub(crate) enum Reply {
     /// The only message of a call that succeeded, as gRPC frames it.
     Message(Bytes),
-    /// Anything else.
+    /// Any other response: an error, a stream, or a long or compressed message.
     Http(Response<Body>),
 }
 

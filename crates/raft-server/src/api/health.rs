@@ -73,7 +73,7 @@ impl HealthService for Api {
         Ok(Response::new(self.serving()))
     }
 
-    /// Tells the status now and when this member stops. The server as a whole is the only service.
+    /// Sends the status now and when this member stops. The server as a whole is the only service.
     async fn watch(
         &self,
         request: Request<pb::HealthCheckRequest>,
@@ -136,7 +136,8 @@ impl Health for Api {
     }
 
     fn alarms(&self) -> BTreeSet<Alarm> {
-        // A disk without room concerns a leader only, and only until it has handed over.
+        // A full disk is not reported: it concerns only a leader, until it has transferred
+        // leadership.
         let has_no_space = self.0.quota.is_full() || self.0.has_raised(AlarmType::Nospace);
         let no_space = has_no_space.then_some(Alarm::NoSpace);
         let corrupt = self.0.must_not_be_corrupt().is_err().then_some(Alarm::Corrupt);
@@ -144,7 +145,7 @@ impl Health for Api {
     }
 
     fn cluster_version(&self) -> Option<String> {
-        // Decided by the first leader, and kept without one.
+        // The first leader decides the version, and it stays known without a leader.
         (self.0.raft.commit_index() > Index::ZERO).then(|| STORAGE_VERSION.to_owned())
     }
 

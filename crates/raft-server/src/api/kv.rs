@@ -167,8 +167,8 @@ impl Kv for Api {
     }
 }
 
-/// Reads here if that is short. What may take long does not keep the thread from the other
-/// connections that it serves.
+/// Runs a short read on this thread. A long one moves to a blocking thread, so that it does not
+/// delay the other connections of this thread.
 async fn considerately<T: Send + 'static>(
     is_short: bool,
     read: impl FnOnce() -> T + Send + 'static,
@@ -179,8 +179,8 @@ async fn considerately<T: Send + 'static>(
     spawn_blocking(read).await.map_err(|_| EtcdError::Stopped.into())
 }
 
-/// Whether every range of a read-only transaction may be answered locally. One without any
-/// operation is not: its compares ask for the truth.
+/// Whether every range of a read-only transaction may be answered locally. A transaction without
+/// operations may not, so that its compares are linearizable.
 fn is_serializable(request: &pb::TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     ops.peek().is_some()
@@ -190,7 +190,7 @@ fn is_serializable(request: &pb::TxnRequest) -> bool {
         })
 }
 
-/// The store answered another question than it was asked: a bug, said aloud.
+/// The error for a response of the store that does not match the request, which is a bug.
 fn mismatched() -> Status {
     Status::internal("etcdserver: the store's answer does not belong to the request")
 }

@@ -1,4 +1,4 @@
-//! The Lease service. Leases are implemented in `raft-kv`, their time in `../leases.rs`.
+//! The Lease service. Leases are implemented in `raft-kv`, their time in `member/lease_ticker.rs`.
 
 use std::sync::Arc;
 
@@ -147,7 +147,7 @@ impl Api {
     }
 }
 
-/// A positive number that is not in use: clients show it in hexadecimal and expect no sign.
+/// A random positive id: clients show it in hexadecimal and expect no sign.
 fn random_id() -> Result<i64, Status> {
     let random = getrandom::u64();
     let random = random.map_err(|error| {

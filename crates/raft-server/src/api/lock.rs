@@ -1,6 +1,4 @@
 //! The Lock service: mutual exclusion for clients that have no recipe for it.
-//!
-//! Read next: `waiter.rs`.
 
 use bytes::Bytes;
 use raft_api::etcdserverpb::DeleteRangeRequest;

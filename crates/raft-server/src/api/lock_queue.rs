@@ -1,4 +1,4 @@
-//! A client that waits until it is the first of a name: what locks and elections have in common.
+//! The queue of clients that wait for a name, which locks and elections share.
 //!
 //! Each waiting client has a key under the name, attached to its lease. The client with the oldest
 //! key is first; each other one waits for the key right before its own, so a deleted key wakes one
@@ -28,13 +28,14 @@ use crate::shutdown::asked_to_stop;
 use crate::store::proposer::partly_applied;
 use crate::store::watchers::Keys;
 
-/// A client with a key in the queue. If it goes away, so does its key.
+/// A client with a key in the queue. Dropping it deletes the key, unless that is kept.
 pub(super) struct Waiter {
     api: Api,
     caller: Option<Caller>,
     name: Bytes,
     lease: i64,
-    /// Whether the lease is ours to renew: the client does not know it yet.
+    /// Whether this member created the lease and renews it, because the client does not know it
+    /// yet.
     is_lent: bool,
     key: Bytes,
     /// The revision that created the key.
@@ -51,7 +52,7 @@ pub(super) struct First {
     pub(super) key: Bytes,
     pub(super) created: i64,
     pub(super) lease: i64,
-    /// Where the store stood when this was found out.
+    /// The revision of the store at which the client was found to be first.
     pub(super) revision: i64,
 }
 
@@ -65,7 +66,7 @@ impl Waiter {
         value: Bytes,
     ) -> Result<Self, Status> {
         let joining = Self::join_now(api.clone(), caller, name, lease, value);
-        // It comes to an end even if the client goes away, so that no key is left over.
+        // The task finishes even if the client disconnects, so that no key is left over.
         tokio::spawn(joining).await.map_err(|_| EtcdError::Stopped)?
     }
 
@@ -106,8 +107,8 @@ impl Waiter {
         Ok(Self { api, caller, name, lease, is_lent, key, created, modified, is_kept })
     }
 
-    /// Waits until this client is the first, and leaves the key to it. `None`: the key is gone, and
-    /// so is the turn.
+    /// Waits until this client is the first, and leaves the key to it. Returns `None` if the key
+    /// was deleted meanwhile.
     pub(super) async fn wait(mut self) -> Result<Option<First>, Status> {
         // The key was written, and its deletion below needs a leader, too.
         let waited = self.wait_for_turn().await.map_err(|status| {
@@ -116,7 +117,8 @@ impl Waiter {
         if let Ok(Some(_)) = waited {
             self.is_kept = true;
         } else if !self.is_kept {
-            // Before the client hears of it and this member stops; also if the client goes away.
+            // The key is deleted before the client gets the error and before this member stops. The
+            // task finishes even if the client disconnects.
             self.is_kept = true;
             _ = tokio::spawn(self.withdraw()).await;
         }
@@ -174,13 +176,14 @@ impl Waiter {
             return Ok(Look::Behind(revision, before.key));
         }
         if own.mod_revision != self.modified && !self.is_kept {
-            // Another call of the same client waits for the same, and would take the key along.
+            // Another call of the same client waits with this key, and would delete it when it
+            // ends.
             return self.claim().await;
         }
         Ok(Look::First(revision))
     }
 
-    /// Changes the key, so that no other call takes it for its own.
+    /// Modifies the key, so that no other call of the same client deletes it when it ends.
     async fn claim(&self) -> Result<Look, Status> {
         let (ignore_value, ignore_lease) = (true, true);
         let key = self.key.clone();
@@ -191,8 +194,8 @@ impl Waiter {
         Ok(if done.succeeded { Look::First(done.revision) } else { Look::Gone })
     }
 
-    /// Renews a lease that the client does not know. One that ended is noticed with the key; what
-    /// else fails has two more tries before the lease ends.
+    /// Renews a lease that the client does not know. Errors are ignored: an expired lease shows as
+    /// a deleted key, and after other errors there are two more tries before the lease ends.
     async fn renew(&self) {
         _ = self.api.clone().keep_alive(self.caller.clone(), self.lease).await;
     }
@@ -208,19 +211,19 @@ impl Waiter {
         };
         async move {
             let delete = pb::DeleteRangeRequest { key, ..Default::default() };
-            // What cannot be deleted ends with its lease.
+            // If the deletion fails, the key ends with its lease.
             _ = api.execute(caller.as_ref(), Some(same), [Op::RequestDeleteRange(delete)]).await;
         }
     }
 }
 
-/// What a client finds before its own key.
+/// The position of a client in the queue.
 enum Look {
-    /// Not even that key.
+    /// The client's key no longer exists.
     Gone,
-    /// There is none at this revision.
+    /// The client is first at this revision.
     First(i64),
-    /// A key, at this revision.
+    /// At this revision, the client waits behind this key.
     Behind(i64, Bytes),
 }
 
@@ -240,7 +243,7 @@ fn key_of(name: &[u8], lease: i64) -> Bytes {
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
-/// That a key is the one that was created then.
+/// The condition that a key was created at this revision.
 pub(super) fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         key: key.clone(),
@@ -250,7 +253,7 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     }
 }
 
-/// What became of a transaction.
+/// The result of a transaction.
 pub(super) struct Done {
     pub(super) revision: i64,
     /// Whether its condition was met.
@@ -293,8 +296,9 @@ impl Api {
     }
 }
 
-/// The error of a lock or an election. In etcd these services are clients of the others and pass on
-/// only the text of an error. The code stays where it tells clients to try again.
+/// Converts the error of a lock or an election. In etcd these services are clients of the others
+/// and pass on only the text of an error. `Unavailable` keeps its code, because clients retry after
+/// it.
 pub(super) fn refused(status: Status) -> Status {
     if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
 }
@@ -312,7 +316,7 @@ pub(super) fn with<T>(caller: Option<&Caller>, message: T) -> Request<T> {
 pub(super) fn waiting_keys(name: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest {
         key: [name, b"/"].concat().into(),
-        // The next character.
+        // `0` is the character after `/`.
         range_end: [name, b"0"].concat().into(),
         limit: 1,
         sort_order: SortOrder::Ascend.into(),
@@ -324,7 +328,7 @@ pub(super) fn waiting_keys(name: &[u8]) -> pb::RangeRequest {
 /// Time to live of the lease for clients without one, in seconds, as in etcd.
 const LENT_SECONDS: i64 = 60;
 
-/// So often it is renewed while its client waits.
+/// Time between two renewals of that lease while its client waits.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

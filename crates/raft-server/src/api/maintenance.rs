@@ -1,6 +1,4 @@
 //! The Maintenance service: Status, backups, and what needs no work in a store like this one.
-//!
-//! Read next: `../backup.rs`.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
@@ -28,7 +26,7 @@ impl Maintenance for Api {
         let member = &self.0;
         let status = member.raft.status_now().await.ok_or(EtcdError::Stopped)?;
         let store = member.store.stats();
-        // Never zero: JSON leaves that out, and clients look for the field.
+        // The size is at least 1, because JSON omits a zero and clients look for the field.
         let size = i64::try_from(store.bytes).unwrap_or(i64::MAX).max(1);
         let leader = status.leader.map_or(0, raft_runtime::NodeId::get);
         let no_leader = (leader == 0).then(|| EtcdError::NoLeader.text().to_owned());
@@ -84,7 +82,8 @@ impl Maintenance for Api {
         &self,
         _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        // The store reclaims as it goes, and only a full disk cannot wait for the next snapshot.
+        // The store frees memory by itself. The disk is freed by the next snapshot, for which only
+        // a full disk cannot wait.
         if !self.0.raft.metrics().has_disk_room() {
             self.0.raft.compact_log();
         }

@@ -1,6 +1,4 @@
 //! raftd's own service `raft.v1.Membership`: changes that etcd's Cluster service does not have.
-//!
-//! Read next: `member/changes.rs`.
 
 use raft_api::membership as own;
 use raft_api::membership::membership_server::Membership;

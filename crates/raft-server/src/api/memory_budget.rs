@@ -1,14 +1,12 @@
 //! Limits the memory of requests in progress, and shares it fairly.
 //!
-//! * What a request holds counts from its first byte until its answer went out.
+//! * The memory of a request counts from its first byte until its response has been sent.
 //! * One connection may hold as much as is left for all others. So a single client gets half of the
 //!   limit, and a hundred greedy ones leave another client as much as each of them has.
 //! * All connections from one address may hold three times what is left, so that a quarter of all
 //!   is there for other addresses.
 //! * An answer that has to be built whole and does not fit waits for its turn: one at a time may
 //!   exceed the limit, so that a long list is slow and not impossible.
-//!
-//! Read next: `http2/stream.rs`, where bytes are counted.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -166,14 +164,14 @@ impl AsRef<[u8]> for Offered {
     }
 }
 
-/// What a request costs that is only waited for: its task and its headers.
+/// The fixed cost of a request: its task and its headers.
 const REQUEST_OVERHEAD_BYTES: u64 = 8 << 10;
 
-/// Less would refuse honest clients that come all at once.
+/// The smallest limit. A lower one would refuse well-behaved clients that all come at once.
 const BYTES_MIN: u64 = 256 << 20;
 
-/// What one address may hold, in parts as large as what is left: behind a proxy there are many
-/// clients, so it is most of all.
+/// One address may hold this multiple of the free memory. That is most of the limit, because a
+/// proxy has many clients behind one address.
 const NEIGHBOURS_PARTS: u64 = 3;
 
 #[cfg(test)]
@@ -182,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    /// So many connections from one address.
+    /// Opens `count` connections from one address.
     fn open(memory: &Arc<MemoryBudget>, count: usize) -> Vec<Arc<ConnectionBudget>> {
         let by_address = Arc::default();
         (0..count).map(|_| memory.open(Arc::clone(&by_address))).collect()

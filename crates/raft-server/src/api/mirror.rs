@@ -1,6 +1,4 @@
 //! raftd's own service `mirrorpb.Mirror`: takes the history of another cluster.
-//!
-//! Read next: `../mirror.rs`, which applies the steps.
 
 use raft_api::mirrorpb::copy_request::Step;
 use raft_api::mirrorpb::mirror_server::Mirror;
@@ -30,8 +28,8 @@ impl Mirror for Api {
 }
 
 impl Api {
-    /// Refuses while a member would stop at the command. A member that is down has an unknown
-    /// version, which matters only until a mirror has begun.
+    /// Refuses while a member's version would halt on the command of a mirror. A member that is
+    /// down has an unknown version, which matters only until a mirror has begun.
     async fn must_all_know_mirrors(&self) -> Result<(), Status> {
         for (node, version) in self.0.raft.application_versions().await {
             let id = node.get();

@@ -1,4 +1,4 @@
-//! Streaming calls.
+//! What streaming calls share: their metrics, and whether they require a leader.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl Streamed {
         self.method.iter().for_each(|method| method.sent.inc());
     }
 
-    /// Says how it ends. Otherwise it was a success.
+    /// Sets the code with which the call is counted. The default is `Ok`.
     pub(crate) fn end(&mut self, code: Code) {
         self.code = code;
     }

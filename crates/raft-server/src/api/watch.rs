@@ -1,4 +1,4 @@
-//! The Watch service. One stream is in `../watch/stream.rs`.
+//! The Watch service. `watch/stream.rs` serves the stream of one client.
 
 pub(crate) mod stream;
 

@@ -1,5 +1,5 @@
 //! The audit log: one line per change of users and roles, and one per refusal, with the target
-//! `audit`. None has a password, a hash or a token.
+//! `audit`. No line has a password, a hash or a token.
 //!
 //! The member that received the call writes the line, so the complete audit log is that of all
 //! members.

@@ -2,20 +2,20 @@
 //!
 //! A test compares the table with the protocol, so that every new method gets an entry.
 //!
-//! What touches keys is `Keys` here and decided in `raft-kv` (`auth/check.rs`), by the command or
-//! query that it becomes.
+//! A method that reads or writes keys is `Keys` here. `raft-kv` checks the permission for those
+//! keys, when it executes the command or query.
 
 /// The permission that a method requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// None: also without credentials.
+    /// No credentials are needed.
     Open,
     /// Any credentials, also a certificate whose name is not a user, so that monitoring needs no
     /// user.
     User,
     /// Any user; the store checks the permission for the keys.
     Keys,
-    /// The same, but a refusal is answered for each watch, not for the call.
+    /// Like `Keys`, but a refusal is reported for each watch and does not end the call.
     Watch,
     /// The role root.
     Root,
@@ -45,7 +45,7 @@ pub const ACCESS: &[(&str, Access)] = &[
     ("/etcdserverpb.Cluster/MemberUpdate", Access::Root),
     ("/etcdserverpb.Cluster/MemberList", Access::User),
     ("/etcdserverpb.Cluster/MemberPromote", Access::Root),
-    // To look at alarms is for every user; the service asks for root to change them.
+    // Every user may list alarms; the service requires root to change them.
     ("/etcdserverpb.Maintenance/Alarm", Access::User),
     ("/etcdserverpb.Maintenance/Status", Access::User),
     ("/etcdserverpb.Maintenance/Defragment", Access::Root),
@@ -60,7 +60,7 @@ pub const ACCESS: &[(&str, Access)] = &[
     ("/etcdserverpb.Auth/AuthStatus", Access::Open),
     ("/etcdserverpb.Auth/Authenticate", Access::Open),
     ("/etcdserverpb.Auth/UserAdd", Access::Root),
-    // Of oneself; the service asks for root for others. The same for roles that one has.
+    // Users may read themselves and their own roles; the service requires root for others.
     ("/etcdserverpb.Auth/UserGet", Access::User),
     ("/etcdserverpb.Auth/UserList", Access::Root),
     ("/etcdserverpb.Auth/UserDelete", Access::Root),
@@ -85,7 +85,7 @@ pub const ACCESS: &[(&str, Access)] = &[
     ("/raft.v1.Membership/Show", Access::User),
     ("/raft.v1.Membership/Change", Access::Root),
     ("/raft.v1.Membership/TransferLeadership", Access::Root),
-    // A member that was removed asks so, and has no name.
+    // A removed member calls this, and has no credentials.
     ("/raft.v1.Membership/IsMember", Access::Open),
     ("/mirrorpb.Mirror/Copy", Access::Root),
 ];

@@ -1,7 +1,8 @@
 //! The client of a call that stays open, whose permission is checked again for every message.
 //!
-//! A token proves who opened the call, so its expiry ends nothing, as with etcd. A deleted user, a
-//! new password and authentication that was turned on end the call.
+//! A token only proves which user opened the call, so its expiry does not end the call, as with
+//! etcd. The call ends when the user is deleted, the password changes, or authentication is turned
+//! on.
 
 use raft_api::tonic::{Request, Status};
 

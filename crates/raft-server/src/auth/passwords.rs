@@ -1,4 +1,4 @@
-//! Passwords are hashed and compared with bcrypt, on threads that may take long, a few at a time.
+//! Hashes and verifies passwords with bcrypt, on blocking threads and a few at a time.
 //!
 //! A comparison takes some ten milliseconds on purpose. A client that sends many of them only
 //! delays other logins.
@@ -46,7 +46,7 @@ impl Passwords {
     ///
     /// # Errors
     ///
-    /// None but that the server stops.
+    /// Only if the server stops.
     pub async fn verify(&self, password: String, hash: Option<String>) -> Result<bool, Status> {
         let can_be = hash.is_some() && !password.is_empty() && password.len() <= PASSWORD_BYTES_MAX;
         let hash = hash.unwrap_or_else(|| self.hash_without_password());
@@ -73,7 +73,7 @@ impl Passwords {
     }
 }
 
-/// bcrypt does not look further.
+/// bcrypt ignores further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// A hash that no password has.

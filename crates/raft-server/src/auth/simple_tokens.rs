@@ -1,11 +1,11 @@
 //! Simple tokens, `<16 letters>.<index>`: random, and known to every member through the log.
 //!
-//! * The log holds a hash of the letters, never a token. The index is that of the entry: a member
-//!   that is asked before it has applied it knows that it must wait.
-//! * Tokens are not part of the state. Each member forgets those that were not shown to *it* for a
-//!   while, and all of them when it stops; clients then ask for another one.
-//! * An entry of the past must not bring a token back to life. So a member that starts does not
-//!   listen until it has caught up with the others.
+//! * The log holds a hash of the letters, never a token. The index is that of the entry, so a
+//!   member that has not applied it yet knows that it must wait.
+//! * Tokens are not part of the state. Each member drops those that were not used at *that member*
+//!   for a while, and all of them when it stops. Clients then log in again.
+//! * Replaying the log must not revive an expired token. So a starting member stores no tokens
+//!   until it has caught up with the others.
 //!
 //! ```text
 //! command     0xa1  SHA-256 of the letters (32 bytes)  auth revision (8 bytes, lowest first)  user
@@ -34,10 +34,10 @@ pub struct Tokens(Arc<Mutex<Memory>>);
 #[derive(Default)]
 struct Memory {
     is_listening: bool,
-    /// How long a token counts after it was last shown here.
+    /// How long a token is valid after its last use at this member.
     ttl: Duration,
     given: BTreeMap<Hash, Given>,
-    /// Those that ended are looked for when there are so many.
+    /// The number of tokens at which the expired ones are removed.
     sweep_at: usize,
 }
 
@@ -90,7 +90,7 @@ impl Tokens {
         Some((Arc::clone(&given.user), given.auth_revision))
     }
 
-    /// Applies what stands behind the first byte of the command.
+    /// Applies the command without its first byte.
     ///
     /// # Errors
     ///
@@ -142,7 +142,7 @@ pub(super) fn draw(user: &str, auth_revision: u64) -> Result<(String, Bytes), ge
     while letters.len() < LETTERS {
         let mut bytes = [0; 2 * LETTERS];
         getrandom::fill(&mut bytes)?;
-        // Only so many bytes that every letter is as likely as the others.
+        // Bytes above the last multiple of 52 are dropped, so that all letters are equally likely.
         let fair = bytes.iter().filter(|byte| usize::from(**byte) < 4 * ALPHABET.len());
         let drawn = fair.map(|byte| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()]));
         letters.extend(drawn.take(LETTERS - letters.len()));
@@ -162,9 +162,9 @@ pub(super) fn issued_at(answer: &[u8]) -> Option<u64> {
 }
 
 const ALPHABET: &[u8; 52] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// As in etcd; with 52 letters each, too many to guess.
+/// The number of letters, as in etcd. There are too many combinations to guess.
 const LETTERS: usize = 16;
-/// Fewer are not worth a look.
+/// The least number of tokens for which a sweep is worthwhile.
 const SWEEP_MIN: usize = 1024;
 
 #[cfg(test)]
@@ -191,8 +191,8 @@ mod tests {
         EntryId { term: Term::new(1), index: Index::new(index) }
     }
 
-    /// A member that listens knows every token by its letters; one that catches up does not bring
-    /// old ones back.
+    /// A member that has caught up finds a token by its letters. One that is replaying its log
+    /// stores none.
     #[test]
     fn only_caught_up_members_store_tokens() {
         let (auth, tokens) = (auth(), Tokens::new(Duration::from_mins(5)));

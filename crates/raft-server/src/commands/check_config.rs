@@ -1,6 +1,5 @@
-//! `raftd check-config`: says whether a member would start with these settings, and starts nothing.
-//!
-//! Read next: `config.rs`.
+//! `raftd check-config`: reports whether a member would start with these settings, and starts
+//! nothing.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -34,7 +33,7 @@ impl Findings {
     }
 }
 
-/// Prints the findings. Returns the exit status: that of a member that does not start, if so.
+/// Prints the findings. The exit status is a failure if a member would not start.
 pub fn run(findings: &Findings) -> ExitCode {
     let mut text = String::new();
     for warning in &findings.warnings {

@@ -34,7 +34,8 @@ pub(crate) fn keep_etcd_out(directory: &Path) -> io::Result<()> {
         path.push("snap");
     }
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
-        // The name is what stops etcd, so a disk without room for the text does no harm.
+        // The existence of the file stops etcd, so a disk that is too full for the text does no
+        // harm.
         Ok(mut file) => _ = file.write_all(GUARD_TEXT.as_bytes()).and_then(|()| file.sync_all()),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         Err(error) => return Err(error),
@@ -43,7 +44,7 @@ pub(crate) fn keep_etcd_out(directory: &Path) -> io::Result<()> {
 }
 
 /// Keeps etcd out of a directory that has data already. A failure is only logged: on a full disk
-/// the member has to start, so that the operator can free room. The next start tries again.
+/// the member has to start, so that the operator can free space. The next start tries again.
 pub(crate) fn keep_etcd_out_or_warn(directory: &Path) {
     if let Err(error) = keep_etcd_out(directory) {
         tracing::warn!(
@@ -89,8 +90,8 @@ pub(crate) fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
     target.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
-/// Takes the rights of others from a directory that an earlier version, or a `mkdir`, made
-/// readable for them: it holds every value in the clear, and the hashes of passwords.
+/// Removes the permissions of other users from a directory that an earlier version, or a `mkdir`,
+/// made readable for them. It holds every value in the clear, and the hashes of passwords.
 pub(crate) fn keep_private(directory: &Path) {
     match tighten(directory) {
         Ok(0) => {}
@@ -151,8 +152,8 @@ fn is_of_system(path: &Path) -> bool {
     name == "lost+found" || name.starts_with(".nfs")
 }
 
-/// Takes the rights of group and others. Returns whether there were any. The bit that passes on the
-/// group of a directory gives no right and stays.
+/// Removes the permissions of group and others, and returns whether there were any. The setgid bit
+/// of a directory grants nothing and stays.
 fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
     let restricted = || {
         let found = fs::symlink_metadata(path)?;
@@ -166,7 +167,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
     restricted().map_err(|error| (path.to_path_buf(), error))
 }
 
-/// What a member has in its data directory.
+/// The names that a member creates in its data directory.
 const OURS: [&str; 12] = [
     "LOCK",
     "SUPER",

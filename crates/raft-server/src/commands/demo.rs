@@ -1,12 +1,10 @@
-//! `raftd demo`: kills leaders under load and judges whether a promise was broken.
+//! `raftd demo`: kills leaders under load and checks that no guarantee was violated.
 //!
 //! Clients write without pause, each write a value that exists once. Again and again the leader is
 //! killed with SIGKILL and started again. At the end all keys are read from every member and
 //! compared with the answers of the clients: acknowledged writes must exist, others must not, and
 //! revisions must match the order of the writes. With `--grow` the membership changes instead
 //! (`grow.rs`).
-//!
-//! Read next: `judge.rs`, what counts as a broken promise; `load.rs`, what clients do.
 
 #[doc(hidden)]
 pub mod checker;
@@ -122,7 +120,7 @@ impl DemoOptions {
         if self.grow { grow::CHANGES } else { self.kills }
     }
 
-    /// How long all of it may take at most: a bound against hanging, far above what is expected.
+    /// The time limit of the whole run, far above the expected time, in case it hangs.
     fn limit(&self) -> Duration {
         Duration::from_mins(3)
             + Duration::from_mins(2) * self.events()
@@ -140,7 +138,7 @@ pub fn run(options: &DemoOptions) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = runtime.map_err(ClusterError::from).and_then(|runtime| {
         let outcome = runtime.block_on(bounded(options, &dir));
-        // Members are gone by now; a task that still waits for one is not worth waiting for.
+        // The members have exited, so tasks that still wait for one can be abandoned.
         runtime.shutdown_background();
         outcome
     });
@@ -167,7 +165,7 @@ pub fn run(options: &DemoOptions) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// `None` if it was interrupted.
+/// Runs the demo within its time limit. Returns `None` if it was interrupted.
 async fn bounded(options: &DemoOptions, dir: &Path) -> Result<Option<Report>, ClusterError> {
     let mut shutdown = Shutdown::listen()?;
     let limit = options.limit();
@@ -211,7 +209,7 @@ mod tests {
         DemoOptions::parse(&arguments.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
-    /// Nothing has to be said; what is said is kept; what is wrong is refused, all of it.
+    /// All options have defaults, given ones are kept, and all invalid ones are reported.
     #[test]
     fn options_have_defaults_and_bounds() {
         let options = read(&[]).unwrap();

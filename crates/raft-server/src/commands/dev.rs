@@ -1,7 +1,7 @@
 //! `raftd dev`: a cluster on this machine, to try things out.
 //!
 //! One command, three members that survive the kill of any one, and everything kept in one
-//! directory: started again, it has all its data. Read next: `cluster.rs`.
+//! directory: started again, it has all its data.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -82,7 +82,7 @@ pub fn run(options: &DevOptions) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = runtime.map_err(ClusterError::from).and_then(|runtime| {
         let outcome = runtime.block_on(supervise(options));
-        // Members are gone by now; a task that still reads is not worth waiting for.
+        // The members have exited, so tasks that still read their output can be abandoned.
         runtime.shutdown_background();
         outcome
     });
@@ -125,7 +125,7 @@ async fn supervise(options: &DevOptions) -> Result<(), ClusterError> {
         outcome = serve(&mut cluster, &is_ready) => outcome,
         _ = shutdown.requested() => Ok(()),
     };
-    // Members that see their peers go complain about it; the logs keep that.
+    // Members warn when their peers stop. Their logs keep those lines, and the terminal is spared.
     showing.abort();
     stop(&mut cluster).await;
     outcome
@@ -191,7 +191,7 @@ pub(crate) fn print(text: &str) {
     _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Tells the user something, on stderr.
+/// Prints a message for the user, on stderr.
 pub(crate) fn note(text: &str) {
     // A closed stderr does not stop the cluster.
     _ = writeln!(io::stderr().lock(), "{text}");
@@ -205,7 +205,7 @@ const FLAGS: [Flag; 5] = [
     Flag { name: "program", kind: Kind::Value, example: "/usr/local/bin/etcd" },
 ];
 
-/// From a single member to the most that a quorum still makes sense for.
+/// The range of the number of members.
 pub(crate) const NODES: (usize, usize) = (1, 9);
 
 /// A cluster without data elects its first leader within seconds; one with much data needs longer.
@@ -225,7 +225,7 @@ mod tests {
         DevOptions::parse(&arguments.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
-    /// Nothing has to be said; what is said is kept.
+    /// All options have defaults, and given ones are kept.
     #[test]
     fn options_have_defaults() {
         let options = read(&[]).unwrap();

@@ -4,8 +4,6 @@
 //! * Each member logs to a file. Warnings and errors also go to the subscriber, and the last lines
 //!   are kept for the report of an exit.
 //! * When this process ends, however it ends, so do its members (`shutdown.rs`).
-//!
-//! Read next: `cluster/layout.rs`, ports and directories; the crate `raft-supervisor`, processes.
 
 mod layout;
 mod table;
@@ -45,7 +43,7 @@ impl fmt::Display for ClusterError {
 
 impl std::error::Error for ClusterError {}
 
-/// Of what a supervisor needs for itself: a runtime, signals, its own path.
+/// For errors of the supervisor itself: its runtime, its signals, the path of its program.
 impl From<io::Error> for ClusterError {
     fn from(error: io::Error) -> Self {
         Self(format!("cannot start: {error}"))
@@ -117,7 +115,7 @@ impl Cluster {
     pub fn start(&mut self, index: usize) -> Result<(), ClusterError> {
         let program = self.program.clone().map_or_else(std::env::current_exe, Ok)?;
         let mut command = Command::new(program);
-        // Ctrl-C is for the supervisor, which then stops its members one way only.
+        // In its own process group, a member does not get Ctrl-C. Only the supervisor stops it.
         command.process_group(0);
         let name = self.layout.members[index].name.clone();
         let path = self.layout.log(index);
@@ -130,7 +128,7 @@ impl Cluster {
         started.map_err(|error| ClusterError(format!("cannot start {name}: {error}")))
     }
 
-    /// Waits until every running member answers that it is ready. `progress` hears of each.
+    /// Waits until every running member answers that it is ready. `progress` gets a line for each.
     ///
     /// # Errors
     ///
@@ -173,7 +171,7 @@ impl Cluster {
         }
     }
 
-    /// A member that exited without being stopped.
+    /// The error for a member that exited without being stopped, with its last lines.
     pub fn exit_report(&self, index: usize, status: ExitStatus) -> ClusterError {
         let (name, log) = (&self.layout.members[index].name, self.layout.log(index));
         let mut text =
@@ -238,7 +236,7 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// Opens a log to append to. One that has grown large makes room, keeping one predecessor.
+/// Opens a log to append to. A large one is rotated first, and one predecessor is kept.
 fn open_log(path: &Path) -> io::Result<File> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir)?;
@@ -264,7 +262,7 @@ impl Sink {
             _ = writeln!(self.log, "{line}");
             if let (Some(lines), Some(is_warning)) = (&self.lines, is_warning(line)) {
                 let (name, text) = (self.name.clone(), line.to_owned());
-                // A screen that is too slow misses lines, which the file has.
+                // A terminal that is too slow misses lines, which the file still has.
                 _ = lines.try_send(Line { name, text, is_warning });
             }
             let mut last = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
@@ -276,8 +274,8 @@ impl Sink {
     }
 }
 
-/// Whether a line is a warning, or an error or no log line at all, such as a panic; `None` for what
-/// is worth no look.
+/// Returns `true` for a warning, `false` for an error or a line that is no log line, such as a
+/// panic, and `None` for lower levels.
 fn is_warning(line: &str) -> Option<bool> {
     if line.is_empty() {
         return None;
@@ -301,7 +299,7 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The lines shown of a member that died.
 const LAST_LINES: usize = 12;
 
-/// A log beyond this is put aside at the next start.
+/// A larger log is rotated at the next start.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 
 #[cfg(test)]

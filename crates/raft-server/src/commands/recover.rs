@@ -1,12 +1,10 @@
 //! `raftd recover`: makes a new cluster from one member when a majority is lost for good.
 //!
-//! * Without its last flag it only shows the logs, the members that answer, and what may be lost.
-//!   What it shows and what it does come from one comparison.
-//! * It refuses while a quorum lives, and what another survivor could do better.
+//! * Without `--unsafe-forget-lost-members` it only shows the logs, the members that answer, and
+//!   what may be lost. The report and the recovery come from the same comparison.
+//! * It refuses while a quorum exists, or if another survivor has a better log.
 //! * The old directory is only read, and fenced at the end. The result has a new cluster id for
 //!   members (not for clients), so the forgotten members are refused, which both logs show.
-//!
-//! Read next: `compare.rs`, which decides; `act.rs`, the order of writes.
 
 pub mod compare;
 pub mod output;
@@ -105,9 +103,9 @@ pub enum Task {
         lost: BTreeSet<NodeId>,
         /// Where the new directory is to be.
         to: PathBuf,
-        /// Whether a document is wanted.
+        /// Whether the result is printed as JSON.
         is_json: bool,
-        /// Whether it is to be done.
+        /// Whether the new directory is written, and not only the plan shown.
         is_act: bool,
     },
 }
@@ -211,7 +209,7 @@ pub enum RecoverError {
     Fenced {
         /// The directory.
         directory: PathBuf,
-        /// Where it went.
+        /// The fence, which names the new directory.
         fence: Fence,
     },
     /// A member uses TLS, but the options have no certificates.
@@ -233,16 +231,16 @@ pub enum RecoverError {
         /// The file.
         path: PathBuf,
     },
-    /// A file or directory.
+    /// A file or directory cannot be read or written.
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
     /// The new directory could not be finished.
     Refound {
-        /// The piece that is there of it.
+        /// The incomplete directory.
         part: PathBuf,
         /// What went wrong.
         error: Box<StartError>,
@@ -250,7 +248,7 @@ pub enum RecoverError {
 }
 
 impl RecoverError {
-    /// The exit status of the program: 2 if it could be done and is refused.
+    /// The exit status of the program: 2 for a refusal, 1 for a failure.
     fn exit_status(&self) -> u8 {
         match self {
             Self::Running(_) | Self::Damaged { .. } | Self::Fenced { .. } | Self::Report { .. } => {
@@ -370,8 +368,8 @@ fn look(directory: &Path) -> Result<Report, RecoverError> {
         .map_err(|_| RecoverError::NoDirectory(directory.into()))
 }
 
-/// Refuses a directory that a process has locked. Where no lock can be taken, as on a disk that is
-/// read-only by now, no member runs either.
+/// Refuses a directory that a process has locked. If no lock can be taken at all, as on a disk that
+/// has become read-only, no member runs there either.
 fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
     let path = directory.join("LOCK");
     if !path.exists() {
@@ -401,7 +399,7 @@ pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> 
         return Err(RecoverError::Fenced { directory: data_dir.clone(), fence });
     }
     let mut source = open(data_dir)?;
-    // Now that the directory is locked.
+    // Read it again, now that the directory is locked and cannot change.
     let report = look(data_dir)?;
     let log = report
         .log
@@ -533,7 +531,7 @@ fn ask(
     })
 }
 
-/// A member that is there answers in a round trip or two.
+/// The time limit of a probe. A running member answers in a round trip or two.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

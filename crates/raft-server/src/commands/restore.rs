@@ -6,10 +6,8 @@
 //!   `--initial-cluster` and token; then all begin with the same snapshot at the same entry.
 //! * The new cluster is another one than the old, whatever the flags: half of its id is made from
 //!   the file. No member of the old one can join it, nor one that was not restored.
-//! * Nothing is written before all of the file was verified and understood, nothing into a
-//!   directory that is not empty, and all is durable before anything is said.
-//!
-//! Read next: `raft_storage::bootstrap`, which writes the disk; `backup.rs`, where files come from.
+//! * Nothing is written before the whole file was verified and decoded, or into a directory that is
+//!   not empty. Everything is durable before the result is printed.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -225,7 +223,7 @@ pub enum RestoreError {
     Open {
         /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
     /// The file is damaged, of another version, or no backup.
@@ -264,7 +262,7 @@ pub enum RestoreError {
     NoEtcdLog(PathBuf),
     /// The directory for the log of the new member is not empty, and may have that of etcd.
     LogNotEmpty(Box<Self>),
-    /// No revision is that large.
+    /// `--bump-revision` would overflow the revision.
     Revision,
     /// The data directory is not empty.
     NotEmpty {
@@ -277,7 +275,7 @@ pub enum RestoreError {
     Directory {
         /// The directory.
         directory: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
     /// The data directory cannot be written.
@@ -459,7 +457,7 @@ struct Source {
     /// The state, without members.
     machine: Machine,
     origin: String,
-    /// The same for the same state: it goes into the id of the new cluster.
+    /// A hash that is equal for equal states. It goes into the id of the new cluster.
     hash: [u8; HASH_BYTES],
     notes: Vec<String>,
 }
@@ -497,7 +495,7 @@ fn read_backup(path: &Path) -> Result<Source, RestoreError> {
     let mut machine = Machine::default();
     let restored = machine.restore(&mut backup);
     restored.map_err(|error| RestoreError::State { file: file(), error })?;
-    // A state may be understood before its last byte.
+    // The state machine may stop before the last byte, but the hash needs all of them.
     while backup.next_chunk().map_err(fault)?.is_some() {}
     let (header, stats) = (backup.header().clone(), machine.store.stats());
     let hash = backup.hash();

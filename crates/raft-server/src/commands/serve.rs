@@ -1,8 +1,7 @@
 //! Puts a member together and serves its clients until it stops.
 //!
-//! Order of the start: disk, place in the cluster, node and peers, then the client ports; `ready to
-//! serve client requests` is logged when a request would be answered. Read next: `member.rs`,
-//! `clients.rs`.
+//! The order of the start is: the disk, the ids of member and cluster, the node and its peers, then
+//! the client ports. `ready to serve client requests` is logged when a request would be answered.
 
 use std::fmt;
 use std::future::Future;
@@ -53,7 +52,7 @@ use crate::telemetry::systemd::notify;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// A file or another place for the log cannot be opened.
+    /// An output of the log cannot be opened.
     Log(std::io::Error),
     /// The data directory cannot be used.
     Storage {
@@ -72,18 +71,18 @@ pub enum ServeError {
         /// The directory.
         path: String,
     },
-    /// The log cannot be in the directory of its own.
+    /// The directory in `--wal-dir` cannot be used.
     LogDirectory {
         /// The directory.
         path: PathBuf,
-        /// What is in the way.
+        /// The cause.
         source: std::io::Error,
     },
     /// The directory was replaced by a recovery.
     Recovered {
         /// The directory.
         path: String,
-        /// Where it went.
+        /// The fence, which names the new directory.
         fence: Fence,
     },
     /// A certificate could not be generated.
@@ -96,7 +95,7 @@ pub enum ServeError {
     Listen {
         /// The address.
         address: String,
-        /// What the system said.
+        /// The error of the operating system.
         source: std::io::Error,
     },
     /// The cluster to join was not found.
@@ -279,7 +278,8 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
         tracing::warn!("clients were still connected when the time to stop was over");
     }
     raft.shutdown().await;
-    // The system frees the memory of a process at once. Freeing millions of keys takes seconds.
+    // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a
+    // process at once.
     std::mem::forget(member.store.clone());
     tracing::info!("stopped");
     ended
@@ -288,7 +288,7 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
 /// Opens the data directory, if it is one for this member.
 fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
     let path = config.data_dir.display().to_string();
-    // A fence that cannot be looked at is in a directory that cannot be opened either.
+    // If the fence is unreadable, opening the directory below fails too, and reports the error.
     if let Ok(Some(fence)) = fence_of(&config.data_dir) {
         return Err(ServeError::Recovered { path, fence });
     }
@@ -333,7 +333,7 @@ fn log_recovery(report: &RecoveryReport, restored: &Restored) {
     }
 }
 
-/// What a member does besides answering, until these are dropped.
+/// Starts the background tasks of a member. They end when the set is dropped.
 fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
     let mut background = JoinSet::new();
     background.spawn(follow_cluster(Arc::clone(member)));
@@ -523,12 +523,11 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
         .with_limits(limits)
 }
 
-/// Raises the limit of this process to what the system allows it, as programs in Go do by
-/// themselves, and gives it.
+/// Raises the limit of open files to the hard limit, as programs in Go do, and returns it.
 fn raise_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // Where it cannot be raised, the old one holds.
+    // If it cannot be raised, the old limit holds.
     let is_raised = limit.current != limit.maximum && setrlimit(Resource::Nofile, raised).is_ok();
     let current = if is_raised { limit.maximum } else { limit.current };
     current.unwrap_or(u64::MAX)
@@ -540,11 +539,12 @@ fn connections_for_clients(limit: u64) -> usize {
     usize::try_from(left).unwrap_or(usize::MAX).min(CONNECTIONS_MAX)
 }
 
-/// Kept for the log, snapshots and peers: a log that cannot open its next file stops the member.
-/// Refused clients and handshakes of peers can need 160 of them.
+/// File descriptors that are reserved for the log, snapshots and peers: a log that cannot open its
+/// next file stops the member. Refused clients and handshakes of peers can need 160 of them.
 const RESERVED: u64 = 512;
 
-/// Without a limit of the system: about ten gigabytes of idle connections.
+/// The limit of connections if the system has none. This many idle connections take about ten
+/// gigabytes.
 const CONNECTIONS_MAX: usize = 1 << 18;
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ impl Addresses {
     pub(super) fn read(parsed: &mut Parsed) -> Self {
         let listener = Url::parse_listener;
         let mut listen_client = urls(parsed, "listen-client-urls", CLIENT_URL, listener);
-        // These serve the JSON API alone in etcd; here every client port serves all.
+        // etcd serves only the JSON API at these URLs; here every client port serves everything.
         listen_client.extend(urls(parsed, "listen-client-http-urls", "", listener));
         let addresses = Self {
             listen_client,
@@ -69,12 +69,12 @@ impl Addresses {
     }
 }
 
-/// The words of a list; as with etcd, a comma may be too many.
+/// Splits a comma-separated list. As with etcd, empty items are ignored.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 
-/// The URLs of one flag, or its default. A wrong one becomes a problem.
+/// Reads the URLs of one flag, or its default. An invalid URL is added to the problems.
 fn urls(
     parsed: &mut Parsed,
     flag: &'static str,
@@ -95,7 +95,7 @@ fn urls(
     urls.into_iter().collect()
 }
 
-/// What protects the ports at these addresses.
+/// Reads the TLS settings of the ports at these addresses.
 pub(super) fn ports(
     parsed: &mut Parsed,
     data_dir: &Path,
@@ -104,7 +104,8 @@ pub(super) fn ports(
 ) -> Ports {
     let advertised = addresses.advertise_peer.iter().chain(initial_cluster.values().flatten());
     tls::check_schemes(addresses.listen_peer.iter().chain(advertised), parsed);
-    // The metrics have the certificate of the client ports, as with etcd; a plain socket has none.
+    // As with etcd, metrics ports use the certificate of the client ports. A `unix://` socket needs
+    // none.
     let clients = addresses.listen_client.iter().chain(&addresses.listen_metrics);
     let clients = clients.filter(|url| url.scheme() != Scheme::Unix).cloned();
     tls::read(parsed, data_dir, &clients.collect::<Vec<_>>(), &addresses.listen_peer)

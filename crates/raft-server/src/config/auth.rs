@@ -1,6 +1,4 @@
-//! What concerns users: how this member makes tokens and hashes passwords.
-//!
-//! Read next: `../auth/jwt.rs`.
+//! Settings of authentication: how this member issues tokens and hashes passwords.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +19,8 @@ pub struct UserConfig {
     pub bcrypt_cost: u32,
 }
 
-/// Reads the three flags. As in etcd, zero seconds are the default, and so is a cost that bcrypt
-/// does not have.
+/// Reads the flags for tokens and passwords. As in etcd, a lifetime of zero and a cost that bcrypt
+/// does not support both select the default.
 pub(super) fn users(parsed: &mut Parsed, warnings: &mut Vec<String>) -> UserConfig {
     let seconds = match parsed.number(flag("auth-token-ttl"), 0, (0, TOKEN_SECONDS_MAX)) {
         0 => TOKEN_SECONDS,
@@ -78,12 +76,12 @@ fn jwt(options: &str) -> Result<JwtKeys, String> {
     JwtKeys::new(method, public.as_deref(), private.as_deref(), ttl)
 }
 
-/// As etcd.
+/// The default lifetime of a simple token, as in etcd.
 const TOKEN_SECONDS: u64 = 300;
 const BCRYPT_COST: u32 = 10;
 /// One year: a token that was unused for longer is assumed lost.
 pub(super) const TOKEN_SECONDS_MAX: u64 = 366 * 24 * 3600;
-/// As etcd.
+/// The default lifetime of a JWT, as in etcd.
 const TTL: Duration = Duration::from_mins(5);
 
 #[cfg(test)]
@@ -97,7 +95,7 @@ mod tests {
         parsed.problems.pop().map_or(Ok(kind), Err)
     }
 
-    /// The keys lie in files; what is wrong with the flag is said with an example of a right one.
+    /// Keys are read from files, and the error for an invalid flag has a valid example.
     #[test]
     fn tokens_are_simple_or_signed() {
         let file = tempfile::NamedTempFile::new().unwrap();

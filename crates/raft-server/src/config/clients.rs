@@ -1,4 +1,4 @@
-//! What a client may do with its connection.
+//! Limits and options of client connections.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) fn clients(parsed: &mut Parsed) -> ClientConfig {
     let keepalive_timeout = time(parsed, "grpc-keepalive-timeout", TIMEOUT);
     ClientConfig {
         streams_max: (1..u32::MAX).contains(&streams_max).then_some(streams_max),
-        // Without a limit for the answer, the question would have no use.
+        // A ping without a timeout would detect nothing, so none is sent.
         keepalive_interval: keepalive_interval.filter(|_| keepalive_timeout.is_some()),
         keepalive_timeout: keepalive_timeout.unwrap_or(TIMEOUT),
         progress_interval: time(parsed, "watch-progress-notify-interval", PROGRESS)
@@ -57,7 +57,7 @@ pub(super) fn time(parsed: &mut Parsed, name: &'static str, default: Duration) -
     time.filter(|time| !time.is_zero())
 }
 
-/// As etcd.
+/// The default keepalive interval, as in etcd.
 const INTERVAL: Duration = Duration::from_hours(2);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const PROGRESS: Duration = Duration::from_mins(10);

@@ -1,4 +1,4 @@
-//! Times as Go writes them.
+//! Parses durations in the syntax of Go.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     Some(if text.starts_with('-') { Duration::ZERO } else { time.min(TIME_MAX) })
 }
 
-/// A decimal number of a unit, in nanoseconds; what is less than one is left out.
+/// Converts a decimal number of a unit to nanoseconds, rounding down.
 fn times(number: &str, unit: u64) -> Option<u128> {
     let (whole, part) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() && part.is_empty() {
@@ -49,7 +49,7 @@ const UNITS: [(&str, u64); 8] = [
     ("s", 1_000_000_000),
 ];
 
-/// An hour has fewer digits of nanoseconds.
+/// Digits of a fraction that are read. Further ones are less than a nanosecond, even for hours.
 const DIGITS_MAX: usize = 13;
 
 /// A longer time means never, and could overflow a clock.

@@ -1,8 +1,7 @@
 //! The configuration file: that of etcd, in YAML, whose keys are flags without their dashes.
 //!
 //! etcd ignores keys that it does not know. Here they are ignored with a warning, and refused if
-//! they are a misspelling of a setting that works. Read next: `yaml.rs`, the syntax; `table.rs`,
-//! the flags.
+//! they are a misspelling of a setting that works.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,10 +15,10 @@ use crate::config::go_flags::{self, Kind, Parsed};
 
 /// The flag that names the file.
 pub(super) const FLAG: &str = "config-file";
-/// The variable that names it.
+/// The environment variable that names the file.
 pub(super) const VARIABLE: &str = "ETCD_CONFIG_FILE";
 
-/// Adds the settings of the file, if one is named. What was given elsewhere stays.
+/// Adds the settings of the file, if one is named. Values that `parsed` already has are kept.
 pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>) {
     let Some(path) = parsed.text(FLAG).filter(|path| !path.is_empty()).map(str::to_owned) else {
         return;
@@ -35,7 +34,8 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
     let settings = match settings(&text, &mut remarks) {
         Ok(settings) => settings,
         Err(problem) => {
-            // A text that was copied from a web page has them, and no editor shows them.
+            // Text that was copied from a web page may have no-break spaces, which look like
+            // spaces.
             let hint = if text.contains('\u{a0}') { "; replace the no-break spaces" } else { "" };
             parsed.problems.push(format!("{path}:{problem}{hint}"));
             return;
@@ -101,7 +101,7 @@ struct Setting {
     line: usize,
     /// The key with its section, as written.
     key: String,
-    /// The flag that it would be.
+    /// The name of the flag that the key stands for.
     name: String,
     node: Rc<Node>,
 }
@@ -131,14 +131,15 @@ impl Setting {
                     Err(format!("{key} is not known; did you mean {near}?"))
                 })
             }
-            // An empty key asks for nothing, and a map holds values for other keys to merge.
+            // An empty value sets nothing, and a map may only exist to be merged into other keys.
             (Some(_) | None, _) => Ok(None),
         }
     }
 
     /// The value as a flag would have it; `None` for the default.
     fn value(&self, row: &Row, text: String) -> Result<Option<String>, String> {
-        // Templates leave empty what they have no value for. These two mean something when empty.
+        // Templates leave a value empty if they have none, so it selects the default. For the two
+        // flags below, an empty value has a meaning of its own.
         let has_default = !row.default.is_empty()
             && !matches!(row.flag.name, "data-dir" | "initial-cluster-token");
         if text.is_empty() && has_default {
@@ -162,13 +163,13 @@ impl Setting {
     }
 }
 
-/// The settings in a text, without the keys that are there to be filled in. Of those for one flag,
-/// the last is the one that etcd obeys.
+/// Returns the settings in a text, without the keys that have no value. If several set one flag,
+/// the last is the one that etcd would use.
 fn settings(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
     let mut found = Vec::new();
     collect(&yaml::parse(text, warnings)?, "", &mut found)?;
-    // etcd knows no key with `experimental-`, and those of a section only there. Among keys that
-    // differ in case it goes by their bytes, which is the order of the map.
+    // etcd ignores keys with `experimental-`, and reads the keys of a section only inside of it.
+    // Among keys that differ in case it goes by their bytes, which is the order of the map.
     found.sort_by_key(|setting| (!setting.is_experimental(), setting.key.contains('.')));
     Ok(found)
 }
@@ -201,7 +202,7 @@ fn collect(
     Ok(())
 }
 
-/// A scalar, or a list of them with commas between; `None` for what has keys of its own.
+/// Returns a scalar, or a list of scalars joined by commas; `None` for a map or a nested list.
 fn words_of(node: &Node) -> Option<String> {
     let word = |node: &Node| match node {
         Node::Null => Some(String::new()),
@@ -212,7 +213,7 @@ fn words_of(node: &Node) -> Option<String> {
     Some(items.iter().map(|item| word(item)).collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// The flag that a key of a section is.
+/// The name of the flag that a key in a section stands for.
 fn flag_of(section: &str, key: &str) -> String {
     let key = match key {
         "allowed-cn" | "allowed-cns" => "cert-allowed-cn",
@@ -237,7 +238,7 @@ const SECTIONS: [&str; 4] =
 const OLD_KEYS: [&str; 4] =
     ["log-output", "client-ca-file", "peer-ca-file", "snapshot-catch-up-entries"];
 
-/// Far more than any configuration has.
+/// The limit of the file size, far above that of any real configuration.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[cfg(test)]
@@ -245,7 +246,7 @@ mod tests {
     use super::*;
     use crate::config::rows;
 
-    /// The flags that a text sets, and what is said about it.
+    /// Returns the flags that a text sets, the problems and the warnings.
     fn read(text: &[u8]) -> (Vec<(&'static str, String)>, Vec<String>, Vec<String>) {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
@@ -405,7 +406,7 @@ corrupt-check-time: 3.6e+12
         sets(b"initial-cluster-token: ''", &[("initial-cluster-token", "")]);
     }
 
-    /// etcd ignores them too, so obeying them would lock out clients that it lets in.
+    /// etcd ignores these keys too, so obeying them would lock out clients that etcd accepts.
     #[test]
     fn keys_of_old_samples_are_ignored_with_a_warning() {
         let text = b"log-output: default
@@ -450,7 +451,7 @@ peer-transport-security: {ca-file: ca, peer-client-cert-auth: true}";
         assert!(read(b"name: \xff").1[0].ends_with("save it as UTF-8"));
     }
 
-    /// etcd passes over them, and files have them from earlier versions.
+    /// etcd ignores unknown keys, and files still have some from earlier versions.
     #[test]
     fn keys_that_no_flag_has_are_ignored_with_a_warning() {
         let (values, problems, warnings) = read(b"proxy: 'off'\nname: n1\nmy: {note: 1}");

@@ -1,7 +1,7 @@
 //! Every flag: those that work, and those of etcd that do not.
 //!
-//! `docs/server/CONFIGURATION.md` is made from this table: see `pages.rs`. Read next:
-//! `compatibility.rs`.
+//! `docs_tests.rs` generates `docs/server/CONFIGURATION.md` from this table. The flags without
+//! effect are listed in `ignored_flags.rs`.
 
 use super::ignored_flags::{INEFFECTIVE, REFUSED};
 use crate::config::go_flags::{Flag, Kind};
@@ -69,14 +69,14 @@ impl Group {
 pub enum Support {
     /// Implemented.
     Works,
-    /// Accepts it, with a warning unless the value is `off`.
+    /// The server accepts the flag, with a warning unless the value is `off`.
     Ineffective {
         /// The value that describes what the server does.
         off: &'static str,
         /// Why it has no effect, as the end of a sentence.
         why: &'static str,
     },
-    /// Refuses to start, unless the value is `off`.
+    /// The server refuses to start, unless the value is `off`.
     Refused {
         /// The value that requests nothing.
         off: &'static str,

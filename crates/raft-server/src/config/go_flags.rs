@@ -1,10 +1,8 @@
 //! Command-line flags with the syntax of Go's `flag` package, which etcd's users know by heart.
 //!
 //! * `--name value`, `--name=value`, and both with one dash; a switch is `--x` or `--x=false`.
-//! * The last of several equal flags wins, as in Go, but for lists, which grow; `--` ends them.
+//! * As in Go, the last of several equal flags wins, except that lists grow. `--` ends the flags.
 //! * All problems are reported together, each as one sentence with a correction.
-//!
-//! Read next: `config/table.rs`, the flags of the server.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,13 +23,13 @@ pub struct Flag {
 pub enum Kind {
     /// `--name value` or `--name=value`.
     Value,
-    /// The same with a comma-separated list. Repeated flags add to it.
+    /// Like `Value`, with a comma-separated list. Repeated flags add to it.
     List,
-    /// The same with a time, such as `1h30m`.
+    /// Like `Value`, with a duration such as `1h30m`.
     Time,
     /// `--name` or `--name=false`.
     Switch,
-    /// `--name` or `--name=anything`: what it once was does not matter.
+    /// `--name` or `--name=anything`, for a flag that etcd has removed.
     Ignored,
 }
 
@@ -190,7 +188,8 @@ pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&
     (near.0 <= bound).then_some(near.1)
 }
 
-/// The known word that a mistyped one surely means: one letter of four is wrong, and two at most.
+/// Returns the known word of which `word` is clearly a misspelling: at most one letter in four
+/// differs, and at most two in all.
 pub(crate) fn slip<'a>(word: &str, mut known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let bound = (word.len() / 4).min(2);
     known.find(|candidate| distance(word, candidate) <= bound)
@@ -273,7 +272,7 @@ mod tests {
         );
     }
 
-    /// A mistyped flag is answered with the one that was meant; a strange one with the way to help.
+    /// The error for a mistyped flag suggests the nearest one, or `--help` if none is near.
     #[test]
     fn unknown_flags_name_the_nearest() {
         assert_eq!(problem(&["--datadir=x"]), "--datadir is not known; did you mean --data-dir?");
@@ -315,7 +314,7 @@ mod tests {
         }
     }
 
-    /// All problems are reported, not the first; what is right is kept.
+    /// All problems are reported, not only the first, and valid flags are still read.
     #[test]
     fn all_problems_come_together() {
         let parsed = read(&["-", "--nope", "--nodes=5", "--", "tail"]);

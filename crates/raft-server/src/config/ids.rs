@@ -1,8 +1,7 @@
 //! Member ids and cluster ids, computed as etcd computes them.
 //!
 //! Each member of a new cluster computes the ids of all from `--initial-cluster` and
-//! `--initial-cluster-token`; no service assigns them, and they are the same as in etcd. Read next:
-//! `config.rs`.
+//! `--initial-cluster-token`; no service assigns them, and they are the same as in etcd.
 
 use std::fmt;
 use std::sync::Arc;
@@ -62,14 +61,13 @@ pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> u64 {
     first_eight(&bytes)
 }
 
-/// The second half of a restored cluster's id, beside the one that its flags give: the first eight
-/// bytes of the SHA-1 of the backup's hash and of what its revision was bumped by, eight bytes, big
-/// endian.
+/// The upper half of a restored cluster's id; the flags give the lower half. It is the first eight
+/// bytes of the SHA-1 of the backup's hash and of `bumped_by` (eight bytes, big endian).
 pub fn restored_half(backup: &[u8; 32], bumped_by: u64) -> u64 {
     first_eight(&[&backup[..], &bumped_by.to_be_bytes()].concat())
 }
 
-/// The second half of a recovered cluster's id, beside the one that clients see: the first eight
+/// The upper half of a recovered cluster's id; clients see the lower half. It is the first eight
 /// bytes of the SHA-1 of the old cluster and the incarnation of the surviving disk, sixteen bytes
 /// each, then the number of the recovery and the time in seconds, eight bytes each, all big endian.
 pub fn recovered_half(old: Identity, number: u64, now: u64) -> u64 {

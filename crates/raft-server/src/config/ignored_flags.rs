@@ -2,8 +2,6 @@
 //!
 //! A flag that only tunes is accepted; it causes a warning if its value asks for what this server
 //! does not do. One that would lead to other data or members is refused.
-//!
-//! Read next: `table.rs`, the flags that work.
 
 use crate::config::go_flags::Kind::{self, Ignored, Switch, Time, Value};
 

@@ -2,10 +2,8 @@
 //! them.
 //!
 //! * The claims are etcd's: `username`, `revision` (of users and roles), `exp`.
-//! * A token counts until users or roles change, or until its time is over.
+//! * A token is valid until users or roles change, or until it expires.
 //! * The algorithm is that of the settings; the `alg` header of a token is never trusted.
-//!
-//! Read next: `../auth.rs`, which compares the revision.
 
 use core::fmt;
 use std::sync::Arc;
@@ -43,7 +41,7 @@ pub struct JwtKeys {
 
 /// An algorithm.
 struct Method {
-    /// Its name in the head of a token.
+    /// The name in the `alg` header of a token.
     name: &'static str,
     algorithm: Algorithm,
 }
@@ -59,7 +57,7 @@ const fn method(name: &'static str, algorithm: Algorithm) -> Method {
     Method { name, algorithm }
 }
 
-/// etcd has the same, and ES512.
+/// The supported algorithms: those of etcd, except ES512.
 static METHODS: [Method; 12] = {
     use Algorithm::{Ecdsa, Ed25519, Hmac, Rsa};
     use ring::signature as of;
@@ -80,8 +78,8 @@ static METHODS: [Method; 12] = {
 };
 
 enum Key {
-    /// One key for both. Tokens count that were signed with any form of its file, without an end
-    /// of line or with that of a system: members with either are one cluster.
+    /// One secret that both signs and verifies. `forms` has it without a line ending, with `\n` and
+    /// with `\r\n`, so that members whose files differ only in that accept each other's tokens.
     Shared { key: Box<hmac::Key>, forms: Box<[hmac::Key; 3]> },
     /// A key that verifies tokens, and optionally one that signs them.
     Pair { public: Vec<u8>, private: Option<Private> },
@@ -157,7 +155,7 @@ impl JwtKeys {
         Ok(keys)
     }
 
-    /// Keys that do not belong together would be noticed by the first user otherwise.
+    /// Verifies a token of its own, so that mismatched keys fail the start and not the first login.
     fn check_itself(&self) -> Result<(), String> {
         let Key::Pair { private: Some(_), .. } = &self.key else { return Ok(()) };
         let token = self.sign("", 0, u64::MAX).map_err(|status| status.message().to_owned())?;
@@ -242,8 +240,8 @@ impl JwtKeys {
     }
 }
 
-/// A number of a claim, which may have a fraction or an exponent (RFC 7519 §2). etcd drops the
-/// fraction too, so a token counts in the second in which it was made.
+/// Reads a number of a claim, which may have a fraction or an exponent (RFC 7519 §2). etcd drops
+/// the fraction too, so a token is valid in the second in which it was issued.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
 fn whole(claim: &Value) -> Option<u64> {
     claim.as_u64().or_else(|| Some(claim.as_f64()? as u64))
@@ -284,7 +282,7 @@ impl Private {
     }
 }
 
-/// The key in a file with a secret, which counts byte by byte.
+/// Creates the HMAC key from the content of a secret file, which is used byte for byte.
 fn shared(algorithm: hmac::Algorithm, secret: &[u8]) -> Result<Key, String> {
     let line = secret.strip_suffix(b"\r\n").or_else(|| secret.strip_suffix(b"\n"));
     let line = line.unwrap_or(secret);
@@ -363,7 +361,7 @@ fn key_info(certificate: &[u8]) -> Option<&[u8]> {
     if let Some((_, after)) = element(VERSION, rest) {
         rest = after;
     }
-    // Its number, the algorithm of its signature, the issuer, the validity, and the subject.
+    // Skip the serial number, the signature algorithm, the issuer, the validity and the subject.
     for _ in 0..5 {
         (_, _, rest) = any_element(rest)?;
     }
@@ -393,11 +391,11 @@ fn any_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
-/// The curve in a key.
+/// The tag of the curve in an elliptic-curve key.
 const PARAMETERS: u8 = 0xa0;
 /// 1.2.840.10045.2.1
 const EC_PUBLIC_KEY: &[u8] = &[6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
-/// The first part of a certificate, unless it is very old.
+/// The tag of the version, which is the first field of a certificate unless it is version 1.
 const VERSION: u8 = 0xa0;
 
 #[cfg(test)]
@@ -570,20 +568,20 @@ vxOKuwv3po77h7gb6GtVg2Dmdj1z6Zx3E6CzFnJfrgnNm/RCMYm1b3MWO5J1d7Df\n\
         assert_eq!(keys.verify(&RSA_TOKEN.concat().replace(".eyJ1", ".eyJ2")), None);
     }
 
-    /// As etcd, it may be named where a public key is asked for.
+    /// As with etcd, `pub-key` may name a certificate.
     #[test]
     fn a_certificate_is_a_public_key() {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let certificate = rcgen::CertificateParams::default().self_signed(&pair).unwrap();
         let (private, public) = (pair.serialize_pem(), certificate.pem());
         let (private, public) = (Some(private.as_bytes()), Some(public.as_bytes()));
-        // Both are compared.
+        // `new` fails if the two keys do not belong together.
         JwtKeys::new("EdDSA", public, private, TTL).unwrap();
         let other = pem("CERTIFICATE", b"0\x03\x30\x01\x00");
         assert!(JwtKeys::new("EdDSA", Some(&other), None, TTL).is_err());
     }
 
-    /// A member with the public key alone checks tokens and gives none.
+    /// A member with only the public key verifies tokens but issues none.
     #[test]
     fn a_public_key_is_enough_to_check() {
         let spki = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
@@ -603,7 +601,7 @@ vxOKuwv3po77h7gb6GtVg2Dmdj1z6Zx3E6CzFnJfrgnNm/RCMYm1b3MWO5J1d7Df\n\
         assert_eq!(mixed, "pub-key and priv-key do not belong together");
     }
 
-    /// Each wrong setting has its sentence.
+    /// Each invalid setting has its own error message.
     #[test]
     fn wrong_keys_are_refused_with_a_reason() {
         let refusal =

@@ -1,4 +1,4 @@
-//! What is logged, in which form, and where to.
+//! Settings of the log: level, format, outputs and rotation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub(super) fn log_level(parsed: &mut Parsed) -> LogLevel {
         "debug" => LogLevel::Debug,
         "" | "info" => LogLevel::Info,
         "warn" => LogLevel::Warn,
-        // etcd has three names for what is worse than an error; here all of it is an error.
+        // etcd has three levels above `error`; here they all mean `error`.
         "error" | "dpanic" | "panic" | "fatal" => LogLevel::Error,
         _ => {
             parsed.problems.push(format!(
@@ -181,7 +181,7 @@ fn rotation(text: &str) -> Result<LogRotation, String> {
     Ok(rotation)
 }
 
-/// As etcd.
+/// The default size of a log file in MiB, as in etcd.
 const MEGABYTES: u32 = 100;
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub enum Retention {
     Revisions(i64),
 }
 
-/// Reads the two flags, as etcd does: hours are a number without a unit.
+/// Reads the mode and the retention. As in etcd, a time without a unit is in hours.
 pub(super) fn retention(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Retention {
     let mode = parsed.text("auto-compaction-mode").unwrap_or("periodic").to_owned();
     let text = parsed.text("auto-compaction-retention").filter(|text| !text.is_empty());
@@ -27,7 +27,7 @@ pub(super) fn retention(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Rete
     let count = count.filter(|count| *count >= 0);
     let time = duration(&count.map_or_else(|| text.clone(), |hours| format!("{hours}h")));
     let retention = match (&*mode, count, time) {
-        // Hours that overflow a time are as many as for ever.
+        // A number of hours that overflows a duration keeps everything.
         ("periodic" | "revision", _, Some(Duration::ZERO)) | ("periodic", Some(_), None) => {
             Some(Retention::All)
         }
@@ -61,7 +61,7 @@ pub(super) fn quota(parsed: &mut Parsed) -> Option<u64> {
     }
 }
 
-/// As etcd.
+/// The default quota, as in etcd.
 const QUOTA_BYTES: u64 = 2 << 30;
 
 #[cfg(test)]

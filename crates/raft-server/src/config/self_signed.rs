@@ -1,10 +1,8 @@
-//! Generated certificates, and warnings before certificates end.
+//! Generates certificates.
 //!
-//! * `--auto-tls` and `--peer-auto-tls`: a certificate that signs itself. It keeps listeners out
-//!   and proves nothing.
+//! * `--auto-tls` and `--peer-auto-tls`: a self-signed certificate. It encrypts the connection but
+//!   proves no identity.
 //! * `raftd dev --tls`: an authority for the cluster, and certificates that it signed.
-//!
-//! Read next: `config/tls.rs`, the settings.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
@@ -40,10 +38,10 @@ pub enum CertificateError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         source: io::Error,
     },
-    /// A host that no certificate can have, or no randomness.
+    /// A host name is invalid in a certificate, or the system has no random bytes.
     Make(rcgen::Error),
 }
 
@@ -72,12 +70,12 @@ impl From<rcgen::Error> for CertificateError {
 }
 
 impl SelfSigned {
-    /// The files it will be in: those that etcd has.
+    /// The paths of the certificate and its key, with etcd's file names.
     pub fn identity(&self) -> TlsIdentity {
         files(&self.directory, "cert.pem", "key.pem")
     }
 
-    /// Makes it, unless there is one that is valid for half of its time yet.
+    /// Generates the certificate, unless the existing one has half of its lifetime left.
     ///
     /// # Errors
     ///
@@ -95,9 +93,9 @@ impl SelfSigned {
     }
 }
 
-/// Makes an authority, in the file [`AUTHORITY`], and a certificate of it for these hosts, good for
-/// both ends of connections, in the files of [`node`]. The key of the CA is discarded, so that no
-/// further certificate can be signed.
+/// Creates a certificate authority in the file [`AUTHORITY`], and a certificate for these hosts in
+/// the files of [`node`], which is valid for both clients and servers. The key of the CA is
+/// discarded, so that no further certificate can be signed.
 ///
 /// # Errors
 ///
@@ -116,10 +114,10 @@ pub fn found(directory: &Path, hosts: &[String], years: u32) -> Result<(), Certi
     write_file(&directory.join(AUTHORITY), &certificate, 0o644)
 }
 
-/// The file with the CA certificate that was [`found`]ed.
+/// The file with the CA certificate that [`found`] creates.
 pub const AUTHORITY: &str = "ca.crt";
 
-/// The files with the certificate that it signed.
+/// The files with the certificate that [`found`] signs, and its key.
 pub fn node(directory: &Path) -> TlsIdentity {
     files(directory, "node.crt", "node.key")
 }
@@ -158,7 +156,7 @@ fn named(name: &str) -> DistinguishedName {
     named
 }
 
-/// Valid from an hour ago, as clocks differ, for so many years.
+/// Sets the validity to `years` from now. It begins an hour ago, because clocks differ.
 fn limit(params: &mut CertificateParams, years: u32) {
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs(clock::unix_seconds());
     params.not_before = now - Duration::from_hours(1);
@@ -181,7 +179,7 @@ fn write(identity: &TlsIdentity, certificate: &str, key: &KeyPair) -> Result<(),
 fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
     let new = path.with_extension("new");
     let written = || {
-        // One that was left behind may have another mode.
+        // A leftover temporary file may have other permissions.
         _ = fs::remove_file(&new);
         let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
         file.write_all(text.as_bytes())?;

@@ -1,4 +1,4 @@
-//! Tests of the settings: defaults, rules, every sentence of refusal.
+//! Tests of the settings: defaults, rules, and every error message.
 
 use raft_runtime::{CertificateName, Protection, TlsVersion, Trust};
 
@@ -154,7 +154,8 @@ fn all_violations_come_at_once() {
     assert_eq!(error.to_string().lines().count(), 5);
 }
 
-/// Variables speak where no flag does; both together are refused; strangers only warn.
+/// A variable applies if its flag is absent. Both together are an error, and an unknown variable
+/// causes only a warning.
 #[test]
 fn the_environment_counts_where_no_flag_does() {
     let config = read(&[], &[("ETCD_NAME", "n7"), ("ETCD_MAX_TXN_OPS", "9"), ("PATH", "/")]);
@@ -362,8 +363,8 @@ fn comparisons_of_data_are_asked_for_as_with_etcd() {
     );
 }
 
-/// Flags that only tune are accepted, old names included. What they ask for and do not get is said
-/// once.
+/// Flags that only tune are accepted, old names included. Each that asks for something that the
+/// server does not do causes one warning.
 #[test]
 fn what_only_tunes_is_accepted_with_a_warning() {
     let config = good(&[

@@ -2,9 +2,7 @@
 //!
 //! * The scheme of a URL decides. Certificate files without an `https` URL are refused, because the
 //!   operator expects a protected port.
-//! * Members that speak TLS always show certificates to each other, but for `--peer-auto-tls`.
-//!
-//! Read next: `tls.rs` of the crate, which makes certificates.
+//! * Members that use TLS always verify each other's certificates, except with `--peer-auto-tls`.
 
 use std::path::Path;
 
@@ -34,8 +32,8 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Makes the certificates of this member, and limits the cipher suites of the process. Comes
-    /// before the first connection.
+    /// Generates the self-signed certificates of this member, and limits the cipher suites of the
+    /// process. Call it before the first connection.
     ///
     /// # Errors
     ///
@@ -61,9 +59,9 @@ struct Names {
     revocations: &'static str,
     /// Clients may come without a certificate; members must have one.
     is_mutual: bool,
-    /// What is spoken inside.
+    /// The protocols for ALPN.
     protocols: &'static [&'static str],
-    /// Where certificates of its own lie below the data directory, as with etcd.
+    /// The directory of generated certificates below the data directory, as with etcd.
     directory: &'static str,
 }
 
@@ -100,7 +98,7 @@ const PEERS: Names = Names {
 /// The longest validity of a certificate that a member generates.
 pub(super) const VALIDITY_YEARS_MAX: u32 = 100;
 
-/// For as long as the members of a running cluster change to TLS, or back.
+/// The flag that also accepts plaintext, while a running cluster changes to TLS or back.
 const TRANSITION: &str = "peer-tls-transition";
 
 /// Reads all flags about TLS. `clients` and `peers` are the URLs to listen on.
@@ -142,7 +140,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// What protects the ports of this kind; `None` for plaintext, and after a problem.
+    /// The TLS settings for the ports of this kind; `None` for plaintext or a missing certificate.
     fn port(&mut self, names: &Names, urls: &[Url]) -> Option<Tls> {
         if urls.iter().all(|url| url.scheme() == Scheme::Http) {
             self.refuse_unused(names, urls);
@@ -187,8 +185,9 @@ impl Reader<'_> {
         })
     }
 
-    /// The client ports of other members have certificates like this one's. The CA files for
-    /// clients or members, else the CAs of the operating system.
+    /// The TLS settings for calls to the client ports of other members, whose certificates are
+    /// assumed to be like this member's. They trust the CA file for clients or for peers, and else
+    /// the CAs of the operating system.
     fn others(&self, clients: Option<&Tls>) -> Tls {
         let files = [CLIENTS.authorities, PEERS.authorities];
         let trust = match files.into_iter().find_map(|name| self.text(name)) {
@@ -200,7 +199,7 @@ impl Reader<'_> {
         Tls { identity, protocols: vec!["h2"], ..Tls::believing(trust) }
     }
 
-    /// Certificate files without TLS: the operator expects a protected port.
+    /// Reports TLS flags for ports without TLS, because the operator expects a protected port.
     fn refuse_unused(&mut self, names: &Names, urls: &[Url]) {
         let files = [names.certificate, names.key, names.authorities, names.revocations];
         let texts = files.into_iter().chain([names.allowed_hosts, names.allowed_common]);
@@ -302,7 +301,7 @@ fn version(parsed: &mut Parsed, name: &str) -> Option<TlsVersion> {
 fn cipher_suites(parsed: &mut Parsed, version_max: TlsVersion) -> Vec<String> {
     let names = parsed.text("cipher-suites").unwrap_or_default().split(',').map(str::trim);
     let names = names.filter(|name| !name.is_empty()).map(|name| {
-        // etcd's earlier names of two suites.
+        // etcd also accepts the earlier names of two suites, without the suffix.
         let is_short = name.ends_with("_CHACHA20_POLY1305");
         if is_short { format!("{name}_SHA256") } else { name.to_owned() }
     });
@@ -349,7 +348,7 @@ const OLD_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// All members speak the same to each other.
+/// Checks that all peer URLs have the same scheme.
 pub(super) fn check_schemes<'a>(urls: impl Iterator<Item = &'a Url>, parsed: &mut Parsed) {
     let (https, http): (Vec<&Url>, Vec<&Url>) = urls.partition(|url| url.scheme() == Scheme::Https);
     if let (Some(https), Some(http)) = (https.first(), http.first()) {
@@ -359,8 +358,7 @@ pub(super) fn check_schemes<'a>(urls: impl Iterator<Item = &'a Url>, parsed: &mu
     }
 }
 
-/// What the operator should know: what a stranger can do where members do not know each other by
-/// certificates, and which cipher suites are left out.
+/// Warns if peers are not authenticated by certificates, and of cipher suites that are not offered.
 pub(super) fn warnings(ports: &Ports, peers: &[Url]) -> Vec<String> {
     let old = ports.cipher_suites.iter().filter(|name| OLD_SUITES.contains(&&***name));
     let old: Vec<_> = old.map(String::as_str).collect();

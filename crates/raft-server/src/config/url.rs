@@ -1,8 +1,7 @@
-//! The URLs of members: `http://host:port` or `https://host:port`; where clients are listened for,
-//! also `unix://path` and `unixs://path`.
+//! The URLs of members: `http://host:port` or `https://host:port`, and for client listeners also
+//! `unix://path` and `unixs://path`.
 //!
-//! Member ids are hashes of these texts, so a URL keeps the spelling it was given. Read next:
-//! `identity.rs`.
+//! Member ids are hashes of these texts, so a URL keeps the spelling it was given.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,7 +11,7 @@ use std::path::Path;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
     scheme: Scheme,
-    /// The path, if it is a unix socket.
+    /// The host, or the path of a unix socket.
     host: String,
     port: u16,
 }
@@ -191,14 +190,14 @@ impl fmt::Display for Url {
 
 const EXAMPLE: &str = "127.0.0.1:2379";
 
-/// What `sockaddr_un` holds before its final zero.
+/// The longest path that `sockaddr_un` holds before its final zero.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What is right keeps its spelling, because member ids are hashes of it.
+    /// A valid URL keeps its spelling, because member ids are hashes of it.
     #[test]
     fn good_urls_come_back_as_they_were() {
         for text in [
@@ -218,7 +217,7 @@ mod tests {
         assert!(!Url::parse("http://example.org:1").unwrap().is_bindable());
     }
 
-    /// Clients of the same machine may be listened for at a path; members need an address.
+    /// A client listener may be a unix socket, but the URL of a member needs a host and a port.
     #[test]
     fn unix_sockets_are_for_clients() {
         for (text, scheme, path) in [

@@ -1,7 +1,6 @@
 //! From flags to a checked [`Config`]: etcd's defaults and etcd's rules.
 //!
-//! All rules are checked, so that one start reports all problems. Read next: `config/table.rs` for
-//! the flags.
+//! All rules are checked, so that one start reports all problems.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -120,7 +119,7 @@ fn snapshot_count(parsed: &mut Parsed) -> u64 {
     if count == 0 { 10_000 } else { count }
 }
 
-/// Reads a list of what is allowed; empty for anything, which etcd also writes as `*`.
+/// Reads an allow list. An empty result allows everything, which etcd also writes as `*`.
 fn allowed(parsed: &Parsed, name: &str) -> Vec<String> {
     let words: Vec<String> =
         words(parsed.text(name).unwrap_or_default()).map(str::to_owned).collect();
@@ -212,7 +211,7 @@ fn check_membership(
     members: &BTreeMap<String, Vec<Url>>,
     problems: &mut Vec<String>,
 ) {
-    // A member list that could not be read at all already has its own sentence.
+    // A member list that could not be read at all was already reported.
     if members.is_empty() || own.is_empty() {
         return;
     }
@@ -319,7 +318,7 @@ fn accept_data_loss(parsed: &Parsed, warnings: &mut Vec<String>) -> bool {
     is_on
 }
 
-/// What an acknowledged write survives; anything but the default leaves a warning.
+/// Reads the durability of acknowledged writes. Any mode but the default causes a warning.
 fn sync_mode(parsed: &mut Parsed, warnings: &mut Vec<String>) -> SyncMode {
     let unsafe_switch = parsed.is_on("unsafe-no-fsync");
     let mode = match parsed.text("sync-mode") {
@@ -354,18 +353,18 @@ const ELECTION_MS_MAX: u64 = 50_000;
 /// More operations do not fit into a request of a usual size.
 const TXN_OPS_MAX: usize = 1 << 20;
 
-/// From a request that can hold anything to the largest message a member should have in memory.
+/// The range of `--max-request-bytes`. A member holds a whole request in memory.
 const REQUEST_BYTES: (u64, u64) = (1024, 1 << 30);
 
-/// Fewer than this would make snapshots all the time; more than the upper end is never.
+/// The range of the entry counts for snapshots. The upper end is so large that it means never.
 const SNAPSHOT_ENTRIES: (u64, u64) = (1, 1 << 40);
 
 /// When the data of the members is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataChecks {
-    /// Once after the start. Default no.
+    /// Whether they are compared once after the start. Default no.
     pub at_start: bool,
-    /// Again and again. Default never.
+    /// The time between periodic comparisons. Default never.
     pub interval: Option<Duration>,
 }
 
@@ -405,5 +404,5 @@ fn gates(parsed: &mut Parsed, warnings: &mut Vec<String>) -> [bool; 2] {
     is_on
 }
 
-/// Time between two comparisons at compacted revisions, as etcd.
+/// The default of `--compact-hash-check-time`, as in etcd.
 const COMPACT_TIME: Duration = Duration::from_mins(1);

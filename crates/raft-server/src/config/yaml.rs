@@ -1,7 +1,7 @@
 //! YAML as etcd reads it: the first document counts, a key may be repeated, and `<<` merges.
 //!
-//! Scalars stay as they are written, because only the flag tells whether `007` is a number or a
-//! token. Read next: `file.rs`.
+//! Scalars stay as they are written, because only the flag decides whether `007` is a number or a
+//! token.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 /// A value. An alias shares the node of its anchor.
 #[derive(Debug)]
 pub(super) enum Node {
-    /// The key is there to be filled in.
+    /// A key without a value.
     Null,
     /// A scalar; a plain one has no quotes.
     Text {
@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Entry, Str
     let mut reader =
         Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), warnings };
     let document = reader.next(0)?;
-    // What is wrong in a later document does not stop etcd either.
+    // etcd also ignores errors in later documents.
     while let Ok(Some(Entry { line, node })) = reader.next(0) {
         if !matches!(*node, Node::Null) {
             let warning = "a second document begins; as with etcd, only the first one counts";
@@ -47,9 +47,9 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Entry, Str
     Ok(document.unwrap_or_else(|| Entry { line: 1, node: Rc::new(Node::Null) }))
 }
 
-/// The text with the blanks that YAML demands and etcd does not: before a comment, and before the
-/// lines that continue brackets or quotes. They change no value. `None` if the text has another
-/// fault, which the operator is then shown as it is.
+/// Adds the spaces that YAML demands and etcd does not: before a comment, and before the lines that
+/// continue brackets or quotes. They change no value. Returns `None` if the text has another error,
+/// which is then reported for the original text.
 fn spaced(text: &str) -> Option<String> {
     let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
     let mut indented = 0;
@@ -63,8 +63,8 @@ fn spaced(text: &str) -> Option<String> {
             let line = lines.get_mut(at.line() - 1)?;
             line.insert(line.char_indices().nth(at.col())?.0, ' ');
         } else if info.starts_with("invalid indentation") {
-            // For quotes the parser names the line in which they open, so the lines below it have
-            // their turn one by one.
+            // For quotes the parser names the line in which they open, so the lines below it are
+            // indented one by one.
             let is_quoted = info.ends_with("quoted scalar");
             indented = if is_quoted { at.line().max(indented + 1) } else { at.line() - 1 };
             lines.get_mut(indented)?.insert_str(0, &" ".repeat(DEPTH_MAX));
@@ -121,8 +121,8 @@ impl Reader<'_> {
         Ok(Node::List(items))
     }
 
-    /// The later of two values counts. Unlike the specification of YAML, etcd applies that to a
-    /// merge too, which so replaces the keys above it.
+    /// Reads a map, in which the later of two values wins. Unlike the specification of YAML, etcd
+    /// applies that to a merge too, so a merge replaces the keys above it.
     fn map(&mut self, depth: usize) -> Result<Node, String> {
         let (mut entries, mut written) = (BTreeMap::new(), BTreeMap::new());
         while let Some(Entry { line, node: key }) = self.next(depth)? {

@@ -1,10 +1,8 @@
 //! The client ports: accepts connections and serves each, HTTP/1.1 or HTTP/2.
 //!
 //! Any host that reaches the port can connect and send anything, so there are limits on the number
-//! of connections, the time until a request, and its size. An honest client meets none of them.
-//!
-//! Read next: `connection_limiter.rs`, the limit of connections; `client_port.rs`, how a connection
-//! begins; `router.rs`, what becomes of a request.
+//! of connections, the time until a request, and its size. A well-behaved client reaches none of
+//! them.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -41,7 +39,7 @@ use crate::shutdown::asked_to_stop;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::{Refusal, Refusals};
 
-/// What all client ports of a member share. Clones are the same.
+/// The state that all client ports of a member share. Clones share it too.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientListener {
     config: ClientConfig,
@@ -53,7 +51,7 @@ pub(crate) struct ClientListener {
 }
 
 impl ClientListener {
-    /// Room for so many connections.
+    /// Creates the state for at most `connections_max` connections.
     pub(crate) fn new(
         member: &Arc<Member>,
         refusals: Arc<Refusals>,
@@ -70,16 +68,16 @@ impl ClientListener {
         }
     }
 
-    /// The same for ports that serve probes alone: they are answered also while clients have taken
-    /// all places.
+    /// A clone for ports that serve only probes. It has its own connection limit, so that probes
+    /// are answered even if clients have reached theirs.
     pub(crate) fn for_probes(&self) -> Self {
-        // Counted apart, as they are no clients.
+        // Separate metrics keep probes out of the gauges of client connections.
         let limiter = ConnectionLimiter::new(PROBES_MAX, Arc::new(Metrics::new()));
         Self { limiter, ..self.clone() }
     }
 }
 
-/// Connections of probes and collectors of metrics.
+/// The limit of connections of probes and collectors of metrics.
 const PROBES_MAX: usize = 64;
 
 /// Accepts clients until asked to stop, then waits for their calls to end.
@@ -119,10 +117,10 @@ pub(crate) async fn accept(
                 }
                 Err(refusal) => clients.refusals.record(refusal, Some(from), &refusal),
             },
-            // The client left before it was let in.
+            // The client disconnected before it was accepted.
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                // Mostly too many open files: others must close some first.
+                // The usual cause is too many open files, so wait for other connections to close.
                 clients.refusals.record(Refusal::Accept, None, &error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -140,21 +138,21 @@ fn misdirected() -> Response<Body> {
     answer
 }
 
-/// Time without a word from a client's machine until it is asked whether it is there.
+/// Idle time after which TCP keepalive probes the client's machine.
 const ALIVE_TIME: Duration = Duration::from_mins(1);
-/// The same, until it is asked again.
+/// Time between two such probes.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// All headers of a request of HTTP/1.1. The largest that clients send are tokens.
+/// The limit of all headers of an HTTP/1.1 request. The largest that clients send are tokens.
 const HEADERS_BYTES_MAX: usize = 32 << 10;
 /// Time for the headers of a request of HTTP/1.1, and between two requests.
 const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
-/// Time for a request that crosses the farewell to a connection without any.
+/// After GOAWAY on an unused connection, wait this long for a request that was already sent.
 const FAREWELL_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl ClientListener {
-    /// Serves one connection until it ends, or has to.
+    /// Serves one connection until it ends or has to be closed.
     async fn serve(
         self,
         (stream, from): (std::net::TcpStream, SocketAddr),
@@ -162,7 +160,7 @@ impl ClientListener {
         port: ClientPort,
         mut stopped: watch::Receiver<bool>,
     ) {
-        // Answers are small, and a client waits for each.
+        // Responses are small and a client waits for each, so they must not be delayed.
         let _ = stream.set_nodelay(true);
         // A client that only listens may have vanished without closing its connection.
         let alive = TcpKeepalive::new().with_time(ALIVE_TIME).with_interval(ALIVE_INTERVAL);
@@ -216,7 +214,8 @@ impl ClientListener {
         self.drive(connection, leave, client, stopped).await;
     }
 
-    /// Waits for the end of a connection, and brings it about when there is a reason.
+    /// Runs a connection to its end, and closes it when the member stops or the limiter evicts it.
+    /// `leave` starts a graceful shutdown.
     async fn drive<C, E>(
         &self,
         connection: C,
@@ -229,7 +228,8 @@ impl ClientListener {
     {
         let mut connection = std::pin::pin!(connection);
         let served = tokio::select! {
-            // First, so that a request that is there was seen before the place is lost.
+            // The connection is polled first, so that a request that has arrived is seen before an
+            // eviction.
             biased;
             served = connection.as_mut() => served,
             () = asked_to_stop(&mut stopped) => {
@@ -238,11 +238,12 @@ impl ClientListener {
             }
             refusal = permit.evicted() => {
                 self.refusals.record(refusal, Some(*from), &refusal);
-                // Others wait for the place. A request that has just arrived is answered first.
+                // Close at once, unless a request has just arrived or the connection was merely
+                // unused.
                 if refusal != Refusal::Unused && permit.is_new() {
                     return;
                 }
-                // The first request may be on its way, which is answered then.
+                // The first request may be in flight, and is still answered.
                 leave(connection.as_mut());
                 match timeout(FAREWELL_TIME_MAX, connection.as_mut()).await {
                     Ok(served) => served,

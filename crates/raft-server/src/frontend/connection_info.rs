@@ -1,4 +1,4 @@
-//! A client, as its requests see it.
+//! What a request knows about the connection of its client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::frontend::connection_limiter::ConnectionPermit;
 use crate::frontend::handshake::Scope;
 use crate::frontend::probes::is_probe;
 
-/// The client of a connection. Clones are the same.
+/// The client of a connection. Clones share its permit and its memory budget.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) from: SocketAddr,

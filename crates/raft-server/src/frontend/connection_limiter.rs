@@ -1,11 +1,10 @@
-//! Limits the number of client connections, and closes those without a request to make room.
+//! Limits the number of client connections, and closes those without a request in favour of new
+//! ones.
 //!
-//! * A connection is a *newcomer* until its first request. At the limit, the oldest connection that
-//!   has made no request is closed. A client that opens connections and never finishes a handshake
-//!   so only loses its own: others make a request within milliseconds.
-//! * Clients at one address get seven of eight places at most, so that there are some for others.
-//!
-//! Read next: `clients.rs`, which acts on all this.
+//! * A connection is *new* until its first request. At the limit, the oldest new connection is
+//!   closed. So a client that opens connections and never finishes a handshake loses only its own,
+//!   because other clients make a request within milliseconds.
+//! * The clients at one address get at most seven eighths of the limit, so that others can connect.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -31,7 +30,7 @@ pub struct ConnectionLimiter {
 struct Connections {
     count: usize,
     by_address: BTreeMap<IpAddr, AddressUsage>,
-    /// By the order in which they came.
+    /// The connections that have made no request yet, in the order of their arrival.
     without_request: BTreeMap<u64, NewConnection>,
     next: u64,
 }
@@ -59,7 +58,7 @@ pub struct ConnectionPermit {
     is_new: AtomicBool,
     /// Bytes that the client sent, inside of TLS.
     received_bytes: AtomicU64,
-    /// Rung when others need the place.
+    /// Notified when the connection has to close in favour of a new one.
     leave: Arc<Notify>,
 }
 
@@ -139,7 +138,7 @@ impl ConnectionPermit {
 
     /// Records a request. After the first one, the connection is not closed in favour of others.
     pub fn mark_active(&self) {
-        // Looked at first, because all but the first request end here.
+        // The load avoids an atomic write for every request after the first.
         if self.is_new() && self.is_new.swap(false, Ordering::Relaxed) {
             self.limiter.taken().without_request.remove(&self.number);
         }
@@ -191,17 +190,18 @@ fn neighbourhood(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Connections that were sent away and are not gone yet; some of the descriptors that the member
-/// keeps for itself.
+/// The limit of evicted connections that are not closed yet. They use file descriptors that the
+/// member reserves for itself.
 const LEAVING_MAX: usize = 32;
 
 /// Time limit for the first bytes of a plaintext connection.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What HTTP/2 begins with: 24 bytes by which it is known, and settings, which may be none.
+/// The shortest start of HTTP/2: the preface of 24 bytes, and an empty SETTINGS frame.
 const GREETING_BYTES: u64 = 24 + 9;
 
-/// Time from then to the first request. Clients connect ahead of time, and again at no cost.
+/// Time limit from then to the first request. It is long because clients connect ahead of time; one
+/// that is closed reconnects.
 const FIRST_REQUEST_TIME_MAX: Duration = Duration::from_mins(2);
 
 #[cfg(test)]
@@ -237,8 +237,8 @@ mod tests {
         assert_eq!(limiter.taken().count, 2);
     }
 
-    /// One address gets seven of eight places, however it is written, and so does one network of
-    /// IPv6.
+    /// One address gets seven eighths of the limit, however it is written, and so does one network
+    /// of IPv6.
     #[test]
     fn one_address_leaves_some_for_others() {
         for (from, same, other) in [

@@ -1,16 +1,13 @@
-//! The console: a page at `/console` of the client port that shows the living cluster.
+//! The console: a page at `/console` of the client port that shows the running cluster.
 //!
-//! * It only looks. It shows the same as `endpoint status`, `member list` and `/metrics`, and the
+//! * It is read-only. It shows the same as `endpoint status`, `member list` and `/metrics`, and the
 //!   events of each member, but no keys or values.
-//! * The files of the page are open, like a login screen. It requires the permission for
-//!   `Maintenance.Status`: none while authentication is off. A member that has never caught up
-//!   cannot tell, and shows nothing but the refusal that it gives to every client.
+//! * The files of the page are public, like a login screen. Its data requires the permission for
+//!   `Maintenance.Status`: none while authentication is off. A member that has never caught up does
+//!   not know its users, and shows only the error that it returns to every client.
 //! * Each member shows the whole cluster: it asks the others at their client ports, once for all
 //!   open pages.
 //! * The page loads nothing from other hosts, and the headers forbid it.
-//!
-//! Read next: `console/view.rs`, the state of one member; `console/others.rs`, how it asks the
-//! others; `console/page/main.js`.
 
 mod others;
 mod view;
@@ -73,7 +70,7 @@ impl Console {
         if let Some((_, content_type, content)) = file {
             return Some(respond(StatusCode::OK, content_type, *content));
         }
-        // The page gives up before a member with a trouble would stop waiting for a leader.
+        // Answer at once: the page would time out while a member with a trouble waits for a leader.
         if let Some(refusal) = self.member.refusal_for_trouble().filter(|_| path != "/token") {
             let (error, code) = (refusal.message(), code_of(&refusal));
             let trouble = error.strip_prefix("etcdserver: ").unwrap_or(error);
@@ -187,7 +184,7 @@ fn respond(
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (X_FRAME_OPTIONS, "DENY"),
         (REFERRER_POLICY, "no-referrer"),
-        // The next version of this member has another page, and each look another state.
+        // The page changes with the version of this member, and the state with every request.
         (CACHE_CONTROL, "no-store"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
@@ -198,7 +195,8 @@ fn respond(
 /// The beginning of all paths of the console.
 pub(crate) const PATH: &str = "/console";
 
-/// Members that are looked at by many are asked this often at most.
+/// How long the state of the cluster is cached, so that many open pages cause no more requests to
+/// other members.
 const FRESH: Duration = Duration::from_millis(200);
 
 /// The page may load only from this port, and not be embedded in a frame.

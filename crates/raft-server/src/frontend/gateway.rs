@@ -1,15 +1,13 @@
 //! The API in JSON, for clients without gRPC: `curl -d '{"key": "Zm9v"}' …/v3/kv/range`.
 //!
-//! * A request becomes the message of a call, goes the way of all calls, and its answer becomes
-//!   JSON. So nothing is allowed here, refused or counted that is not elsewhere.
+//! * A request is translated to a gRPC call, and its response back to JSON. So the same
+//!   permissions, limits and metrics apply as for gRPC.
 //! * Names are those of the protocol, bytes are base64, 64-bit numbers are text; what has its
 //!   default value is left out. Unknown fields are ignored.
 //! * A streamed answer has one line for each message: `{"result":{…}}`, or `{"error":{…}}` at its
 //!   end.
 //! * A header `Grpc-Metadata-NAME` is the metadata NAME of the call, and `Grpc-Timeout` the time
 //!   until its answer.
-//!
-//! Read next: `grpc.rs`; `gateway/websocket.rs`.
 
 pub(crate) mod cors;
 mod counted_socket;
@@ -48,18 +46,18 @@ use crate::member::HAS_LEADER;
 
 pub(crate) use self::websocket::{accept, is_websocket};
 
-/// Whether a path, be there a query behind it or not, is a method. `/v3beta/` is an old name.
+/// Whether a path, with or without a query, names a method. `/v3beta/` is an old prefix.
 pub(crate) fn is_method(path: &str) -> bool {
     method_at(path).is_some()
 }
 
-/// Whether the answer is a stream without an end.
+/// Whether the method at this path has a streamed response.
 pub(crate) fn is_stream(path: &str) -> bool {
     find(path).is_some_and(|(_, method)| method.is_server_streaming())
 }
 
-/// The longest request, where messages may have so many bytes: base64 is a third longer than what
-/// it stands for.
+/// The limit of a JSON body, for a given limit of messages. It is larger, because base64 adds a
+/// third.
 pub(crate) const fn text_bytes_max(message_bytes_max: usize) -> usize {
     message_bytes_max.saturating_mul(2)
 }
@@ -112,7 +110,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// Translates an answer; returns when it begins, or once it is complete if it is one message.
+/// Translates a response. Returns at the first message of a stream, or when a single message is
+/// complete.
 async fn begin(
     answering: impl Future<Output = Response<Body>>,
     method: MethodDescriptor,
@@ -130,8 +129,8 @@ async fn begin(
     }
 }
 
-/// An answer that leaves piece by piece. HTTP/1.1 would copy a whole one into its buffer, where the
-/// memory budget no longer counts it.
+/// A response that is sent piece by piece. HTTP/1.1 would copy a whole one into its buffer, where
+/// the memory budget no longer counts it.
 fn in_pieces(message: Bytes) -> Response<Body> {
     let len = message.len();
     let pieces = (0..len)
@@ -161,7 +160,7 @@ fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
 }
 
 /// Lets the certificate of the client name the user, unless a web page makes the call: a browser
-/// shows its certificate in the calls of every site.
+/// presents its certificate in the calls of every site.
 fn identify(request: &mut Request<Body>, headers: &HeaderMap, client: &Client) {
     if !headers.contains_key(ORIGIN) {
         client.extend(request.extensions_mut());
@@ -181,7 +180,8 @@ fn find(path: &str) -> Option<(String, MethodDescriptor)> {
     Some((format!("/{name}"), method))
 }
 
-/// Reads one message, or several for a client stream. None at all is an empty one.
+/// Translates a body to one message, or several for a client stream. An empty body is an empty
+/// message.
 fn read(method: &MethodDescriptor, body: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     let things = body.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
     if things > THINGS_MAX {
@@ -221,7 +221,7 @@ struct Answers {
     /// The status, once it is known.
     status: Option<Status>,
     method: MethodDescriptor,
-    /// Takes the memory of a long answer that is one message, which may be the whole store.
+    /// Accounts for the memory of a long unary response, which may be the whole store.
     reservation: Option<Arc<Reservation>>,
 }
 
@@ -248,7 +248,7 @@ impl Answers {
                 if len < LONG_BYTES {
                     return Some(translate(&method, message));
                 }
-                // Others are served by this thread, too.
+                // A long translation would delay the other connections of this thread.
                 let translated = spawn_blocking(move || translate(&method, message)).await;
                 return Some(translated.unwrap_or_else(|_| Err(EtcdError::Stopped.into())));
             }
@@ -266,7 +266,7 @@ impl Answers {
     }
 }
 
-/// Says a message of an answer in JSON.
+/// Translates a message of a response to JSON.
 fn translate(method: &MethodDescriptor, message: Bytes) -> Result<String, Status> {
     let internal = |error: &dyn Display| Status::internal(error.to_string());
     let message =
@@ -282,7 +282,8 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
 
-/// Translates a streamed answer message by message. One that begins with an error has its code.
+/// Translates a streamed response message by message. If it begins with an error, that sets the
+/// HTTP status.
 async fn go_on(mut answers: Answers) -> Response<Body> {
     let mut next = answers.next().await;
     if let Some(Err(status)) = next {
@@ -306,18 +307,18 @@ async fn go_on(mut answers: Answers) -> Response<Body> {
     as_json(StatusCode::OK, Body::new(StreamBody::new(lines)))
 }
 
-/// Says an error.
+/// The JSON response for an error.
 pub(crate) fn refuse(status: &Status) -> Response<Body> {
     as_json(status_code(status.code()), Body::new(Full::from(describe(status))))
 }
 
-/// An error in the JSON of etcd 3.5. Later ones leave `error` out, and clients miss it.
+/// An error in the JSON of etcd 3.5. Later versions omit the field `error`, but clients expect it.
 fn describe(status: &Status) -> String {
     let (code, message) = (i32::from(status.code()), json!(status.message()));
     format!("{{\"error\":{message},\"code\":{code},\"message\":{message}}}")
 }
 
-/// A message of an answer that goes on, or the error at its end.
+/// One line of a streamed response: a message, or the error at its end.
 fn describe_next(answer: Result<String, Status>) -> String {
     match answer {
         Ok(message) => format!("{{\"result\":{message}}}"),
@@ -340,7 +341,7 @@ fn as_json(code: StatusCode, body: Body) -> Response<Body> {
     answer
 }
 
-/// What HTTP calls a code of gRPC.
+/// The HTTP status for a gRPC code.
 fn status_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -369,16 +370,16 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 /// Time for a request over HTTP/1.1, and for a message over a web socket.
 pub(crate) const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
 
-/// A request has at most so many things in it: each is much larger in memory than in JSON.
+/// The limit of elements in a request. Each is much larger in memory than in JSON.
 const THINGS_MAX: usize = 50_000;
 
-/// To translate a longer message takes milliseconds.
+/// A message of this size takes milliseconds to translate, and so moves to a blocking thread.
 const LONG_BYTES: usize = 256 << 10;
 
-/// A piece of a long answer.
+/// The size of the pieces in which a response is sent.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Lines that wait for the client to take them.
+/// The limit of lines that wait for the client to read them.
 const LINES_MAX: usize = 4;
 
 /// The methods behind `/v3/`, as etcd has them.

@@ -1,11 +1,9 @@
-//! Calls of gRPC, each given to its service.
+//! Dispatches gRPC calls to their services.
 //!
 //! * They are counted by method and code, under the names of Go's middleware.
 //! * While authentication is on, the caller of every call is identified before its service sees it.
-//! * Calls of the store go straight to it. All others, and whatever is unusual about one, take the
-//!   way through tonic, which knows all of gRPC.
-//!
-//! Read next: `grpc/store_call.rs`, `grpc/range_message.rs`, `grpc/credentials.rs`; `api/kv.rs`.
+//! * Calls of the KV service take a fast path (`grpc/kv_fast_path.rs`). All others, and unusual KV
+//!   calls, go through tonic, which implements all of gRPC.
 
 pub(crate) mod compression;
 mod credentials;
@@ -75,21 +73,21 @@ pub(crate) struct Services {
 pub(crate) struct IncomingRequest {
     pub(crate) head: Head,
     pub(crate) body: IncomingBody,
-    /// Why nothing is done for it.
+    /// The error, if the request was refused while it arrived.
     pub(crate) refusal: Option<Status>,
-    /// What it holds until its answer left.
+    /// The memory of the request, which is held until its response has been sent.
     pub(crate) reservation: Arc<Reservation>,
 }
 
 /// The body of a request.
 pub(crate) enum IncomingBody {
-    /// All of it, or as much as matters.
+    /// The whole body, or enough of it to refuse the request.
     Complete(Bytes),
-    /// More comes while the request is answered.
+    /// A body that is still arriving while the request is answered.
     Streaming(Body),
 }
 
-/// A reply on its way.
+/// The future of a reply.
 pub(crate) type PendingReply = Pin<Box<dyn Future<Output = Reply> + Send>>;
 
 impl Services {
@@ -119,7 +117,7 @@ impl Services {
         }
     }
 
-    /// Answers one call of this client, for as long as the client gives it time.
+    /// Answers one call of this client, within the client's deadline.
     pub(crate) fn answer(
         self: &Arc<Self>,
         asked: IncomingRequest,
@@ -175,8 +173,8 @@ impl Services {
         })
     }
 
-    /// Decompresses the message of a request that came whole. Returns whether it may have been
-    /// compressed, or why nothing is done for the request.
+    /// Decompresses the message of a complete request. Returns whether the request uses gzip, or
+    /// the error that refuses it.
     fn unpack(&self, asked: &mut IncomingRequest) -> Result<bool, Status> {
         if let Some(status) = asked.refusal.take() {
             return Err(status);
@@ -259,7 +257,7 @@ impl Services {
         answer
     }
 
-    /// Answers a call of the store.
+    /// Answers a KV call on the fast path.
     fn ask_store(
         &self,
         call: Result<StoreCall, Status>,
@@ -284,7 +282,7 @@ impl Services {
         Box::pin(async move { ask_store_for(api, call, (request, gzip), from, &method).await })
     }
 
-    /// Passes a call to its service. `is_known`: the API has such a method.
+    /// Passes a call to its service. `is_known` is whether the API has such a method.
     async fn call(&self, is_known: bool, request: Request<Body>) -> Response<Body> {
         let path = request.uri().path();
         let named = path.strip_prefix('/').unwrap_or(path).rsplit_once('/');
@@ -317,7 +315,7 @@ impl Services {
     }
 }
 
-/// Answers a call of the store for the caller that the request names.
+/// Checks the credentials of a request, and answers its KV call on the fast path.
 async fn ask_store_for(
     api: Arc<Api>,
     call: StoreCall,
@@ -340,7 +338,7 @@ async fn ask_store_for(
 /// The header in which clients of etcd send the version of their API.
 const API_VERSION: &str = "client-api-version";
 
-/// The answer is known already.
+/// Counts a response that is already known, and returns it as a reply.
 fn answered(answer: Response<Body>, method: Option<&MethodMetrics>) -> PendingReply {
     count(method, &answer);
     Box::pin(ready(Reply::Http(answer)))
@@ -359,7 +357,7 @@ fn count(method: Option<&MethodMetrics>, answer: &Response<Body>) {
     let code = code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
     if code == Code::Ok {
         if method.is_client_stream() {
-            // The service counts it (`Streamed`).
+            // The service counts a stream when it ends (`Streamed`).
             return;
         }
         method.sent.inc();
@@ -367,7 +365,7 @@ fn count(method: Option<&MethodMetrics>, answer: &Response<Body>) {
     method.handled(code);
 }
 
-/// Counts what is sent for a call of the store.
+/// Counts the result of a call on the fast path, and converts it to a reply.
 fn reply(answer: Result<Reply, Status>, method: &MethodMetrics) -> Reply {
     match answer {
         Ok(reply) => {
@@ -382,7 +380,8 @@ fn reply(answer: Result<Reply, Status>, method: &MethodMetrics) -> Reply {
     }
 }
 
-/// The same request as others know it. `None` if it has no path, or none that is one.
+/// Converts a request of `raft-http2` to one of the crate `http`. Returns `None` if its method, its
+/// path or a header is invalid.
 pub(crate) fn request(head: &Head, body: Body, client: &Client) -> Option<Request<Body>> {
     let mut request = Request::builder().method(head.method()).uri(head.path());
     for field in head.fields() {

@@ -49,8 +49,8 @@ impl ClientPort {
         self.scope
     }
 
-    /// Whether a request may name any host, as etcd decides it: pages in browsers cannot reach a
-    /// port with TLS under a name of their own, and may see the metrics.
+    /// Whether a request may name any host. As in etcd, that holds for a port with TLS, which a web
+    /// page cannot reach under its own name, and for a port that has only metrics and probes.
     pub fn trusts_hosts(&self) -> bool {
         self.keyring.is_some() || self.scope == Scope::Probes
     }
@@ -78,7 +78,7 @@ impl ClientPort {
     }
 
     fn report_failure(&self, from: SocketAddr, error: &TlsError) {
-        // Balancers look whether the port is open, and hang up.
+        // Load balancers check whether the port is open, and disconnect.
         if matches!(error, TlsError::HungUp | TlsError::Io(_)) {
             tracing::debug!(%from, %error, "client disconnected before its first request");
         } else {

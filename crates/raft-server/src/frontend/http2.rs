@@ -2,14 +2,13 @@
 //!
 //! * Frames that arrive together are processed together, and the answers are written together. A
 //!   task for each call would cost more than the call.
-//! * A client is not read from while much waits to be sent to it. So whatever it asks, pings or
-//!   sets, the memory that it costs is bounded.
+//! * The connection stops reading while much output waits to be sent. So its memory is bounded,
+//!   whatever requests, pings or settings the client sends.
 //! * Answers that have data take turns, a frame each: a small one does not wait for a large one.
 //!   Connections of one thread take turns, too.
 //! * Requests that stall, and answers that are not read, are cancelled after a time limit.
 //!
-//! The protocol itself is in `raft-http2`. Read next: `http2/stream.rs`, one request and its
-//! answer.
+//! The protocol itself is in `raft-http2`; `http2/stream.rs` has one request and its response.
 
 mod messages;
 mod ready_set;
@@ -37,8 +36,8 @@ use crate::frontend::connection_info::Client;
 use crate::frontend::metered_io::MeteredStream;
 use crate::frontend::router::Router;
 
-/// A connection, which is served by being polled. It is over when the client left, when it had to
-/// be given up, or when all is answered after [`Self::leave`].
+/// A connection, which is served by being polled. It ends when the client disconnects, after an
+/// error, or when all requests are answered after [`Self::leave`].
 pub(crate) struct Http2 {
     stream: MeteredStream,
     connection: Connection,
@@ -49,34 +48,35 @@ pub(crate) struct Http2 {
     ready: Arc<ReadySet>,
     /// Streams that can make progress, in the order of their turns.
     due: VecDeque<u32>,
-    /// Streams that wait for room in the send window, in the same order. They are tried again when
-    /// there may be some.
+    /// Streams that wait for the send window or the output buffer, in the same order. They are
+    /// retried when `has_capacity` is set.
     blocked: VecDeque<u32>,
     has_room: bool,
-    /// The start of a frame.
+    /// The start of an incomplete frame.
     rest: Vec<u8>,
-    /// What the client did wrong. It is told, and nothing else happens.
+    /// The client's protocol error. The connection reports it to the client, and then closes.
     fault: Option<ErrorCode>,
     is_unflushed: bool,
     review: Review,
 }
 
-/// What is looked at now and then, so that nothing needs a clock of its own.
+/// The periodic check of all time limits of a connection, so that streams need no timers of their
+/// own.
 struct Review {
     timer: Pin<Box<Sleep>>,
-    /// Whether it comes soon, because something is under way.
+    /// Whether the timer is set to the short interval, because requests or output are pending.
     is_soon: bool,
-    /// Whether anything came since the last one.
+    /// Whether the client has sent anything since the last check.
     is_heard: bool,
     heard_at: Instant,
-    /// When the client was asked whether it is there.
+    /// When the unanswered keepalive ping was sent.
     asked_at: Option<Instant>,
-    /// How often there was too much to listen since something could be sent.
+    /// The number of checks that found the output buffer full since the last write.
     full: u32,
 }
 
 thread_local! {
-    /// Buffers for whichever connection is served by this thread: idle ones have none.
+    /// Buffers that all connections of this thread share, so that idle ones need none.
     static INPUT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     static OUTPUT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
@@ -115,7 +115,7 @@ impl Http2 {
         }
     }
 
-    /// Tells the client to go elsewhere, and ends when all that it asked is answered.
+    /// Sends GOAWAY. The connection ends when all its requests are answered.
     pub(crate) fn leave(mut self: Pin<&mut Self>) {
         self.connection.go_away();
     }
@@ -147,7 +147,8 @@ impl Http2 {
                 let fault = self.fault.map(|code| io::Error::other(format!("{code:?}")));
                 return Poll::Ready(fault.map_or(Ok(()), Err));
             }
-            // What was not listened to for want of room may have some now.
+            // Stop if no input came, unless reading was paused by a full output buffer and can
+            // resume.
             if !is_heard && (was_listening || !self.is_listening()) {
                 return Poll::Pending;
             }
@@ -155,13 +156,13 @@ impl Http2 {
         yield_thread(context)
     }
 
-    /// The error for a connection that the client closed.
+    /// The result for a connection that the client closed: an error if requests are unanswered.
     fn left(&self) -> io::Result<()> {
         let is_all_answered = self.streams.is_empty();
         if is_all_answered { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
-    /// Sends what TLS may have kept.
+    /// Flushes the bytes that TLS may have buffered.
     fn flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.is_unflushed {
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
@@ -174,7 +175,7 @@ impl Http2 {
         self.fault.is_none() && self.connection.output().len() < OUTPUT_BYTES_MAX
     }
 
-    /// Reads once, and understands what came. Gives how many bytes that were.
+    /// Reads from the socket once, and processes the frames. Returns the number of bytes.
     fn hear(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if !self.is_listening() {
             return Poll::Pending;
@@ -227,7 +228,7 @@ impl Http2 {
                 self.streams.insert(stream, stream_state);
             }
             Event::Data { stream, data, is_complete } => {
-                // One that was answered before it came does not matter any more.
+                // Data for a request that was already answered is ignored.
                 let Some(stream_state) = self.streams.get_mut(&stream) else { return };
                 if stream_state.take(data, is_complete, sides) {
                     stream_state.answer(sides, true);
@@ -260,7 +261,8 @@ impl Http2 {
             match stream_state.advance(stream, &mut self.connection) {
                 Progress::Waits => {}
                 Progress::HadTurn => self.due.push_back(stream),
-                // A bell may ring for one that waits for room already: it keeps its place.
+                // A stream that is already blocked may be woken again. It keeps its place in the
+                // queue.
                 Progress::Blocked => {
                     if !std::mem::replace(&mut stream_state.is_blocked, true) {
                         self.blocked.push_back(stream);
@@ -271,10 +273,10 @@ impl Http2 {
         }
     }
 
-    /// Sends what can be sent at once. Gives how many bytes that were.
+    /// Writes as much output as the socket takes at once. Returns the number of bytes.
     fn speak(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let output = self.connection.output();
-        // Answers may have waited for this.
+        // Responses may be blocked by the full output buffer, which this write drains.
         self.has_room |= output.len() >= DATA_BYTES_MAX;
         let written = ready!(Pin::new(&mut self.stream).poll_write(context, output))?;
         if written == 0 {
@@ -305,8 +307,8 @@ impl Http2 {
                 return Err(io::ErrorKind::TimedOut.into());
             }
         }
-        // Data waits elsewhere, so this is hundreds of refusals: a client that keeps sending
-        // requests and reads no answers is disconnected.
+        // Response data does not fill the buffer this far, so it holds hundreds of refusals. A
+        // client that keeps sending requests and reads no responses is disconnected.
         self.review.full += u32::from(self.connection.output().len() >= OUTPUT_BYTES_MAX);
         if self.review.full > 1 {
             return Err(io::ErrorKind::TimedOut.into());
@@ -346,8 +348,8 @@ impl Review {
         self.is_soon = is_soon;
     }
 
-    /// Asks a client that is silent whether it is there, and gives it up if it does not answer.
-    /// Gives when to look again.
+    /// Pings a silent client, and returns an error if it does not answer in time. Otherwise returns
+    /// the time of the next check.
     fn keep_alive(
         &mut self,
         now: Instant,
@@ -377,33 +379,33 @@ fn yield_thread<T>(context: &mut Context<'_>) -> Poll<T> {
     Poll::Pending
 }
 
-/// What a connection writes before others have their turn: some hundred microseconds of encoding.
+/// The bytes that a connection writes before it yields: some hundred microseconds of encoding.
 const WRITTEN_BYTES_MAX: usize = 64 << 10;
 
-/// Reads in which a connection may find something, before others have their turn.
+/// The number of reads before a connection yields to the others of its thread.
 const ROUNDS: usize = 4;
 
-/// Read at once, of what came.
+/// The size of one read.
 const INPUT_BYTES: usize = 64 << 10;
 
-/// What one answer sends before others have their turn: a frame of the usual size.
+/// The bytes that one response sends before others have their turn: a frame of the usual size.
 const TURN_BYTES: usize = 16 << 10;
 
-/// While so much waits to be sent, data of answers waits where it is.
+/// While the output buffer has this many bytes, responses add no more data to it.
 const DATA_BYTES_MAX: usize = 32 << 10;
 
-/// While so much waits to be sent, the client is not listened to.
+/// While the output buffer has this many bytes, the connection does not read.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
-/// Time from one look at what is under way to the next.
+/// Time between two checks while requests or output are pending.
 const REVIEW_TIME: Duration = Duration::from_secs(10);
 
-/// Looks after which so much time has passed.
+/// The number of checks in this time.
 const fn looks_in(time: Duration) -> u64 {
     time.as_secs() / REVIEW_TIME.as_secs()
 }
 
-/// No further check is needed.
+/// The delay of the next check if none is needed.
 const FOREVER: Duration = Duration::from_hours(24 * 365);
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub(crate) enum Listener {
     Tcp(TcpListener),
     Unix {
         listener: UnixListener,
-        /// Removed with the port.
+        /// Removes the socket file when the listener is dropped.
         _file: SocketFile,
     },
 }
@@ -60,13 +60,13 @@ pub(crate) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // The next start removes what is left.
+        // If this fails, the next start removes the file.
         _ = fs::remove_file(&self.0);
     }
 }
 
-/// Removes the socket of a process that was killed. One that is in use, and any other file, is left
-/// to the error of the bind.
+/// Removes the socket of a process that was killed. A socket in use and any other file stay, so
+/// that the bind fails.
 fn remove_unused(path: &Path) -> io::Result<()> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     if is_socket && UnixStream::connect(path).is_err() { fs::remove_file(path) } else { Ok(()) }

@@ -20,7 +20,7 @@ pub struct MeteredStream {
     stream: Socket,
     metrics: Arc<Metrics>,
     permit: Arc<ConnectionPermit>,
-    /// What was read to find out what the client speaks, and is read again.
+    /// The bytes that were read to detect the protocol. The next reads return them again.
     first: Vec<u8>,
     /// Runs while nothing can be written.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -50,8 +50,8 @@ impl MeteredStream {
     }
 }
 
-/// Time limit for a client that reads nothing. A socket counts as writable only when a third of its
-/// buffer is free, which takes a slow line long.
+/// Time limit for a client that reads nothing. A socket becomes writable only when a third of its
+/// buffer is free, which takes long on a slow link.
 pub(crate) const TAKING_TIME_MAX: Duration = Duration::from_mins(5);
 
 impl AsyncRead for MeteredStream {
@@ -76,8 +76,7 @@ impl AsyncRead for MeteredStream {
 }
 
 impl AsyncWrite for MeteredStream {
-    /// Counts what was written. Where nothing could be, the client has some time to take what is on
-    /// its way.
+    /// Counts the written bytes. Fails if the socket has not been writable for `TAKING_TIME_MAX`.
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

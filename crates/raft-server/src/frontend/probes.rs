@@ -1,11 +1,10 @@
-//! The HTTP/1.1 side of the client port: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`.
+//! The operations endpoints, over HTTP/1.1 and HTTP/2: `/health`, `/livez`, `/readyz`, `/version`
+//! and `/metrics`.
 //!
 //! * Paths, codes, headers and bodies are etcd's to the byte: probes compare them.
 //! * GET only; 405 for every other method, 404 for every other path.
 //! * Checks ask the server through [`Health`], never through its API: they need no permission, and
 //!   an empty key is allowed.
-//!
-//! Read next: `metrics.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -75,7 +74,7 @@ impl<H: Health> Operations<H> {
         plain(StatusCode::SERVICE_UNAVAILABLE, body + "\n")
     }
 
-    /// Alarms, then the leader, then a read: the first that fails is the reason.
+    /// Checks the alarms, then the leader, then a read. The first failure is the reason.
     async fn overall(
         &self,
         is_serializable: bool,
@@ -134,7 +133,7 @@ impl<H: Health> Operations<H> {
                 Err("this member is a learner".to_owned())
             }
             Check::DataCorruption | Check::NonLearner => Ok(()),
-            // Known at once; the read itself would wait for a leader until its time limit.
+            // Fail at once: the read itself would wait for a leader until its time limit.
             Check::LinearizableRead if !self.health.has_leader() => {
                 Err(EtcdError::NoLeader.text().to_owned())
             }
@@ -197,7 +196,7 @@ impl Endpoint {
     }
 }
 
-/// One question about this member.
+/// One health check of this member.
 #[derive(Clone, Copy, Debug)]
 enum Check {
     DataCorruption,
@@ -217,10 +216,10 @@ impl Check {
     }
 }
 
-/// What must be well for this process to be left running.
+/// The checks of `/livez`: if one fails, the process should be restarted.
 const LIVE: [Check; 1] = [Check::SerializableRead];
 
-/// What must be well for clients to be sent here.
+/// The checks of `/readyz`: if one fails, clients should not be sent here.
 const READY: [Check; 4] =
     [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
@@ -265,7 +264,7 @@ fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&plain).into_owned()
 }
 
-/// A text that a browser must not take for anything else.
+/// A plain text response, whose type a browser must not guess.
 fn plain(status: StatusCode, body: String) -> Response<Full<Bytes>> {
     let mut response = respond(TEXT, body);
     *response.status_mut() = status;
@@ -273,7 +272,7 @@ fn plain(status: StatusCode, body: String) -> Response<Full<Bytes>> {
     response
 }
 
-/// The answer where nothing is.
+/// The response for an unknown path.
 pub(crate) fn not_found() -> Response<Full<Bytes>> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
 }

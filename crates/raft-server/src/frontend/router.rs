@@ -1,7 +1,6 @@
 //! One request of the client port: gRPC, JSON, a page of the console or an operations endpoint.
 //!
-//! gRPC is recognized by the content type, as in etcd, so one port serves all of them. Read next:
-//! `grpc.rs`; `gateway.rs` for JSON; `http.rs`, the operations endpoints.
+//! gRPC is recognized by the content type, as in etcd, so one port serves all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +46,7 @@ pub(crate) struct Router {
 const CHECK_MARGIN: Duration = Duration::from_secs(1);
 
 impl Router {
-    /// Answers requests for a member; refused ones are counted there.
+    /// Creates the router of a member, which counts refused requests in `refusals`.
     pub(crate) fn new(member: Arc<Member>, refusals: Arc<Refusals>) -> Self {
         let timeout = member.config.operation_timeout() + CHECK_MARGIN;
         let (api, metrics) = (Api(Arc::clone(&member)), Arc::clone(&member.metrics));
@@ -60,12 +59,12 @@ impl Router {
         }
     }
 
-    /// Tells that a client was refused something.
+    /// Counts and logs a refused request.
     pub(crate) fn refuse(&self, refusal: Refusal, client: &Client) {
         self.refusals.record(refusal, Some(client.from), &refusal);
     }
 
-    /// The same, where a client holds too much; gives what it hears.
+    /// Records a refusal at the memory limit, and returns the error for the client.
     pub(crate) fn refuse_busy(&self, client: &Client) -> Status {
         self.refuse(Refusal::Busy, client);
         EtcdError::TooManyRequests.into()
@@ -176,7 +175,6 @@ impl Router {
         if is_method && gateway::is_websocket(request.headers()) {
             return gateway::accept(&self.services, request, reservation, client);
         }
-        // Keeps the reservation until the answer, if no service reads the body.
         let (mut request, body) = request.into_parts();
         if is_method {
             let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
@@ -201,7 +199,7 @@ impl Router {
         Response::from_parts(parts, Body::new(Full::from(reservation.offer(body.to_bytes()))))
     }
 
-    /// Whether something is a method of the API in JSON, and there is that.
+    /// Whether the gateway is enabled and has a method at this path.
     fn has_method(&self, path: &str) -> bool {
         self.member.config.clients.has_gateway && gateway::is_method(path)
     }
@@ -226,13 +224,14 @@ impl Router {
             Some(answer) => answer,
             None => self.operations.answer(&request.method, &request.uri).await,
         };
-        // Metrics are long, and not every client reads them to the end.
+        // A scrape is long, and stays in memory while its client does not read it.
         let len = answer.body().size_hint().lower();
         if reservation.grow(len).is_ok() { answer } else { overloaded() }
     }
 }
 
-/// Takes a whole body. Otherwise returns the error: a malformed request, or the memory limit.
+/// Reads a whole body. The error has a status for a broken or oversized request, and `None` at the
+/// memory limit.
 async fn take_body(
     mut body: Incoming,
     reservation: &Reservation,

@@ -1,9 +1,9 @@
 //! The threads that serve clients, one per CPU.
 //!
-//! * A connection stays with one thread, and so do its calls: what a client sent together is read
-//!   together, and answers that are ready together go out in one piece. Where calls wander between
-//!   threads, each answer wakes its connection and is sent alone.
-//! * A thread has other connections, too: what takes long must not be done here.
+//! * A connection and its calls stay on one thread, so requests that arrive together are read
+//!   together, and responses that are ready together are written together. If calls moved between
+//!   threads, each response would wake its connection and be sent alone.
+//! * A thread serves many connections, so no long work may run on it.
 
 use std::io;
 use std::num::NonZero;
@@ -30,7 +30,7 @@ struct Worker {
 pub(crate) struct WorkerLoad(#[expect(dead_code, reason = "it is counted")] Arc<()>);
 
 impl WorkerPool {
-    /// Starts them.
+    /// Starts one thread per CPU.
     ///
     /// # Errors
     ///
@@ -40,7 +40,7 @@ impl WorkerPool {
         (0..count).map(|_| Worker::start()).collect::<io::Result<_>>().map(Self)
     }
 
-    /// The thread with the fewest connections, and a count of one more.
+    /// Returns the thread with the fewest connections, and a guard that counts one more for it.
     pub(crate) fn least_loaded(&self) -> (&Handle, WorkerLoad) {
         let least = self.0.iter().min_by_key(|thread| Arc::strong_count(&thread.connections));
         let thread = least.expect("there is a processor");
@@ -55,7 +55,7 @@ impl Worker {
         let (running, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("raft-clients".into());
         thread.spawn(move || {
-            // Nothing is ever sent: the other end is dropped.
+            // Nothing is ever sent: the wait ends when the sender is dropped.
             let _ = runtime.block_on(ended);
             // Tasks that wait for a blocking thread do not delay the exit.
             runtime.shutdown_background();
@@ -68,7 +68,7 @@ impl Worker {
 mod tests {
     use super::*;
 
-    /// Connections go where there are the fewest, and leave room when they end.
+    /// A connection goes to the thread with the fewest, and no longer counts when it ends.
     #[test]
     fn connections_go_where_there_are_the_fewest() {
         let threads = WorkerPool((0..3).map(|_| Worker::start().unwrap()).collect());

@@ -1,7 +1,7 @@
-//! Alarms: what this member finds out about itself, and what clients raise.
+//! Alarms: those that this member detects itself, and those that clients raise.
 //!
-//! Those of clients are notes in the log (`../state_machine.rs`), so they are the same on all
-//! members and last until they are disarmed, as with etcd.
+//! The alarms of clients are cluster flags in the log (`cluster_flag.rs`), so they are the same on
+//! all members and last until they are disarmed, as with etcd.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ impl Member {
         self.raised_alarms().iter().any(|(_, raised)| *raised == alarm)
     }
 
-    /// All alarms: what this member finds out about itself, and what clients raised.
+    /// All alarms: those that this member detects itself, and those that clients raised.
     pub(crate) fn alarms(&self) -> BTreeSet<(u64, AlarmType)> {
         let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
         let own = [(lacks_space, AlarmType::Nospace), (self.corrupt.is_set(), AlarmType::Corrupt)];
@@ -36,7 +36,7 @@ impl Member {
         own.map(|(_, alarm)| (self.id(), alarm)).chain(others).chain(self.raised_alarms()).collect()
     }
 
-    /// Lists, raises or disarms alarms; returns those that it was about.
+    /// Lists, raises or disarms alarms, and returns the affected ones.
     pub(crate) async fn change_alarms(
         &self,
         action: AlarmAction,
@@ -46,7 +46,8 @@ impl Member {
         let AlarmRequest { member_id, alarm, .. } = request;
         let alarm = AlarmType::try_from(alarm)
             .map_err(|_| Status::invalid_argument(format!("etcdserver: unknown alarm {alarm}")))?;
-        // Others may have raised one. Without a quorum this member tells what it knows.
+        // Catch up first, because an alarm may have been raised through another member. Without a
+        // quorum, this member answers from its own state.
         let is_cut_off = |freshness| {
             freshness == Freshness::CutOff
                 || freshness == Freshness::Electing && action == AlarmAction::Get
@@ -87,7 +88,7 @@ impl Member {
                 if is_any || alarm == AlarmType::Nospace {
                     self.quota.disarm();
                 }
-                // The alarm of another member says nothing about the data of this one.
+                // Disarming the alarm of another member does not clear that of this one.
                 let is_own = member_id == 0 || member_id == self.id();
                 if is_own && (is_any || alarm == AlarmType::Corrupt) {
                     self.set_corrupt(false).await;
@@ -109,7 +110,7 @@ impl Member {
     }
 }
 
-/// Alarms that clients raised at the same time. Every write looks at them.
+/// The limit of alarms that clients may raise, because every write scans them.
 const ALARMS_MAX: usize = 100;
 
 /// An alarm as a note.

@@ -1,8 +1,8 @@
 //! Compares the data of the members, and raises the alarm CORRUPT where it differs.
 //!
-//! * Members that applied the same have the same hash at the same revision. Each member compares
-//!   its own data with that of the others and decides only about itself, so the alarm is raised by
-//!   the member whose data is wrong.
+//! * Members that applied the same entries have the same hash at the same revision. Each member
+//!   compares its own data with that of the others and decides only about itself, so the alarm is
+//!   raised by the member whose data is wrong.
 //! * Members that do not answer, or are a little behind, count for neither side.
 //! * A member with the alarm serves no data and no backup, does not lead and is not ready. It keeps
 //!   the alarm, also over a restart, until it is disarmed or the data directory is replaced.
@@ -32,7 +32,7 @@ impl Member {
     }
 }
 
-/// Compares at the configured times.
+/// Compares the data of the members at the configured times.
 pub(crate) async fn compare_data(member: Arc<Member>) {
     let checks = member.config.checks;
     if member.corrupt.is_set() {
@@ -57,7 +57,7 @@ pub(crate) async fn compare_data(member: Arc<Member>) {
     }
 }
 
-/// Compares once. Returns whether there was a result: equal, or which data is wrong.
+/// Compares the data once. Returns `false` if too few members answered for a result.
 async fn compare(member: &Arc<Member>) -> bool {
     let Ok(own) = hash(member, 0).await else { return false };
     let token = match member.users.token_of_root().await {
@@ -131,8 +131,8 @@ pub(crate) async fn hash(member: &Member, revision: i64) -> Result<KeysHash, Sta
     hashed.map_err(|_| EtcdError::Stopped)?.map_err(|error| protobuf::refused(&error))
 }
 
-/// The hash of another member at the revision of this one, if it has reached that, and its history
-/// begins where ours does. Only the member itself counts, not what else answers at its URLs.
+/// Asks another member for its hash at the revision of `own`. Returns `None` if it has not reached
+/// that revision, was compacted at another one, or if another server answers at its URLs.
 async fn hash_of(
     member: &Member,
     id: u64,
@@ -171,7 +171,8 @@ enum Verdict {
     Undecided,
 }
 
-/// Judges a member with this hash by the answers of all others; `None` for one that gave none.
+/// Compares this member's hash with those of all others; `None` stands for a member that did not
+/// answer.
 fn judge(own: u32, others: &[Option<u32>]) -> Verdict {
     let members = others.len() + 1;
     let with = |hash: u32| others.iter().filter(|other| **other == Some(hash)).count();
@@ -192,11 +193,11 @@ fn judge(own: u32, others: &[Option<u32>]) -> Verdict {
     }
 }
 
-/// Attempts to find another member after the start.
+/// The limit of attempts for the comparison after the start.
 const STARTS_MAX: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A hash of a large store takes long.
+/// The time limit for the hash of another member, which takes long for a large store.
 const ASK_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[cfg(test)]

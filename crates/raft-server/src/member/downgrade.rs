@@ -1,7 +1,7 @@
 //! Downgrades, as etcd's clients ask for them.
 //!
-//! Members of different versions of `raftd` work together, so nothing has to be prepared. That a
-//! downgrade was enabled is a note in the log (`../state_machine.rs`), which `Status` shows.
+//! Members of different versions of `raftd` work together, so nothing has to be prepared. An
+//! enabled downgrade is only a cluster flag in the log (`cluster_flag.rs`), which `Status` shows.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -23,7 +23,7 @@ impl Member {
         }
     }
 
-    /// Checks whether a downgrade is possible, enables or cancels it. To cancel none is no error.
+    /// Validates, enables or cancels a downgrade. Cancelling is no error if none is enabled.
     pub(crate) async fn downgrade(
         &self,
         request: &DowngradeRequest,

@@ -3,9 +3,7 @@
 //! * A member that has never caught up knows neither the data nor whether authentication is on.
 //! * A member that is behind a working leader catches up before it answers.
 //! * A member without a quorum answers with the data and the users that it has, as etcd does. The
-//!   users are never older than the data, so no new key leaves under old rules.
-//!
-//! Read next: `grpc/credentials.rs`, which asks before every call.
+//!   users are never older than the data, so no new key is served under old permissions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -79,7 +77,7 @@ impl Member {
             return Freshness::Current;
         }
         let noted = *self.catch_up.freshness.borrow();
-        // A new leader may have entries that this member has not heard of.
+        // The term has changed, and the new leader may have entries that this member lacks.
         if noted == Freshness::Current { Freshness::Behind } else { noted }
     }
 
@@ -132,7 +130,7 @@ impl Member {
         match self.freshness() {
             Freshness::Current | Freshness::Electing | Freshness::CutOff => Ok(()),
             Freshness::Behind if self.catch_up.since_start.initialized() => Ok(()),
-            // A member passes its probes before it has stored that it caught up, so it asks anew.
+            // A member passes its probes before it has stored that it caught up, so check again.
             Freshness::Behind | Freshness::Empty if self.raft.leader().is_some() => {
                 self.must_have_caught_up().await
             }
@@ -145,7 +143,7 @@ impl Member {
         if self.freshness() == Freshness::Excluded { Err(self.has_no_data()) } else { Ok(()) }
     }
 
-    /// The refusal that every client gets here, if a trouble or a peer keeps this member out.
+    /// The error that every client gets, if a trouble or a peer's refusal excludes this member.
     pub(crate) fn refusal_for_trouble(&self) -> Option<Status> {
         let is_out = match self.freshness() {
             Freshness::Excluded => true,
@@ -282,7 +280,7 @@ async fn judge_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::
 }
 
 /// Returns when a read index takes longer than an election timeout. A follower that gets entries
-/// slowly applies all that it has, so only the leader can tell it that it is behind.
+/// slowly applies all that it has, so only a read index shows that it is behind.
 async fn falls_behind(member: &Member) {
     let raft = member.raft.with_timeout(member.config.election_timeout);
     loop {
@@ -302,6 +300,6 @@ async fn loses_leader(member: &Member, term: u64, rules: &mut Rules) {
     }
 }
 
-/// A member that makes no progress for so many election timeouts has no quorum. After a start it
-/// waits as long for its first leader.
+/// The number of election timeouts without progress after which a member assumes that it has no
+/// quorum. After a start it waits as long for its first leader.
 const QUIET_TIMEOUTS: u32 = 3;

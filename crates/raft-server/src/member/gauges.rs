@@ -1,4 +1,4 @@
-//! What the node and the store know about themselves, copied into the metrics for each scrape.
+//! Copies the state of the node and of the store into the metrics, for each scrape.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -47,7 +47,7 @@ impl Member {
 
     fn refresh_store(&self) {
         let (metrics, store) = (&self.metrics, self.store.stats());
-        // As with etcd. Zero would be a quota that is always exceeded.
+        // As with etcd, -1 means no quota. Zero would be a quota that is always exceeded.
         metrics.quota_bytes.set(-1.0);
         self.config.quota.iter().for_each(|quota| metrics.quota_bytes.set_count(*quota));
         self.refresh_alarms();
@@ -60,8 +60,8 @@ impl Member {
         set_signed(&metrics.compact_revision, store.compacted_revision);
     }
 
-    /// The series of etcd exist only while an alarm is raised, so an alert cannot tell them from a
-    /// wrong name. Those of raftd always exist.
+    /// The series of etcd exist only while an alarm is raised, so an alert cannot distinguish their
+    /// absence from a wrong name. Those of raftd always exist.
     fn refresh_alarms(&self) {
         let alarms = self.alarms();
         let labels = |(id, alarm): &(u64, AlarmType)| {
@@ -98,7 +98,7 @@ impl Member {
         metrics.wal_write_bytes.set_count(storage.bytes_written);
     }
 
-    /// The latest of the snapshots since the last scrape stands for them.
+    /// Observes only the latest snapshot, even if there were several since the last scrape.
     fn refresh_snapshots(&self, snapshots: &SnapshotStats) {
         let observe = |series: &Histogram, count, last| {
             if let Some(took) = last
@@ -132,8 +132,8 @@ impl Member {
     }
 }
 
-/// How many of the voters that are heard may fail, so that those left are a quorum, of both halves
-/// while the membership is joint.
+/// How many of the connected voters may fail before the quorum is lost, in either half of a joint
+/// membership.
 fn failures_tolerated(membership: &Membership, is_heard: impl Fn(&NodeId) -> bool) -> u64 {
     let spare = |voters: &BTreeSet<NodeId>| {
         let quorum = voters.len() / 2 + 1;

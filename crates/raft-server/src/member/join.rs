@@ -8,8 +8,6 @@
 //! * The id of a joining member is the one under which the running members look for it. Only if it
 //!   was not added yet, the flags give the id that it will get.
 //! * Only a member of a *new* cluster begins with a membership. A joining member waits to be added.
-//!
-//! Read next: `server.rs`, which starts the node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,7 +51,7 @@ impl MemberIdentity {
         if may_found && is_of_another_member(config, own, restored) {
             return Self { member: config.member_id(), cluster: founded, is_founder: true };
         }
-        // A disk that was to join may not have heard of its membership yet. Starting with the
+        // The disk of a joining member may not have its membership yet. Starting with the
         // membership of the flags would let this member vote before it was added.
         let is_founder = may_found && disk.cluster == founded && own == config.member_id();
         Self { member: own, cluster: disk.cluster, is_founder }
@@ -70,7 +68,7 @@ impl MemberIdentity {
             return Self::learned(config).await;
         }
         // A restored or recovered cluster has the id of the flags only for clients. Its members
-        // would refuse the questions of this one, which might then found the cluster again.
+        // would refuse the connections of this one, which might then bootstrap the cluster again.
         let (others, protection) = (other_addresses(config), &config.ports.peers);
         let (found, _) =
             timeout(PROBE_TIME_MAX, ask_all(&others, protection)).await.unwrap_or_default();
@@ -99,13 +97,12 @@ impl MemberIdentity {
 
     /// The cluster id as etcd's clients see it.
     pub fn cluster_id(&self) -> u64 {
-        // Cluster ids of etcd have 64 bits; those of Raft have room for more.
+        // A cluster id of etcd is the lower 64 of the 128 bits.
         u64::try_from(self.cluster.get() & u128::from(u64::MAX)).unwrap_or_default()
     }
 }
 
-/// Whether the flags name this member as another one than the owner of the disk, within the cluster
-/// of that disk.
+/// Whether the disk belongs to the cluster of the flags, but to another member than they name.
 fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -> bool {
     let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
     let newest = restored.memberships.last().or(of_snapshot).or(restored.created.as_ref());
@@ -144,7 +141,7 @@ pub enum JoinError {
     Unanswered {
         /// For how long they were asked.
         limit: Duration,
-        /// What each said last.
+        /// The last error of each.
         last: Vec<String>,
     },
     /// The listed members belong to different clusters.
@@ -193,8 +190,8 @@ impl fmt::Display for JoinError {
 
 impl std::error::Error for JoinError {}
 
-/// The id under which the members of the cluster look for this one. Members made it with a token of
-/// their own, so that the token of the flags need not be right.
+/// Learns the id under which the members of the cluster dial this one. They computed it with their
+/// own token, so the token of the flags need not be right.
 async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> MemberId {
     let listen = transport::addresses(&config.listen_peer_urls);
     let wanted = wanted_node_at_any(&listen, &config.ports.peers, cluster);
@@ -203,13 +200,14 @@ async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> M
     let limit = limit.saturating_mul(turns).min(LEARN_TIME_MAX / 2);
     match timeout(limit, wanted).await {
         Ok(Ok(node)) => node.get().into(),
-        // It was not added yet. An address that cannot be used is an error when the node starts.
+        // This member was not added yet. An unusable listen address is reported when the node
+        // starts.
         Ok(Err(_)) | Err(_) => config.member_id(),
     }
 }
 
-/// Asks the other listed members, again and again for a bounded time. Also returns how long the
-/// slowest round of questions took.
+/// Asks the other listed members for their cluster, and retries up to a time limit. Also returns
+/// how long the slowest round of probes took.
 async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinError> {
     let addresses = other_addresses(config);
     if addresses.is_empty() {
@@ -262,7 +260,7 @@ async fn ask_all(
         match answered {
             Ok((_, address, Ok(identity))) => drop(found.insert(address, identity)),
             Ok((name, address, Err(error))) => last.push(format!("{name} at {address}: {error}")),
-            // A question that panicked has said so in the log.
+            // A probe that panicked has already printed its message.
             Err(_) => {}
         }
     }
@@ -334,19 +332,20 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
     }
 }
 
-/// Long enough to start the other members manually.
+/// The time limit for finding the cluster, long enough to start the other members manually.
 const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
 
-/// Members dial one that was added once a second, and longer where its machine did not answer.
+/// How long a joining member waits to be dialled. Members dial a new one once a second, and less
+/// often if its machine did not answer.
 const INVITATION_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Between two rounds of questions.
+/// Time between two rounds of probes.
 const LEARN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two lines about what is waited for.
+/// Time between two log lines about the search for the cluster.
 const LEARN_TELL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A member that is there answers in a round trip or two.
+/// The time limit of a probe. A running member answers in a round trip or two.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The leader contacts a member that was added before it started within this time.
@@ -405,7 +404,7 @@ mod tests {
         assert_eq!((elsewhere.member.get(), elsewhere.cluster.get()), (77, 9));
     }
 
-    /// The token may differ, so the addresses tell whose disk it is.
+    /// The token may differ, so the addresses decide which member a disk belongs to.
     #[test]
     fn the_disk_of_another_member_of_the_cluster_does_not_get_its_own_ids() {
         let two = "a=http://a:1,b=http://b:1";

@@ -1,8 +1,8 @@
 //! How time passes for leases, and how they are changed.
 //!
 //! Leases are part of the replicated state, and so is their time: while there are any, the leader
-//! puts into the log how much passed (`raft-kv/src/lease.rs`). A renewal is a command as well, so
-//! every member can be asked for one, and a new leader knows all that the old one knew.
+//! proposes *ticks* with the time that has passed (`raft-kv/src/lease.rs`). A renewal is a command
+//! as well, so every member can serve one, and a new leader knows all that the old one knew.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(crate) async fn change(
     let is_grant = matches!(change, LeaseChange::Grant { .. });
     let _room = member.reserve_room(if is_grant { LEASE_COST_BYTES } else { 0 })?;
     let mut answer = propose(member, change, caller.as_ref()).await;
-    // Users changed since the caller was known, and nothing was done.
+    // The users changed after the caller was identified. Nothing was applied, so a retry is safe.
     if answer.as_ref().err().and_then(EtcdError::from_status) == Some(EtcdError::AuthOldRevision)
         && let Some(late) = caller
     {
@@ -62,8 +62,9 @@ async fn propose(
     Ok(changed)
 }
 
-/// Proposes a renewal. A member answers only what its own disk holds, so with a slow disk it also
-/// asks the leader: the client would give up a lease that is alive. A second renewal does no harm.
+/// Proposes a renewal. A member answers only once its own disk has the entry, so with a slow disk
+/// it also asks the leader; otherwise the client would give up a lease that is alive. A second
+/// renewal does no harm.
 async fn renew(member: &Member, command: Bytes) -> Result<Response, Status> {
     let (raft, mut was_sent) = (&member.raft, false);
     let at_leader = async {
@@ -100,7 +101,7 @@ pub(crate) fn ttl_min(election_timeout: Duration) -> i64 {
 pub(crate) async fn tick_leases(member: Arc<Member>) {
     let (mut clock, mut ended) = (LeaseClock::default(), 0);
     loop {
-        // Never without a pause: a tick counts to the millisecond, and other commands have a turn.
+        // Always pause: a tick counts whole milliseconds, and other commands need their turn.
         sleep(if ended == 0 { LOOK_INTERVAL } else { PAUSE_MIN }).await;
         ended = tick(&member, &mut clock).await;
         member.metrics.leases_expired.add(ended);
@@ -142,12 +143,12 @@ struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// Whether another tick is worth an entry, where something changes this long after the last.
+    /// Whether a tick is due, if the next lease changes `next` after the last tick.
     fn is_due(&self, now: Instant, next: Duration) -> bool {
         self.last.is_none_or(|(_, last)| now - last >= next.min(TICK_INTERVAL))
     }
 
-    /// The next tick, and what `last` is once it is applied.
+    /// Returns the next tick, and the value for `last` once that tick is applied.
     fn tick(&mut self, term: u64, now: Instant) -> (LeaseChange, (u64, Instant)) {
         let last = self.last.take().filter(|(before, _)| *before == term);
         let passed = last.map_or(Duration::ZERO, |(_, last)| now - last);
@@ -164,24 +165,25 @@ impl LeaseClock {
 /// from all members together.
 pub(crate) const RENEWALS_AT_LEADER_MAX: usize = 4;
 
-/// Time between two looks at the leases.
+/// Time between two checks of the leases.
 const LOOK_INTERVAL: Duration = Duration::from_millis(125);
 
-/// Time between two ticks when no lease was renewed and none is over.
+/// Time between two ticks while no lease is renewed and none expires.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same while leases end in large numbers.
+/// Time between two ticks while leases expire in large numbers.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// A member that was suspended for longer has unread renewals, which are applied after this tick.
+/// The most time that one tick counts. A member that was suspended for longer has unread renewals,
+/// which are applied after this tick.
 const PASSED_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Neither a member that stood still, nor a tick of which nothing was heard, nor another leader
-    /// in between takes time from a lease.
+    /// A suspended member, a tick of unknown outcome and another leader in between take no
+    /// uncertain time from a lease.
     #[test]
     fn only_time_that_surely_passed_counts() {
         let (begin, mut clock) = (Instant::now(), LeaseClock::default());
@@ -203,8 +205,8 @@ mod tests {
         assert_eq!(total, 1900);
     }
 
-    /// A renewal and the end of a lease are noticed at the next look; otherwise there are two ticks
-    /// a second.
+    /// A renewal and the expiry of a lease are noticed at the next check; otherwise there are two
+    /// ticks a second.
     #[test]
     fn ticks_are_written_when_they_change_something() {
         let (begin, mut clock) = (Instant::now(), LeaseClock::default());

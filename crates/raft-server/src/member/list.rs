@@ -1,6 +1,4 @@
 //! The list of members: ids, votes and addresses from the membership, names and URLs as announced.
-//!
-//! Read next: `changes.rs`.
 
 use raft_api::etcdserverpb as pb;
 use raft_api::membership as own;
@@ -38,8 +36,8 @@ impl Member {
         }
     }
 
-    /// The URLs under which this member is known to peers: those that were announced, then those of
-    /// its flags, as long as they are where the membership has it.
+    /// The peer URLs of this member: the announced ones, else those of its flags, provided that
+    /// they include its address in the membership. Otherwise it is that address alone.
     pub(super) fn own_peer_urls(&self, membership: &Membership) -> Vec<String> {
         let flags: Vec<String> =
             self.config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
@@ -91,7 +89,7 @@ fn plan(promotion: Promotion) -> (own::Promotion, u64) {
     }
 }
 
-/// A member in the words of etcd.
+/// Converts a member to etcd's type.
 pub(crate) fn etcd(state: own::MemberState) -> pb::Member {
     pb::Member {
         id: state.id,

@@ -1,4 +1,4 @@
-//! Facts that a member remembers over a restart, each as an empty file in its data directory.
+//! Flags that a member keeps across restarts, each as an empty file in its data directory.
 //!
 //! An empty file needs no block, so a member can usually write it on a full disk, too.
 
@@ -16,7 +16,7 @@ pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
 /// The data of the member differs from that of the others.
 pub(crate) const CORRUPT: &str = "CORRUPT";
 
-/// One fact about the data in a directory.
+/// One such flag, with its value in memory.
 #[derive(Debug)]
 pub(crate) struct Marker {
     directory: PathBuf,
@@ -35,8 +35,8 @@ impl Marker {
         self.is_set.load(Ordering::Acquire)
     }
 
-    /// Sets or clears the marker at once, and waits until the disk has the change. An error of the
-    /// disk is logged, because the fact holds for this process anyway.
+    /// Sets or clears the marker at once, and waits until the change is durable. An error of the
+    /// disk is only logged, because the value in memory holds for this process anyway.
     pub(crate) async fn set(&self, is_set: bool) {
         self.is_set.store(is_set, Ordering::Release);
         let (directory, name) = (self.directory.clone(), self.name);
@@ -57,7 +57,7 @@ pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
     [CAUGHT_UP, CORRUPT].into_iter().try_for_each(|name| write(directory, name, false))
 }
 
-/// Gives a copy of the data the alarm of the original.
+/// Copies the marker `CORRUPT` to the directory that has a copy of the data.
 pub(crate) fn copy_alarm(from: &Path, to: &Path) -> io::Result<()> {
     write(to, CORRUPT, from.join(CORRUPT).exists())
 }

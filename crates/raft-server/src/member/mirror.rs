@@ -1,7 +1,8 @@
 //! The destination of a mirror, as a part of the replicated state.
 //!
-//! * While a mirror runs, the time of leases stands still (`leases.rs`), so every revision here is
-//!   one of the source. That also lets a batch skip the revisions that an earlier attempt brought.
+//! * While a mirror runs, the time of leases stands still (`lease_ticker.rs`), so every revision
+//!   here is one of the source. That also lets a batch skip the revisions that an earlier attempt
+//!   brought.
 //! * A client that changes a key or a lease ends the mirror: the clients have moved, and their
 //!   leases must end again even if the mirror was killed.
 //! * A batch may be larger than any entry, so its parts are collected here, and in snapshots.
@@ -10,8 +11,6 @@
 //! command     0xa2  an encoded `Step`
 //! answer      0  revision (8 bytes, lowest first); or the gRPC code of an error, and its text
 //! ```
-//!
-//! Read next: `api/mirror.rs`, the service; `raft-api/proto/mirror.proto`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -89,7 +88,7 @@ impl Mirror {
         *self.state() = None;
     }
 
-    /// Applies what stands behind the first byte of the command, and returns the answer.
+    /// Applies the command without its first byte, and returns the answer.
     pub(crate) fn apply(&self, body: &[u8], store: &SharedStore) -> Bytes {
         match self.take_step(body, store) {
             Ok(()) => [&[0][..], &store.revision().to_le_bytes()].concat().into(),
@@ -149,7 +148,7 @@ impl Mirror {
         Some(out)
     }
 
-    /// Takes the state that [`encode`](Self::encode) gave.
+    /// Restores the state that [`encode`](Self::encode) returned.
     pub(crate) fn restore(&self, encoded: Option<Bytes>) {
         *self.state() = encoded.map(|mut bytes| {
             let batch = bytes.try_get_u64_le().unwrap_or_default();

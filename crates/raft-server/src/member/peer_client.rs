@@ -17,9 +17,10 @@ use tower::service_fn;
 
 use crate::config::Ports;
 
-/// Connects to the client port of another member, and asks whether it serves. A port that wants
-/// certificates of clients may refuse the one for the client ports of this member, which is often
-/// valid for servers only; the one for peers is valid for both.
+/// Connects to the client port of another member, and checks with a health call that it serves. A
+/// port that requires client certificates may refuse the certificate of this member's client ports,
+/// which is often valid for servers only. The peer certificate is valid for both, and is tried
+/// next.
 ///
 /// # Errors
 ///
@@ -49,8 +50,8 @@ async fn connect_and_ask(url: &str, tls: &Tls) -> Result<Channel, Box<dyn Error 
     Ok(channel)
 }
 
-/// Connects to this URL, now and not with the first request. Files are read each time: this is
-/// rare, and they may have changed.
+/// Connects to this URL now, and not at the first request. Certificate files are read each time,
+/// because this is rare and they may have changed.
 ///
 /// # Errors
 ///
@@ -81,5 +82,5 @@ fn address(uri: &Uri) -> String {
     uri.authority().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Callers wait less than this.
+/// The time limit of the TLS handshake. Callers have shorter limits of their own.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,8 +1,8 @@
-//! Tells the log and the service manager when this member is ready.
+//! Reports to the log and to the service manager when this member is ready.
 //!
-//! systemd kills a service of `Type=notify` that does not send `READY=1` in time. Like etcd, a member
-//! therefore sends it after five seconds even if it still waits for a quorum: if the first members
-//! of a cluster were killed, the others would never get one.
+//! systemd kills a service of `Type=notify` that does not send `READY=1` in time. Like etcd, a
+//! member therefore sends it after five seconds even if it still waits for a quorum: if the first
+//! members of a cluster were killed, the others would never get one.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -62,5 +62,6 @@ fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
-/// Time after which the service manager is told that a member runs that is not ready, as with etcd.
+/// Time after which the service manager gets `READY=1` even if the member is not ready, as with
+/// etcd.
 const UNREADY_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,14 +1,12 @@
-//! Changes of the membership and transfers of leadership, asked of any member and done by the
-//! leader.
+//! Changes of the membership and transfers of leadership. Any member accepts them, and the leader
+//! executes them.
 //!
-//! * A member that does not lead hands the request to the one that does, over gRPC and at most one
-//!   hop far: what was handed over is marked and never handed on.
-//! * Only what was certainly not done is tried again, until the time limit.
+//! * A follower forwards the request to the leader over gRPC. A forwarded request is marked and
+//!   never forwarded again.
+//! * A request is retried until the time limit, but only if it was certainly not executed.
 //! * Errors are in etcd's codes and words where it has them.
 //! * The id of a new member is made of its peer URLs and the token of the cluster, as the member
 //!   itself makes it: it need not be configured.
-//!
-//! Read next: `list.rs`; `api/cluster.rs` and `api/membership.rs`, the services.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -74,7 +72,7 @@ enum LeaderRequest {
     Transfer(own::TransferLeadershipRequest),
 }
 
-/// What came of an [`LeaderRequest`].
+/// The result of a [`LeaderRequest`].
 #[derive(Debug)]
 enum LeaderAnswer {
     Changed(own::ChangeResponse),
@@ -107,7 +105,7 @@ impl Member {
         }
     }
 
-    /// Does something where the leader is.
+    /// Executes a request here if this member leads, and otherwise forwards it to the leader.
     async fn led(
         &self,
         request: &LeaderRequest,
@@ -126,13 +124,13 @@ impl Member {
                 None => Err(EtcdError::NoLeader.into()),
             };
             let known = tried.as_ref().err().and_then(EtcdError::from_status);
-            // Both mean that nothing was changed.
+            // Both errors mean that nothing was changed, so a retry is safe.
             let is_passing = matches!(known, Some(EtcdError::NotLeader | EtcdError::NoLeader));
             if !is_passing || Instant::now() >= deadline {
                 return tried;
             }
             if matches!(origin, RequestOrigin::Member) {
-                // The member that asked looks for the leader itself.
+                // The forwarding member looks for the leader itself.
                 return Err(EtcdError::NotLeader.into());
             }
             sleep(RETRY_INTERVAL).await;
@@ -150,7 +148,7 @@ impl Member {
         }
     }
 
-    /// Asks the leader at the URLs that it announced to clients.
+    /// Forwards a request to the leader, at the client URLs that it announced.
     async fn hand_over(
         &self,
         leader: NodeId,
@@ -171,7 +169,8 @@ impl Member {
                 Err(_) => {}
             }
         }
-        // Not announced yet, or not reached: nothing was asked, and the leader may be another soon.
+        // The leader has not announced itself or is unreachable. Nothing was sent, so the caller
+        // can retry, perhaps with another leader.
         let Some(channel) = connection else { return Err(EtcdError::NoLeader.into()) };
         let left = deadline.saturating_duration_since(Instant::now());
         match timeout(left, self.run_there(channel, request, token)).await {
@@ -228,7 +227,8 @@ impl Member {
             match kind {
                 Kind::Add(add) => {
                     added.push(change.node().get());
-                    // What is known under this id is of an earlier life.
+                    // An announcement under this id is left from a removed member with the same
+                    // URLs.
                     let is_known = self.announced.get(change.node().get()).is_some();
                     if is_known || add.peer_urls.len() > 1 {
                         self.announce_for(change.node(), &add.peer_urls).await?;
@@ -248,7 +248,7 @@ impl Member {
         let is_promotion = request.changes.iter().any(is_promotion);
         let after = match self.raft.change_membership(asked).await {
             Ok(after) => after,
-            // As etcd: the members are as they should be.
+            // As in etcd, a change that is already in effect succeeds.
             Err(ChangeError::Refused(ChangeRefusal::Redundant)) => membership,
             Err(error) => return Err(change_refused(&error, is_promotion)),
         };
@@ -282,7 +282,8 @@ impl Member {
         left.len() < before && !left.is_empty() && heard <= left.len() / 2
     }
 
-    /// One part of a change, with what only this member can know.
+    /// Converts one part of a request to a change for the node, with the id of a new member or the
+    /// incarnation of a readmitted one.
     async fn read(&self, kind: &Kind, membership: &Membership) -> Result<Change, Status> {
         Ok(match kind {
             Kind::Add(add) => {
@@ -325,7 +326,7 @@ impl Member {
         })
     }
 
-    /// No other member may have one of these URLs.
+    /// Checks the scheme of these URLs, and that no member but `owner` has one of them.
     fn check_urls(
         &self,
         urls: &[Url],
@@ -338,7 +339,8 @@ impl Member {
             if owner.is_some() {
                 return Err(Status::failed_precondition(format!("raftd: {why}")));
             }
-            // As etcd. It does not vote before it was reached, so a wrong URL is harmless.
+            // etcd accepts this too. The member does not vote before it was reached, so a wrong URL
+            // is harmless.
             tracing::warn!("peers cannot connect to the new member: {why}");
         }
         let members = self.shown(membership).members;
@@ -379,7 +381,7 @@ impl Member {
         Ok(answer.peer.incarnation)
     }
 
-    /// Tells the peer URLs of a member that has not started under them.
+    /// Announces the peer URLs of a member that has not started with them yet.
     async fn announce_for(&self, node: NodeId, urls: &[String]) -> Result<(), Status> {
         let is_member = self.raft.membership().await.members().contains_key(&node);
         let known = self.announced.get(node.get()).filter(|_| is_member).unwrap_or_default();
@@ -420,7 +422,7 @@ fn peer_urls(texts: &[String]) -> Result<Vec<Url>, Status> {
     if urls.is_empty() { Err(EtcdError::MemberBadUrls.into()) } else { Ok(urls) }
 }
 
-/// A change that did not come about, in etcd's words.
+/// Converts a failed change to etcd's error.
 fn change_refused(error: &ChangeError, is_promotion: bool) -> Status {
     let refusal = match error {
         ChangeError::Refused(refusal) => refusal,
@@ -450,7 +452,7 @@ fn change_refused(error: &ChangeError, is_promotion: bool) -> Status {
     known.into()
 }
 
-/// A transfer that did not come about, in etcd's words.
+/// Converts a failed transfer to etcd's error.
 fn transfer_refused(error: &TransferError) -> Status {
     let refusal = match error {
         TransferError::Refused(refusal) => refusal,

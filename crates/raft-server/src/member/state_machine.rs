@@ -2,14 +2,12 @@
 //!
 //! * A command is one of the store, or an *announcement*: a member's name and URLs, which etcd's
 //!   clients ask for. They travel through the log, so every member shows the same list.
-//! * A *note* is an announcement about the cluster: an alarm that a client raised, or a downgrade.
-//!   It has an id that no member has, so members of earlier versions keep it and pass it on.
-//! * Or it is an issued token, which all members store (`auth/tokens.rs`), or a step of a mirror
-//!   (`mirror.rs`).
+//! * An alarm that a client raised, and a downgrade, are stored as announcements too
+//!   (`cluster_flag.rs`).
+//! * Other commands are an issued token, which all members store (`auth/simple_tokens.rs`), and a
+//!   step of a mirror (`mirror.rs`).
 //! * The first byte distinguishes them: the store's commands start with the version of their
 //!   format.
-//!
-//! Read next: `member.rs`, which proposes both.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,14 +34,14 @@ const ANNOUNCEMENT: u8 = 0xa0;
 /// Set in the length of the announcements of a snapshot if the state of a mirror follows them.
 const HAS_MIRROR: u64 = 1 << 63;
 
-/// The announced members by id, and notes. Clones are the same list.
+/// The announcements of members by id, and the cluster flags. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Announced(Arc<Announcements>);
 
 #[derive(Debug, Default)]
 struct Announcements {
     all: RwLock<BTreeMap<u64, Member>>,
-    /// Read without the lock, because every write asks for alarms.
+    /// Lets every write check for alarms without taking the lock.
     has_notes: AtomicBool,
 }
 
@@ -53,7 +51,7 @@ impl Announced {
         self.read().get(&id).cloned()
     }
 
-    /// The notes, in no particular order.
+    /// The cluster flags that are set, in no particular order.
     pub(crate) fn notes(&self) -> Vec<String> {
         if !self.0.has_notes.load(Ordering::Acquire) {
             return Vec::new();
@@ -77,7 +75,7 @@ impl Announced {
         });
     }
 
-    /// Announcement by announcement, each behind its length.
+    /// Encodes all announcements, each preceded by its length.
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         for member in self.read().values() {
@@ -131,8 +129,8 @@ pub fn announcement(member: &Member) -> Bytes {
     out.freeze()
 }
 
-/// Whether a command may use the space that a full disk keeps free: it makes the store smaller, or
-/// an operator needs it to get there.
+/// Whether a command may use the reserve of a full disk: it makes the store smaller, or an operator
+/// needs it to free space.
 pub(crate) fn uses_reserve(command: &[u8]) -> bool {
     if let Some(&(ANNOUNCEMENT | TOKEN)) | None = command.first() {
         return true;
@@ -167,7 +165,7 @@ pub struct Machine {
     pub(crate) mirror: Mirror,
     /// Where applied commands are counted.
     pub metrics: Arc<Metrics>,
-    /// Measures them.
+    /// Measures the time of applied commands.
     pub(crate) clock: BatchClock,
 }
 
@@ -304,7 +302,8 @@ impl StateMachine for Machine {
     }
 }
 
-/// The announcements and the state of a mirror, each behind its length, then the store.
+/// A snapshot: the announcements and the state of a mirror, each preceded by its length, then the
+/// store.
 struct MachineSnapshot {
     head: Option<Bytes>,
     store: Box<dyn SnapshotSource>,
@@ -336,7 +335,7 @@ mod tests {
         assert_eq!(machine.store.revision(), 2, "an announcement is no revision");
 
         let whole: Bytes = machine.snapshot().unwrap().read_all().unwrap().into();
-        // The disk cuts the bytes elsewhere than the state machine did.
+        // The disk may split the bytes into other chunks than the state machine did.
         for len in 1..=whole.len() {
             let mut other = Machine::default();
             other.restore(&mut Cut { rest: whole.clone(), len }).unwrap();
@@ -360,7 +359,7 @@ mod tests {
         }
     }
 
-    /// A note is on every member until it is removed, also after a snapshot, and is no member.
+    /// A cluster flag stays set until it is cleared, also across a snapshot.
     #[test]
     fn a_note_lasts_until_it_is_removed() {
         let mut machine = Machine::default();

@@ -21,7 +21,7 @@ pub(crate) fn transport(config: &Config, announced: Announced) -> TcpTransport {
         frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
         ..TcpConfig::listening(first)
     });
-    // The membership has one address of each member, which other members may not reach.
+    // The membership has only one address of each member, which some peers may be unable to reach.
     let ids = config.initial_member_ids().into_values().map(MemberId::get);
     let initial: BTreeMap<u64, Vec<String>> =
         ids.zip(config.initial_cluster.values().map(|urls| addresses(urls))).collect();

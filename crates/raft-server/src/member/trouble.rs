@@ -1,5 +1,5 @@
-//! Tells the operator why a member takes no part in its cluster: peers refuse it, its disk is empty
-//! or went back, or there are two clusters.
+//! Reports to the operator why a member takes no part in its cluster: peers refuse it, its disk is
+//! empty or went back, or there are two clusters.
 //!
 //! The core finds these states (`raft_runtime::Trouble`). Each has one message here, with cause and
 //! remedy, which the log, the status, the probes and the console show. `docs/server/RECOVERY.md`
@@ -128,7 +128,7 @@ impl Member {
         nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
     }
 
-    /// The data directory of a member, for a command. Only the own one is known.
+    /// The data directory of a member, for a suggested command. Only that of this member is known.
     fn data_dir_of(&self, node: NodeId) -> String {
         if node == self.raft.id() {
             self.config.data_dir.display().to_string()
@@ -242,8 +242,9 @@ fn log_other_cluster(refusal: &str) {
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Elections need a while; nothing is wrong before.
+/// The least time without a leader before a refusal by another cluster is logged. An election needs
+/// a while.
 const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 
-/// Between two lines about the same trouble.
+/// Time between two log lines about the same trouble.
 const TELL_INTERVAL: Duration = Duration::from_mins(1);

@@ -1,7 +1,7 @@
 //! Automatic compaction of history beyond the configured retention.
 //!
-//! Every member remembers which revision was the newest when, so that a new leader knows at once.
-//! Only the leader proposes to forget.
+//! Every member records the newest revision over time, so that a new leader can compact at once.
+//! Only the leader proposes compactions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::config::Retention;
 
-/// Compacts for as long as this member runs, if it shall.
+/// Compacts the history periodically while this member runs. Returns at once if all history is
+/// kept.
 pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retention: Retention) {
     let step = match retention {
         Retention::All => return,
@@ -35,37 +36,37 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
         let Some(oldest) = oldest.filter(|oldest| is_leader && *oldest > compacted.max(1)) else {
             continue;
         };
-        // Used while authentication is off.
+        // While authentication is on, a plain compaction would need a caller with the role root.
         let proposal = if store.is_auth_enabled() {
             raft_kv::forget(oldest)
         } else {
             Command::Compact(CompactionRequest { revision: oldest, physical: false }).encode()
         };
-        // Whatever comes between, there is a next time.
+        // A failed proposal is retried at the next tick.
         if let Err(error) = raft.propose(proposal).await {
             tracing::warn!(%error, "automatic compaction failed");
         }
     }
 }
 
-/// When which revision was the newest.
+/// Samples of the newest revision, with their times.
 #[derive(Debug, Default)]
 struct Seen(VecDeque<(Instant, i64)>);
 
 impl Seen {
-    /// Notes the newest revision, and gives the one that was so long ago; `None` if that is
-    /// unknown.
+    /// Records the newest revision, and returns the one that was the newest `time` ago; `None` if
+    /// no sample is that old.
     fn newest_before(&mut self, now: Instant, newest: i64, time: Duration) -> Option<i64> {
         self.0.push_back((now, newest));
         let old = self.0.iter().take_while(|(at, _)| *at + time <= now).count();
-        // The last one of them counts until another one is as old.
+        // Keep the newest of the old samples: it is the result until the next one is old enough.
         self.0.drain(..old.saturating_sub(1));
         let (at, revision) = *self.0.front()?;
         (at + time <= now).then_some(revision)
     }
 }
 
-/// Time between two looks.
+/// The shortest time between two checks.
 const STEP_MIN: Duration = Duration::from_secs(5);
 const STEP_MAX: Duration = Duration::from_mins(6);
 
@@ -73,8 +74,8 @@ const STEP_MAX: Duration = Duration::from_mins(6);
 mod tests {
     use super::*;
 
-    /// What was the newest revision within the time stays readable, and what was before does not
-    /// stay for longer than a look.
+    /// Every revision of the retention time stays readable, and older ones stay for at most one
+    /// interval.
     #[test]
     fn history_is_kept_as_long_as_it_shall_be() {
         let (begin, mut seen) = (Instant::now(), Seen::default());

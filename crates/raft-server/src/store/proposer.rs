@@ -1,4 +1,4 @@
-//! The replicated log, as the services of a member use it: in etcd's codes and words.
+//! Proposals to the replicated log and linearizable reads, with etcd's error codes and texts.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use raft_runtime::{Consistency, Outcome, Raft, ReadError, WriteError};
 use crate::store::protobuf;
 use crate::telemetry::metrics::Metrics;
 
-/// The replicated log, for proposals and linearizable reads. Clones share it.
+/// Proposes commands to the replicated log, and waits for linearizable reads. Clones share the Raft
+/// node.
 #[derive(Clone, Debug)]
 pub struct Log {
     pub(crate) raft: Raft,
@@ -52,8 +53,8 @@ pub(crate) fn decode(answer: &Bytes) -> Result<Response, Status> {
     answer.map_err(|error| protobuf::refused(&error))
 }
 
-/// A write that has no answer, in etcd's words. The outcome decides first, so that no error says
-/// *not applied* without a proof.
+/// Converts a failed write to etcd's error. The outcome is matched first, so that no error claims
+/// *not applied* unless that is certain.
 pub(crate) fn write_refused(error: &WriteError) -> Status {
     let known = match (error.outcome(), error) {
         (Outcome::NotApplied, WriteError::TooLarge { .. }) => EtcdError::RequestTooLarge,
@@ -74,7 +75,7 @@ pub(crate) fn partly_applied(status: Status) -> Status {
     if is_ambiguous { status } else { EtcdError::Timeout.into() }
 }
 
-/// A read that has no answer, in etcd's words.
+/// Converts a failed read to etcd's error.
 pub(crate) fn read_refused(error: &ReadError) -> Status {
     let known = match error {
         ReadError::NoLeader | ReadError::NotAdmitted { .. } => EtcdError::NoLeader,

@@ -1,4 +1,4 @@
-//! etcd's messages to the store's requests and back: the only place that knows both.
+//! Converts etcd's messages to the store's requests, and the store's responses back.
 
 use raft_api::EtcdError;
 use raft_api::authpb;
@@ -35,7 +35,7 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> DeleteRangeRequest<'_> 
     }
 }
 
-/// A range, borrowed from the message. `serializable` is the server's business.
+/// A range, borrowed from the message. The caller handles `serializable`.
 pub fn range(request: &pb::RangeRequest) -> RangeRequest<'_> {
     RangeRequest {
         key: &request.key,
@@ -69,7 +69,7 @@ pub fn range(request: &pb::RangeRequest) -> RangeRequest<'_> {
 ///
 /// # Errors
 ///
-/// An operator or a target outside of the protocol has no meaning.
+/// `InvalidArgument` for a compare whose result or target is not in the protocol.
 pub fn txn(request: &pb::TxnRequest) -> Result<TxnRequest<'_>, Status> {
     let ops = |ops| -> Result<Vec<RequestOp<'_>>, Status> {
         let ops: &[pb::RequestOp] = ops;
@@ -248,7 +248,7 @@ pub fn response_op(op: ResponseOp) -> pb::ResponseOp {
     pb::ResponseOp { response: Some(response) }
 }
 
-/// The store's refusal in etcd's code and words.
+/// Converts an error of the store to etcd's code and text.
 pub fn refused(error: &RequestError) -> Status {
     let known = match error {
         RequestError::EmptyKey => EtcdError::EmptyKey,
@@ -271,7 +271,7 @@ pub fn refused(error: &RequestError) -> Status {
     known.into()
 }
 
-/// An error about permissions, users or roles.
+/// Converts an error about permissions, users or roles to etcd's code and text.
 fn auth_refused(error: AuthError) -> Status {
     let known = match error {
         AuthError::RootUserNotExist => EtcdError::RootUserNotExist,

@@ -1,10 +1,10 @@
-//! How much the store may hold, and what happens when it does.
+//! The size limit of the store, and the alarm NOSPACE.
 //!
 //! * A write that does not fit into the quota is refused. Deletes are always allowed, and what fits
 //!   is accepted, even if the alarm was not disarmed. The alarm is for clients that list alarms,
 //!   and is cleared a minute after the last refusal.
 //! * Writes are refused before they are proposed, so a refused write was certainly not applied.
-//! * What a compaction made superfluous is freed piece by piece, also while nothing is written.
+//! * The memory of compacted revisions is freed in small steps, also while nothing is written.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,7 +33,7 @@ pub struct Quota {
 struct Alarm {
     /// When a write was refused last, and its cost.
     refused: Option<(Instant, u64)>,
-    /// Whether a client took the alarm from the list.
+    /// Whether a client has disarmed the alarm.
     is_disarmed: bool,
 }
 
@@ -44,7 +44,7 @@ impl Alarm {
     }
 }
 
-/// The room of a write in the quota, until the store itself counts the write.
+/// The quota that is reserved for a write, until the store itself counts the write.
 pub(crate) struct Room<'a> {
     pending: &'a AtomicU64,
     cost: u64,
@@ -84,14 +84,14 @@ impl Quota {
         Self { store, bytes_max, pending: AtomicU64::new(0), alarm: Mutex::default(), metrics }
     }
 
-    /// Whether the store has no room for the write that it refused last, or for any write.
+    /// Whether the last refused write, or even the smallest one, would exceed the quota.
     pub(crate) fn is_full(&self) -> bool {
         let cost = self.alarm().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES);
         self.bytes_max.is_some_and(|max| self.store.bytes() + cost > max)
     }
 
-    /// Reserves room for a write, or refuses it. Writes that arrive together do not count on the
-    /// same room.
+    /// Reserves quota for a write, or refuses it. Pending writes are counted, so that concurrent
+    /// ones cannot exceed the quota together.
     pub(crate) fn reserve(&self, cost: u64) -> Result<Room<'_>, EtcdError> {
         let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
         let room = Room { pending: &self.pending, cost };
@@ -102,13 +102,13 @@ impl Quota {
         Err(EtcdError::NoSpace)
     }
 
-    /// Whether the alarm is on the list.
+    /// Whether the alarm is listed.
     pub(crate) fn has_alarm(&self) -> bool {
         let alarm = *self.alarm();
         alarm.recent_cost().is_some() || self.is_full() && !alarm.is_disarmed
     }
 
-    /// Takes the alarm from the list, until a write is refused again.
+    /// Removes the alarm from the list, until a write is refused again.
     pub(crate) fn disarm(&self) {
         *self.alarm() = Alarm { refused: None, is_disarmed: true };
     }
@@ -174,11 +174,11 @@ fn millis(duration: Duration) -> f64 {
 const PUT_OVERHEAD_BYTES: u64 = 256;
 /// What a lease costs, as the store counts it.
 pub(crate) const LEASE_COST_BYTES: u64 = 512;
-/// Changes reclaimed at once: some hundred microseconds.
+/// Changes that are reclaimed in one step, which takes some hundred microseconds.
 const RECLAIM_CHANGES: usize = 1000;
-/// The pause between two such pieces.
+/// The pause between two such steps.
 const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
-/// So long the alarm stays on the list after the last refusal, once there is room.
+/// How long the alarm stays listed after the last refusal, even if the store has free space again.
 const ALARM_TIME: Duration = Duration::from_mins(1);
-/// Time between two looks at the store.
+/// Time between two checks of the store.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,12 +3,10 @@
 //! * [`Watchers`] reads each change once, and adds it to the event queues of the watches that
 //!   match.
 //! * A watch that is *behind*, because it started in the past or its client is slow, reads the
-//!   history in parts, and then joins the others (`Watchers::join`). So no client makes this member
-//!   remember more than a mailbox holds.
+//!   history in parts, and then joins the others (`Watchers::join`). So a client never costs more
+//!   memory than its bounded event queue.
 //! * No event is sent twice or left out, and no revision is split: a part ends with a whole
 //!   revision, and a watch joins at a known one.
-//!
-//! Read next: `watch/index.rs`, matching keys; `watch/stream.rs`, one client.
 
 mod index;
 
@@ -39,11 +37,11 @@ struct Progress {
     /// All events up to this revision are in the queues of the matching watches.
     until: i64,
     watches: Index,
-    /// How many watches there ever were.
+    /// The number of the newest watch.
     count: u64,
 }
 
-/// A watch among the others.
+/// A watch in the index, which gets new events in its queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
     /// Unique in this process.
@@ -58,18 +56,18 @@ pub(crate) struct Watch {
 pub(crate) struct EventQueue {
     queued: Mutex<QueuedEvents>,
     pub(crate) changed: Notify,
-    /// Counted together with those of all other queues.
+    /// The number of events in all queues, shared with [`Watchers`].
     pending: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct QueuedEvents {
     events: Vec<QueuedEvent>,
-    /// Size of their values, of which this may be the last copy.
+    /// The size of their values, which the queue may keep alive after a compaction.
     bytes: usize,
     /// Number of events of complete revisions, which may be sent.
     ready: usize,
-    /// The queue is full: events from this revision on are not in it.
+    /// Set when the queue was full: events from this revision on are not in it.
     left_out: Option<i64>,
 }
 
@@ -105,7 +103,7 @@ impl Watchers {
         }
     }
 
-    /// Distributes new events, for ever.
+    /// Distributes new events. Never returns.
     pub(crate) async fn serve(&self) {
         loop {
             self.news.notified().await;
@@ -123,7 +121,8 @@ impl Watchers {
         }
         let from = progress.until + 1;
         let Ok(news) = self.store.events(EVERYTHING, from) else {
-            // A snapshot of the leader left it out. Each watch finds out what that means for it.
+            // The events were compacted, for example in a snapshot from the leader. Each watch
+            // falls behind, and finds out from the history whether it has lost events.
             progress.watches.each(|watch| watch.queue.leave_out(from));
             progress.until = self.store.revision();
             return false;
@@ -145,7 +144,7 @@ impl Watchers {
         self.store.revision() > news.until
     }
 
-    /// Tells all that is new. Everything up to this revision is in the mailboxes then.
+    /// Distributes all new events. Returns the revision up to which all events are in the queues.
     pub(crate) fn catch_up(&self) -> i64 {
         let until = self.store.revision();
         while self.distribute() && self.progress().until < until {}
@@ -159,13 +158,13 @@ impl Watchers {
         progress.count
     }
 
-    /// Waits until something happened to keys after this revision. It may return early: callers
+    /// Waits until one of the keys changes after this revision. It may return early, so callers
     /// check again.
     pub(crate) async fn wait(&self, keys: &Keys, after: i64) {
         let (number, queue) = (self.number(), self.queue());
         let mut watch = Watch { number, from: after + 1, queue: Arc::clone(&queue) };
         loop {
-            // What is not remembered any more happened.
+            // If the revision is compacted, the keys may have changed.
             let Ok((missed, joined)) = self.join(keys, watch.clone()) else { return };
             let _leaving = joined.map(|_| Registration { watchers: self, keys, number });
             if !missed.events.is_empty() {
@@ -179,15 +178,17 @@ impl Watchers {
         }
     }
 
-    /// Returns the events that a watch misses, and the revision from which on it gets new ones;
-    /// `None` if it misses still more.
+    /// Adds a watch to the index if it can catch up now. Returns the events that it has missed, and
+    /// the revision from which on its queue gets new ones; `None` if it is still behind and was not
+    /// added.
     pub(crate) fn join(
         &self,
         keys: &Keys,
         watch: Watch,
     ) -> Result<(Events, Option<i64>), RequestError> {
         let mut progress = self.progress();
-        // Before the look: what is applied after that rings.
+        // Set the flag before reading the history, so that a command that is applied after the read
+        // wakes the distributor.
         self.is_watched.store(true, Ordering::Relaxed);
         let missed = self.store.events(keys.range(), watch.from)?;
         if progress.watches.is_empty() {
@@ -205,7 +206,7 @@ impl Watchers {
         Ok((missed, Some(from)))
     }
 
-    /// Tells a watch no more.
+    /// Removes a watch from the index, so that it gets no more events.
     pub(crate) fn leave(&self, keys: &Keys, number: u64) {
         let mut progress = self.progress();
         progress.watches.remove(keys, number);
@@ -231,7 +232,8 @@ impl Drop for Registration<'_> {
 }
 
 impl EventQueue {
-    /// Returns whether it is the first event since the last [`publish`](Self::publish).
+    /// Queues an event, unless the queue is full. Returns whether it is the first event since the
+    /// last [`publish`](Self::publish).
     fn put(&self, watch: u64, event: &Arc<Event>) -> bool {
         let mut queued = self.queued();
         if queued.left_out.is_some() {
@@ -303,10 +305,11 @@ fn bytes_of(event: &Event) -> usize {
 /// All keys, as in a request.
 const EVERYTHING: (&[u8], &[u8]) = (b"\0", b"\0");
 
-/// A client that is behind by so many events reads them from the history. Unit tests use few.
+/// The limit of events in a queue. A client that is further behind reads the history. Unit tests
+/// use a small limit.
 const QUEUED_EVENTS_MAX: usize = if cfg!(test) { 8 } else { 4096 };
 
-/// The same for their values.
+/// The limit of the bytes of their values.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Says early when certificates end: in a metric, and in the log.
+//! Reports when certificates expire: in a metric, and with warnings in the log.
 //!
-//! The files are read anew each time, as they are replaced while the member runs.
+//! The files are read again each time, because they may be replaced while the member runs.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,18 +13,18 @@ use crate::clock;
 use crate::config::Ports;
 use crate::telemetry::metrics::Metrics;
 
-/// A file, the common name of a certificate in it, and its end as the time since 1970.
+/// A file, the common name of a certificate in it, and its expiry as the time since 1970.
 type End = (PathBuf, String, Duration);
 
-/// Measures every hour when the certificates end that this member shows and trusts, and logs once a
-/// day which of them end within 30 days. Never returns.
+/// Updates the expiry metric of this member's own and trusted certificates every hour, and logs
+/// once a day which of them expire within 30 days. Never returns.
 pub async fn watch_certificates(ports: Ports, metrics: Arc<Metrics>) {
     for hour in (0..24).cycle() {
         let ports = ports.clone();
         // An error means that the member stops.
         let ends = tokio::task::spawn_blocking(move || ends(&ports)).await.unwrap_or_default();
         metrics.certificate_ends.clear();
-        // Of two certificates with one name, the one that ends first counts.
+        // If two certificates have the same name, the metric shows the one that expires first.
         for (file, name, end) in ends.iter().rev() {
             let series = metrics.certificate_ends.at(&[&file.display().to_string(), name]);
             series.set_count(end.as_secs());
@@ -39,7 +39,8 @@ pub async fn watch_certificates(ports: Ports, metrics: Arc<Metrics>) {
     }
 }
 
-/// A file that cannot be read has its own warning, when it is loaded.
+/// Reads the expiry of all certificates. An unreadable file is skipped, because loading it for TLS
+/// logs a warning.
 fn ends(ports: &Ports) -> BTreeSet<End> {
     let peers = if let Protection::Tls(tls) | Protection::TlsOrPlaintext(tls) = &ports.peers {
         Some(tls)
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
     use crate::config::self_signed::{AUTHORITY, found, node};
 
-    /// The last 30 days have warnings.
+    /// A certificate causes warnings in its last 30 days and after it has expired.
     #[test]
     fn the_end_is_announced() {
         let at = |days| (PathBuf::from("n1.crt"), "n1".to_owned(), DAY * days);

@@ -4,8 +4,6 @@
 //!   sees the lines of two threads mixed.
 //! * The Raft libraries print node ids as `n` and a decimal number. The lines show them like
 //!   `raftctl member list` instead, in hexadecimal, with the name: `n1(8e9e05c52164694d)`.
-//!
-//! Read next: `logging/json.rs`, the form of a line; `logging/output.rs`, where lines go.
 
 mod json;
 mod output;
@@ -42,7 +40,7 @@ pub fn start(level: LogLevel, format: LogFormat) {
         LogFormat::Json => builder.json().event_format(json::EtcdJson).try_init(),
         LogFormat::Text => builder.with_ansi(false).try_init(),
     };
-    // It fails only if the process logs already, and then the first settings stay.
+    // This fails only if logging was already started, and then the first settings stay.
     drop(started);
 }
 
@@ -61,11 +59,11 @@ pub fn name_member(id: u64, name: &str) {
 /// Where lines go. Standard error until [`open_outputs`].
 static OUTPUTS: OnceLock<Vec<Output>> = OnceLock::new();
 
-/// Opens the places where lines go from now on. A second call changes nothing.
+/// Opens the outputs to which all further lines go. A second call changes nothing.
 ///
 /// # Errors
 ///
-/// The first that cannot be opened, with its name.
+/// The error of the first output that cannot be opened, with its name.
 pub fn open_outputs(outputs: &[LogOutput], rotation: Option<LogRotation>) -> io::Result<()> {
     let open = |output: &LogOutput| {
         Output::open(output, rotation).map_err(|error| {
@@ -130,7 +128,7 @@ impl Write for Line {
 
 /// Replaces node ids such as `n10276657743932975437` by name and hexadecimal id.
 fn with_names(line: &str, names: &BTreeMap<u64, String>) -> String {
-    // After a backslash, the `n` is the end of a line in JSON.
+    // After a backslash, the `n` belongs to an escaped newline in JSON.
     let is_joined = |c: char| c.is_alphanumeric() || "\\-_./".contains(c);
     let mut out = String::with_capacity(line.len() + 32);
     let mut rest = line;

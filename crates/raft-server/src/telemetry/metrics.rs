@@ -6,10 +6,6 @@
 //!
 //! * A metric of etcd has etcd's type, labels and meaning, or is left out: a constant zero would
 //!   silence an alert.
-//!
-//! Read next: `metrics/refresh.rs`, what is copied from the node for each scrape;
-//! `metrics/applied.rs`, the store; `metrics/rpc.rs`, the calls; `metrics/series.rs`, counters,
-//! gauges and histograms.
 
 mod applied;
 mod exposition;
@@ -47,7 +43,7 @@ macro_rules! families {
             $(#[doc = $help] #[doc = concat!("\n\nShown as `", $name, "`.")] pub $field: $type,)*
             /// Calls by service and method.
             pub rpc: RpcMetrics,
-            /// What the node measured when it was last asked, under the names of the library.
+            /// The metrics of the library as of the last scrape, under their own names.
             pub node: Mutex<Vec<raft_runtime::Family>>,
             pub(crate) leaders: Mutex<SeenLeaders>,
             /// Commands up to this index were counted before the restart.
@@ -288,13 +284,14 @@ families! {
 }
 
 impl Metrics {
-    /// The same with the time that calls take, which is many series (`--metrics=extensive`).
+    /// Like [`Metrics::new`], with the durations of calls, which add many series
+    /// (`--metrics=extensive`).
     pub fn extensive() -> Self {
         Self::with_calls(RpcMetrics::timed())
     }
 
-    /// Counts commands from the one behind `index` on: those up to there are applied again after a
-    /// restart.
+    /// Counts only commands after `index`. Earlier ones are replayed after a restart, and were
+    /// counted before it.
     pub(crate) fn count_after(&self, index: Index) {
         self.replay_until.store(index.get(), Ordering::Relaxed);
     }
@@ -330,7 +327,8 @@ impl Default for Metrics {
 
 #[cfg(test)]
 impl Metrics {
-    /// A series in each family, as on a member with a peer that has answered each kind of request.
+    /// Metrics with a series in each family, as on a member that has a peer and has served each
+    /// kind of request.
     pub(crate) fn with_all_series() -> Self {
         use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Refused clients: counted by reason, and logged at a limited rate.
 //!
-//! Any host can cause refusals, as often as it wants. So each costs a counter, and one line in ten
-//! seconds speaks for all with the same reason and error.
+//! Any host can cause refusals at any rate. So each refusal only increments a counter, and the same
+//! reason and error cause at most one warning in ten seconds.
 
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
@@ -11,22 +11,22 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::telemetry::metrics::Metrics;
 
-/// Why a connection or a request was turned away.
+/// Why a connection or a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// All places for connections are taken, by clients that made requests.
+    /// The connection limit is reached, and all connections have made requests.
     Full,
-    /// Most places are taken by clients at the same address.
+    /// The limit of connections from one address is reached.
     Address,
-    /// Others needed the place, and this one had not made a request yet.
+    /// The connection had made no request yet, and was closed in favour of a new one.
     Crowded,
     /// A connection could not be accepted.
     Accept,
-    /// It was not protected as its port wants it.
+    /// The TLS handshake failed, or the client used TLS at a plaintext port.
     Handshake,
     /// No first bytes arrived in time.
     Silent,
-    /// It made no request for a long time.
+    /// The connection made no request for a long time.
     Unused,
     /// Too many bytes of requests are in flight.
     Busy,
@@ -65,7 +65,7 @@ impl Refusal {
 
     /// Whether it is normal operation, which is logged at debug level.
     const fn is_ordinary(self) -> bool {
-        // Clients connect ahead of time, and balancers look whether a port is open.
+        // Clients connect ahead of time, and load balancers check whether a port is open.
         matches!(self, Self::Silent | Self::Unused)
     }
 }
@@ -86,11 +86,11 @@ impl Display for Refusal {
     }
 }
 
-/// Counts and logs refusals. One for all client ports of a member.
+/// Counts and logs refusals. All client ports of a member share one instance.
 #[derive(Debug)]
 pub struct Refusals {
     metrics: Arc<Metrics>,
-    /// What was logged in the last interval, and when.
+    /// The warnings of the last interval, with their times.
     logged: Mutex<Vec<(Refusal, String, Instant)>>,
 }
 
@@ -131,7 +131,8 @@ impl Refusals {
 /// The least time between two warnings with the same reason and error.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Errors that are logged for one reason in this time. A client can cause many different ones.
+/// The limit of different errors that are logged for one reason in an interval. A client can cause
+/// many.
 const ERRORS_MAX: usize = 5;
 
 #[cfg(test)]

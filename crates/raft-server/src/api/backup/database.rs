@@ -25,7 +25,7 @@ use super::{Ended, IDLE_MAX, Sender};
 use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
 use crate::store::protobuf;
 
-/// Messages have so many bytes of the file.
+/// The bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// What a database holds.
@@ -72,7 +72,7 @@ impl From<io::Error> for Ended {
     }
 }
 
-/// Takes what is only written to learn its length.
+/// Discards the first pass, which only computes the layout. It fails once the client is gone.
 struct Counted<'a>(&'a Sender);
 
 impl Write for Counted<'_> {

@@ -19,13 +19,13 @@ pub(crate) fn message_len(body: &[u8]) -> Option<usize> {
     Some(u32::from_be_bytes(*len) as usize)
 }
 
-/// The message of a body that has one, which is not compressed.
+/// Returns the message of a body that consists of exactly one uncompressed message.
 pub(crate) fn only_message(body: &Bytes) -> Option<Bytes> {
     let is_only = message_len(body)? == body.len() - PREFIX_BYTES && body[0] == 0;
     is_only.then(|| body.slice(PREFIX_BYTES..))
 }
 
-/// A message behind its frame.
+/// Encodes a message with its prefix.
 pub(crate) fn framed(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + len);

@@ -1,9 +1,9 @@
 //! Encodes keys and values straight from the store, those of ranges and of the ranges inside a
 //! transaction.
 //!
-//! The length of a message comes before its bytes, so all keys are looked at once for it. Fields
-//! are in the order of their numbers, as other encoders write them. What is neither key nor value
-//! is encoded by prost.
+//! The length of a message comes before its bytes, so a first pass over the keys computes it.
+//! Fields are in the order of their numbers, as other encoders write them. Everything but keys and
+//! values is encoded by prost.
 
 use std::mem;
 
@@ -28,7 +28,7 @@ pub(crate) struct RangeMessage {
 }
 
 impl RangeMessage {
-    /// Looks at all keys to learn the length of the answer.
+    /// Computes the length of the response, in one pass over the keys.
     pub(crate) fn new(header: Option<pb::ResponseHeader>, reader: RangeReader) -> Self {
         let mut message = Self { header, reader, len: 0 };
         let mut len = message.first_fields().encoded_len() + message.last_fields().encoded_len();
@@ -37,14 +37,14 @@ impl RangeMessage {
         message
     }
 
-    /// The same answer as a message of prost.
+    /// Converts the response to a message of prost.
     pub(crate) fn into_response(self) -> pb::RangeResponse {
         let Self { header, reader, .. } = self;
         let (more, count) = (reader.more, reader.count);
         pb::RangeResponse { header, kvs: reader.map(protobuf::key_value).collect(), more, count }
     }
 
-    /// What is sent for the call.
+    /// Encodes a short response at once, and a long one while it is sent.
     ///
     /// # Errors
     ///
@@ -79,7 +79,7 @@ impl RangeMessage {
     }
 }
 
-/// What is sent for a transaction.
+/// Encodes the response to a transaction, while it is sent if it has a long range.
 ///
 /// # Errors
 ///
@@ -150,7 +150,7 @@ fn key_value_len(kv: &KeyValue) -> usize {
     bytes_len(kv.key.len()) + numbers + bytes_len(kv.value.len())
 }
 
-/// Writes a key with all that is before its value.
+/// Writes the part of a key-value pair that precedes the bytes of its value.
 pub(crate) fn begin_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
     put_len(KVS, key_value_len(kv), out);
     put_len(KEY, kv.key.len(), out);
@@ -161,7 +161,7 @@ pub(crate) fn begin_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes what is behind a value.
+/// Writes the part of a key-value pair that follows its value.
 pub(crate) fn end_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
     put(&lease(kv), out);
 }
@@ -185,18 +185,18 @@ fn put(message: &impl Message, out: &mut Vec<u8>) {
     message.encode(out).expect("a vector has room");
 }
 
-/// The length of a field with so many bytes.
+/// The encoded length of a field with `len` bytes.
 fn field_len(len: usize) -> usize {
     1 + length_delimiter_len(len) + len
 }
 
-/// Writes what is before the bytes of a field.
+/// Writes the tag and the length of a field.
 fn put_len(tag: u8, len: usize, out: &mut Vec<u8>) {
     out.push(tag);
     encode_length_delimiter(len, out).expect("a vector has room");
 }
 
-// Numbers of fields with bytes in them, as they stand before their length.
+// The tags of length-delimited fields: the field number and wire type 2.
 /// `RangeResponse.kvs`
 const KVS: u8 = (2 << 3) | 2;
 /// `KeyValue.key`
@@ -208,7 +208,7 @@ const RESPONSES: u8 = (3 << 3) | 2;
 /// `ResponseOp.response_range`
 const RESPONSE_RANGE: u8 = (1 << 3) | 2;
 
-/// Go's gRPC sends and takes no longer messages.
+/// The largest message that Go's gRPC sends or accepts.
 const MESSAGE_BYTES_MAX: u32 = i32::MAX.cast_unsigned();
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub(crate) fn check(request: &pb::RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// A part has more bytes only by its last key.
+/// A part ends with the first key that reaches this size.
 const PART_BYTES: usize = 64 << 10;
 
 /// What a key costs in a part beside its bytes.

@@ -1,7 +1,7 @@
-//! The only message of a call that succeeded.
+//! The response message of a unary call that succeeded.
 //!
-//! A long one is encoded while it is sent: a piece is made whenever the connection has room. So
-//! however slowly a client reads, its answer costs one piece and what the [`RangeReader`]s hold.
+//! A long one is encoded while it is sent, a piece whenever the connection can take one. So however
+//! slowly a client reads, its response costs one piece and what the [`RangeReader`]s hold.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -33,7 +33,7 @@ pub(crate) enum Answer {
 /// A part of a long message.
 #[derive(Clone)]
 pub(crate) enum Part {
-    /// What is encoded already.
+    /// Bytes that are already encoded.
     Bytes(Vec<u8>),
     /// The keys of a range, as `RangeResponse.kvs`.
     Keys(RangeReader),
@@ -45,9 +45,9 @@ pub(crate) struct Pieces {
     parts: vec::IntoIter<Part>,
     /// The keys that are being read.
     keys: Option<RangeReader>,
-    /// The begin of the next piece.
+    /// The start of the next piece.
     begun: Vec<u8>,
-    /// A large value that comes before it, shared with the store.
+    /// A large value that is sent before that piece, shared with the store.
     value: Option<SharedBytes>,
 }
 
@@ -110,7 +110,7 @@ impl Iterator for Pieces {
     }
 }
 
-/// An answer with these pieces of its message, and a success behind them.
+/// A response with these pieces of its message, followed by the trailer for success.
 fn success(
     pieces: impl Iterator<Item = Bytes> + Unpin + Send + 'static,
 ) -> Response<tonic::body::Body> {

@@ -1,4 +1,4 @@
-//! One client and all it watches over one stream.
+//! The stream of one client, with all its watches.
 //!
 //! A single task reads requests and sends events, so everything is in order: the first answer about
 //! a watch comes before its events, the last one after them, and a progress notification after all
@@ -61,7 +61,7 @@ struct WatchStreamContext {
     ids: BTreeMap<u64, i64>,
     /// Watches that are not live. There may be thousands, and most events match few of them.
     behind: BTreeSet<i64>,
-    /// No progress notification is due before; `None` if no watch wants them.
+    /// The earliest time at which a progress notification is due; `None` if no watch wants them.
     progress_due: Option<Instant>,
     next_id: i64,
 }
@@ -152,7 +152,7 @@ impl WatchStreamContext {
                     self.handle_request(request.unwrap_or_default()).await
                 }
                 () = self.queue.changed.notified() => Ok(()),
-                // Others are served by this thread, too.
+                // Yield, because this thread serves other connections too.
                 () = yield_now(), if is_behind => Ok(()),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     self.schedule_progress().await
@@ -204,7 +204,7 @@ impl WatchStreamContext {
         if self.with.refused.is_none() {
             self.with.opener.caller(&self.with.member.users)?;
         }
-        // What came is a part of something larger, which would stay as long as the watch.
+        // Copy the keys: they are slices of a larger buffer, which would live as long as the watch.
         request.key = Bytes::copy_from_slice(&request.key);
         request.range_end = Bytes::copy_from_slice(&request.range_end);
         let created = WatchResponse { created: true, ..WatchResponse::default() };
@@ -241,7 +241,7 @@ impl WatchStreamContext {
         self.answer(WatchResponse { watch_id: id, ..created }, revision).await
     }
 
-    /// The keys of a new watch, or why there will be none.
+    /// Validates a new watch. Returns its keys, or the reason for cancelling it.
     fn check(&self, request: &WatchCreateRequest) -> Result<Keys, String> {
         if let Some(Refused(status)) = &self.with.refused {
             return Err(as_go_shows(status));
@@ -259,7 +259,7 @@ impl WatchStreamContext {
         Ok(keys)
     }
 
-    /// Reserves the memory of a new watch, or returns why there is none.
+    /// Reserves the memory of a new watch, or returns the reason for cancelling it.
     fn hold(&self, keys: &Keys) -> Result<(), String> {
         let Some(reservation) = &self.with.reservation else { return Ok(()) };
         let busy = |_| Status::from(EtcdError::TooManyRequests).message().to_owned();
@@ -282,7 +282,7 @@ impl WatchStreamContext {
         self.answer(canceled, self.revision()).await
     }
 
-    /// Returns whether there was such a watch.
+    /// Removes a watch, and returns whether it existed.
     fn forget(&mut self, id: i64) -> bool {
         let Some(watch) = self.watches.remove(&id) else { return false };
         self.ids.remove(&watch.number);
@@ -300,8 +300,8 @@ impl WatchStreamContext {
         true
     }
 
-    /// Tells what is in the mailbox, and a part of the history to each watch that is behind.
-    /// Returns whether there is more of it.
+    /// Sends the queued events, and a part of the history to each watch that is behind. Returns
+    /// whether a watch is still behind.
     async fn send_queued(&mut self) -> Result<bool, End> {
         self.take_queued().await?;
         let behind: Vec<i64> = self.behind.iter().copied().collect();
@@ -338,7 +338,7 @@ impl WatchStreamContext {
         }
     }
 
-    /// Everything from this revision on has to be read from the history.
+    /// Marks all watches as behind, so that they read the history from this revision on.
     fn fall_behind(&mut self, revision: i64) {
         let member = &self.with.member;
         for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.is_live) {
@@ -351,8 +351,8 @@ impl WatchStreamContext {
         self.queue.open();
     }
 
-    /// Tells a part of the history, or ends a watch for which there is none any more. Returns
-    /// whether the watch is still behind.
+    /// Sends a part of the history, or cancels a watch whose events are compacted. Returns whether
+    /// the watch is still behind.
     async fn read_history(&mut self, id: i64) -> Result<bool, End> {
         let Some(watch) = self.watches.get(&id) else { return Ok(false) };
         let member = Arc::clone(&self.with.member);
@@ -391,7 +391,7 @@ impl WatchStreamContext {
         }
     }
 
-    /// Tells a watch what happened, as far as it wants to know.
+    /// Sends the events that pass the filters of a watch.
     async fn tell(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
         self.cancel_if_forbidden(id).await?;
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
@@ -418,13 +418,14 @@ impl WatchStreamContext {
         Ok(())
     }
 
-    /// Answers how far all watches are, if none is behind; otherwise the client asks again.
+    /// Answers a progress request, unless a watch is behind. In that case the client has to ask
+    /// again.
     async fn answer_progress(&mut self) -> SendResult {
         for _ in 0..PROGRESS_TRIES {
             let revision = self.with.member.watchers.catch_up();
             self.take_queued().await?;
             let is_told = |watch: &Open| watch.is_live && watch.next <= revision + 1;
-            // There may be new events since: then they are sent too.
+            // `take_queued` may have sent newer events. Then the next try uses a newer revision.
             if !self.watches.is_empty() && self.watches.values().all(|watch| is_told(watch)) {
                 self.watches.values_mut().for_each(|watch| watch.next = revision + 1);
                 let note = WatchResponse { watch_id: -1, ..Default::default() };
@@ -502,7 +503,7 @@ async fn send(answers: &Answers, response: WatchResponse) -> SendResult {
 /// What a watch costs for as long as it lasts.
 fn bytes_of(keys: &Keys) -> u64 {
     let (key, range_end) = keys.range();
-    // Its range is shared with the index.
+    // The index shares the bytes of the range.
     WATCH_OVERHEAD_BYTES + 2 * (key.len() + range_end.len()) as u64
 }
 
@@ -531,7 +532,7 @@ fn cut(
     parts
 }
 
-/// How Go shows a status: clients compare it.
+/// Formats a status as Go does, because clients compare the text.
 fn as_go_shows(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
@@ -539,7 +540,7 @@ fn as_go_shows(status: &Status) -> String {
 /// Responses that wait for the client to take them; later events wait in the event queue.
 pub(crate) const ANSWERS_MAX: usize = 64;
 
-/// So many of them may be larger than [`SMALL_ANSWER_BYTES`].
+/// The limit of those responses that are larger than [`SMALL_ANSWER_BYTES`].
 const LARGE_ANSWERS_MAX: usize = 4;
 const SMALL_ANSWER_BYTES: usize = 4 << 10;
 
@@ -549,10 +550,11 @@ const WATCH_OVERHEAD_BYTES: u64 = 512;
 /// A watch that is further behind reads the history without delaying the others.
 const NEAR_REVISIONS: i64 = 1000;
 
-/// How often the task tries to catch up with a busy watch before it yields.
+/// How often the task tries to catch up with busy watches before it leaves a progress request
+/// unanswered.
 const PROGRESS_TRIES: usize = 4;
 
-/// A response with more is followed by another one. Many clients take 4 MiB at most.
+/// The size at which events are split into several responses. Many clients accept 4 MiB at most.
 const PART_BYTES: usize = 1 << 20;
 
 #[cfg(test)]

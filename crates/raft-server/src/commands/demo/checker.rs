@@ -5,8 +5,8 @@
 //! * *Disorder*: revisions that contradict each other, the order in which things happened, or the
 //!   chain of compare-and-set writes; a write executed twice.
 //!
-//! A write of unknown outcome may be there or not. The judge has tests of its own: one that never
-//! finds anything proves nothing.
+//! A write of unknown outcome may be there or not. The checker has tests of its own, because one
+//! that never finds anything proves nothing.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ impl History {
                 violations
                     .push(format!("{value} of revision {revision} replaced the later {over}"));
             }
-            // An update was lost between them.
+            // If two writes replaced the same revision, one update was lost.
             if let Some(other) = replaced.insert((write.key.as_str(), over), write) {
                 let other = name(other);
                 violations.push(format!("{value} and {other} both replaced revision {over}"));
@@ -115,7 +115,7 @@ impl History {
 }
 
 impl Verdict {
-    /// Judges one key, with all writes to it and what is there.
+    /// Checks one key, given all writes to it and its stored value.
     fn judge_key(&mut self, key: &str, writes: &[&Write], kv: Option<&KeyValue>) {
         let is_there = |write: &Write| kv.is_some_and(|kv| kv.value == write.value.as_bytes());
         let (mut acknowledged, mut unknown) = (0, 0);

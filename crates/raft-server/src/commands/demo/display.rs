@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::observe::View;
 use crate::commands::dev::note;
 
-/// How things are.
+/// The state of the run.
 #[derive(Debug)]
 pub(super) struct Progress {
     /// Acknowledged writes.
     pub(super) acked: u64,
-    /// How many there should be.
+    /// The number of writes to reach.
     pub(super) goal: u64,
     /// Acknowledged writes by member.
     pub(super) acked_by: Vec<u64>,
@@ -20,7 +20,7 @@ pub(super) struct Progress {
     pub(super) elapsed: Duration,
     /// Kills or changes so far, and how many there will be.
     pub(super) events: (usize, u32),
-    /// What these are.
+    /// The word for these events: `kills` or `changes`.
     pub(super) noun: &'static str,
     /// The status of the members.
     pub(super) views: Vec<View>,
@@ -38,18 +38,18 @@ pub(super) struct Display {
 }
 
 impl Display {
-    /// For members of these names.
+    /// Creates a display for members with these names.
     pub(super) fn new(names: Vec<String>) -> Self {
         Self { names, is_live: io::stderr().is_terminal(), lines: 0, shown: None }
     }
 
-    /// Tells of something that happened, above the live picture.
+    /// Prints an event above the live picture.
     pub(super) fn event(&mut self, text: &str) {
         self.wipe();
         note(text);
     }
 
-    /// Shows how things are, if the last time is long enough ago.
+    /// Shows the progress, unless it was shown a moment ago.
     pub(super) fn show(&mut self, progress: &Progress) {
         let interval = if self.is_live { LIVE_INTERVAL } else { LINE_INTERVAL };
         let (since, before) = match &self.shown {
@@ -80,7 +80,7 @@ impl Display {
     /// Takes the live picture off the screen.
     fn wipe(&mut self) {
         if self.lines > 0 {
-            // Up to its first line, then clear to the end of the screen.
+            // Move the cursor up to its first line, then clear to the end of the screen.
             write(&format!("\x1b[{}A\x1b[J", self.lines));
             self.lines = 0;
         }

@@ -1,7 +1,7 @@
-//! The course of the demo: start, write, kill, wait for service, start again, read back, judge.
+//! The steps of the demo: start, write, kill, wait for service, restart, read back, check.
 //!
 //! During every wait, a member that exits without having been killed ends the demo, with the last
-//! lines of its log. Read next: `load.rs`, `judge.rs`.
+//! lines of its log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ use crate::commands::demo::writers::{History, Load, Plan};
 use crate::commands::local_cluster::{Cluster, ClusterError, Layout, Wanted, is_port_free};
 use crate::config::Scheme;
 
-/// Runs everything and judges it.
+/// Runs the demo and checks its result.
 pub(super) async fn drive(options: &DemoOptions, dir: &Path) -> Result<Report, ClusterError> {
     // Ports below the range that the system gives to outgoing connections: no other process gets
     // the port of a killed member before it is restarted. Demos at the same time start apart.
@@ -77,7 +77,7 @@ pub(super) async fn drive(options: &DemoOptions, dir: &Path) -> Result<Report, C
     Ok(Report::new(options, &history, verdict, took, events))
 }
 
-/// What the course of the demo needs at hand.
+/// The state of a running demo.
 pub(super) struct Driver<'a> {
     pub(super) options: &'a DemoOptions,
     pub(super) cluster: Cluster,
@@ -94,7 +94,7 @@ pub(super) struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Lets clients write, and kills the leader at even distances.
+    /// Lets clients write, and kills the leader at regular intervals.
     async fn kill_and_write(&mut self) -> Result<(), ClusterError> {
         let kills = u64::from(self.options.kills);
         for kill in 0..kills {
@@ -104,7 +104,7 @@ impl Driver<'_> {
         self.written(self.options.writes).await
     }
 
-    /// Waits until so many writes are acknowledged.
+    /// Waits until `goal` writes are acknowledged.
     pub(super) async fn written(&mut self, goal: u64) -> Result<(), ClusterError> {
         let (mut last, mut since) = (self.load.acknowledged(), clock::now());
         while last < goal {
@@ -125,7 +125,7 @@ impl Driver<'_> {
         let name = self.cluster.layout().members[index].name.clone();
         let killed = clock::now();
         self.cluster.kill(index).await;
-        // From here on nothing can be answered by the dead; earlier writes do not count as service.
+        // Only a write that is sent after the kill shows that service is back.
         let (dead, mut progress) = (clock::now(), self.load.progress());
         let mut service = pin!(async move {
             // An error means that no client is left, which the next check of the load reports.
@@ -144,8 +144,8 @@ impl Driver<'_> {
             if killed.elapsed() > SERVICE_LIMIT {
                 return Err(no_service(&format!("after the kill of {name}")));
             }
-            // The others may all wait for answers to what they sent before the kill; without new
-            // clients their patience would be measured, not the cluster.
+            // All writers may still wait for responses from before the kill. Without new clients,
+            // the demo would measure their timeout and not the failover.
             self.load.visit();
         };
         let without = back.saturating_duration_since(killed);
@@ -155,7 +155,7 @@ impl Driver<'_> {
         self.cluster.wait_ready(READY_LIMIT, |text| self.display.event(text)).await
     }
 
-    /// Waits a little, shows how things are, and looks for members that died by themselves.
+    /// Waits a little, shows the progress, and checks for members that exited by themselves.
     pub(super) async fn pause(&mut self) -> Result<(), ClusterError> {
         sleep(PAUSE).await;
         self.display.show(&Progress {
@@ -176,8 +176,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Compares the answers of the clients with the keys of each member. What is wrong on several
-    /// members counts once. Gives the number of keys on each, too.
+    /// Compares the answers of the clients with the keys of each member. A violation on several
+    /// members counts once. Also returns the number of keys on each.
     async fn read_and_judge(
         &mut self,
         history: &History,
@@ -220,13 +220,14 @@ impl Drop for Aborting {
 /// A member that was killed replays its log before it is ready.
 pub(super) const READY_LIMIT: Duration = Duration::from_mins(1);
 
-/// Many elections long: a cluster that needs longer does not come back.
+/// The time limit without service. It is many elections long, so a cluster that needs longer will
+/// not recover.
 pub(super) const SERVICE_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long members may take to stop in the end.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// How often things are looked at; what is measured does not depend on it.
+/// Time between two checks of the cluster. The measurements do not depend on it.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// All keys of the demo begin with this.
@@ -235,8 +236,8 @@ pub(super) const PREFIX: &str = "demo/";
 /// The key after all keys of the demo.
 pub(super) const PREFIX_END: &str = "demo0";
 
-/// Keys that all clients fight for.
+/// The number of keys for which all clients compete.
 const SHARED_KEYS: usize = 8;
 
-/// Longer than an election; then a client gives up and does not know.
+/// The time limit of a write, longer than an election. After it, the outcome is unknown.
 const REQUEST_LIMIT: Duration = Duration::from_secs(3);

@@ -1,8 +1,8 @@
-//! `raftd demo --grow`: the membership changes under load, and nothing of that may be noticed.
+//! `raftd demo --grow`: changes the membership under load, which clients must not notice.
 //!
 //! Three members become five, one of them is killed for good and replaced, and the five become
-//! three again, the leader of the moment leaving among them. Members are added and removed as an
-//! operator would do it, by calls to any member. Read next: `driver.rs`.
+//! three again; the current leader is one of those that leave. Members are added and removed as an
+//! operator would do it, by calls to any member.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,7 +23,8 @@ use crate::commands::serve::REMOVED_STATUS;
 /// Members at the beginning and at the end.
 pub(super) const FOUNDERS: usize = 3;
 
-/// Places for members: three that begin, two that come, one that replaces.
+/// The number of members in the layout: three initial ones, two that are added, and one
+/// replacement.
 pub(super) const PLACES: usize = 6;
 
 /// Changes of the membership.
@@ -45,7 +46,7 @@ impl fmt::Display for Changed {
 }
 
 impl Driver<'_> {
-    /// Lets clients write, and changes the membership at even distances.
+    /// Lets clients write, and changes the membership at regular intervals.
     pub(super) async fn grow_and_write(&mut self) -> Result<(), ClusterError> {
         let steps = u64::from(CHANGES) + 1;
         let goal = |step: u64| self.options.writes * step / steps;
@@ -66,7 +67,7 @@ impl Driver<'_> {
         self.written(goals[5]).await
     }
 
-    /// Those that were started and not given up.
+    /// The running members that were not removed.
     pub(super) fn present(&self) -> impl Iterator<Item = usize> {
         let running = self.cluster.running().into_iter();
         running.filter(|index| !self.gone.contains_key(index))
@@ -114,7 +115,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Every removed member exits with status 3.
+    /// Waits until every removed member has exited, and checks that its status is 3.
     pub(super) async fn farewell(&mut self) -> Result<(), ClusterError> {
         let began = clock::now();
         let dismissed = |it: &Self| {
@@ -163,7 +164,7 @@ impl Driver<'_> {
                 last_answer = match timeout(CALL_LIMIT, client.change(request.clone())).await {
                     Ok(Ok(_)) => return Ok(()),
                     Ok(Err(status)) => match EtcdError::from_status(&status) {
-                        // An earlier attempt without an answer came about.
+                        // An earlier attempt that got no response was applied.
                         Some(
                             EtcdError::MemberExist
                             | EtcdError::PeerUrlExist
@@ -216,5 +217,5 @@ fn not_changed(last_answer: &str) -> ClusterError {
     ClusterError(format!("the membership change did not complete: {last_answer}"))
 }
 
-/// Longer than a change waits for the one before it.
+/// The time limit of a call, longer than a change waits for the one before it.
 const CALL_LIMIT: Duration = Duration::from_secs(10);

@@ -49,7 +49,7 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// Knows where members are; connects when it asks.
+    /// Creates an observer, which connects at its first request.
     pub(super) fn new(names: Vec<String>, urls: &[String]) -> Self {
         let channels = urls.iter().map(|url| connect(url)).collect();
         let views = Arc::new(Mutex::new(vec![None; names.len()]));
@@ -141,23 +141,23 @@ impl Observer {
     }
 }
 
-/// Often enough for eyes.
+/// Time between two polls, short enough for a live display.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A status is answered from memory.
+/// The time limit of a status call, which is answered from memory.
 const STATUS_LIMIT: Duration = Duration::from_millis(300);
 
-/// Between two tries.
+/// Time between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Several elections long.
+/// The time limit for finding a leader, several elections long.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
 /// Keys per page: well below the message size that clients accept.
 const PAGE_KEYS: i64 = 2000;
 
-/// One page, reading through a quorum.
+/// The time limit for one page, which is read through a quorum.
 const PAGE_LIMIT: Duration = Duration::from_secs(10);
 
-/// All of one member while it keeps failing.
+/// Time after which a failed read of one member's keys is no longer retried.
 const READ_LIMIT: Duration = Duration::from_mins(1);

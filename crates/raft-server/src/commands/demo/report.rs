@@ -1,4 +1,4 @@
-//! The result of the demo, as sentences and as JSON. Read next: `judge.rs`.
+//! The result of the demo, as sentences and as JSON.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl Report {
         Self { nodes, clients, verdict, took, failovers, changes, latencies, keys }
     }
 
-    /// Whether every promise was kept.
+    /// Whether no guarantee was violated.
     pub(super) fn is_good(&self) -> bool {
         self.verdict.broken().next().is_none()
     }
@@ -213,7 +213,7 @@ mod tests {
         assert!(good.sentences().contains("Writes continued after 300, 450 ms; the longest pause"));
     }
 
-    /// A broken promise is loud, with examples, but not with all of thousands.
+    /// The report of a violation is prominent, and has a limited number of examples.
     #[test]
     fn a_bad_result_is_loud() {
         let lost: Vec<String> = (0..30).map(|number| format!("write {number} is gone")).collect();

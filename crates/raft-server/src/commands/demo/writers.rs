@@ -1,11 +1,9 @@
 //! A load of writers through all members, with a record of their answers, for `raftd demo` and the
 //! tests with real processes.
 //!
-//! * Each write has a value of its own and is sent once, so what is found in the end has one
-//!   explanation. Most writes have a key of their own as well; some may fight for shared ones.
+//! * Each write has a unique value and is sent once, so each stored value has one explanation. Most
+//!   writes have a key of their own as well; some may compete for shared ones.
 //! * After an error, a writer continues with the next member and the next write.
-//!
-//! Read next: `judge.rs`, what must be true of all that.
 
 use std::error::Error as _;
 use std::fmt;
@@ -111,12 +109,12 @@ pub struct Load {
     stop: watch::Sender<bool>,
     progress: watch::Sender<Progress>,
     writers: JoinSet<Vec<Write>>,
-    /// How many there were so far.
+    /// The number of writers that were started.
     count: usize,
 }
 
 impl Load {
-    /// Starts so many writers, spread over the members.
+    /// Starts `writers` writers, spread over the members.
     pub fn start(plan: Plan, writers: usize) -> Self {
         let began = clock::now();
         let progress = Progress { acknowledged: vec![0; plan.urls.len()], sent: began };
@@ -139,7 +137,7 @@ impl Load {
     pub fn visit(&mut self) {
         let mut writer = self.writer();
         self.writers.spawn(async move {
-            // What became of it is in the record.
+            // The outcome is recorded in `writes`.
             writer.write().await;
             writer.writes
         });
@@ -216,14 +214,14 @@ impl Writer {
         while !*stop.borrow() {
             if !self.write().await {
                 self.at = (self.at + 1) % self.members.len();
-                // Either it is over, or it is time for the next write.
+                // Pause before the next write, unless the load is stopped first.
                 drop(timeout(PAUSE, stop.wait_for(|stop| *stop)).await);
             }
         }
         self.writes
     }
 
-    /// Writes once; gives whether the member did its work.
+    /// Writes once, and returns whether the member served the request.
     async fn write(&mut self) -> bool {
         let id = format!("{:03}/{:06}", self.number, self.writes.len());
         let value = format!("{id}:{}", "v".repeat(self.plan.value_bytes));
@@ -317,7 +315,7 @@ fn found_revision(answer: &TxnResponse) -> i64 {
 }
 
 impl Failure {
-    /// Reads the severity of an error.
+    /// Classifies the error of a call.
     pub fn of(status: &Status) -> Self {
         if let Some(error) = EtcdError::from_status(status)
             && error.code() == status.code()
@@ -326,7 +324,7 @@ impl Failure {
         }
         let mut causes =
             std::iter::successors(status.source(), |error| (*error).source()).peekable();
-        // What came over the wire has no cause on this side.
+        // A status that the server sent has no source.
         if causes.peek().is_none() {
             return Self::Strange(status.to_string());
         }
@@ -360,13 +358,13 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Every so many writes of a writer go to a shared key, if there are any.
+/// One in this many writes of a writer goes to a shared key, if there are any.
 const SHARED_EVERY: usize = 8;
 
 /// A local connection is made at once or not at all.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Between a failure and the next write, so that a cluster without leader is not flooded.
+/// The pause after a failure, so that a cluster without a leader is not flooded.
 const PAUSE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]

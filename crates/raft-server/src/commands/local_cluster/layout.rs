@@ -30,7 +30,7 @@ pub struct Layout {
     pub block: Block,
     /// Whether the cluster existed before.
     pub is_known: bool,
-    /// Held, not read.
+    /// The lock file of the directory.
     lock: File,
 }
 
@@ -58,7 +58,8 @@ pub struct Wanted {
     pub scheme: Scheme,
 }
 
-/// A process that is being started holds the file open for a moment, and with it the lock.
+/// Unlocks explicitly, because a child process that is being started holds the file open for a
+/// moment, and with it the lock.
 impl Drop for Layout {
     fn drop(&mut self) {
         _ = self.lock.unlock();
@@ -112,7 +113,7 @@ impl Layout {
         Ok(Self { dir: dir.to_owned(), members, block, is_known, lock })
     }
 
-    /// The client URL of a member.
+    /// The host and port at which a member serves clients.
     pub fn address(&self, index: usize) -> String {
         format!("127.0.0.1:{}", usize::from(self.block.base) + index)
     }
@@ -163,7 +164,7 @@ fn lock(dir: &Path) -> Result<File, ClusterError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
-            // Only for the message; it may be empty.
+            // The process id is only for the message, and may be empty.
             _ = lock.read_to_string(&mut holder);
             return Err(ClusterError(format!(
                 "a cluster already runs on {} (process {}); stop it with Ctrl-C in its terminal, \
@@ -179,7 +180,7 @@ fn lock(dir: &Path) -> Result<File, ClusterError> {
     Ok(lock)
 }
 
-/// Compares what is there with what is wanted.
+/// Checks that the existing cluster has the requested properties.
 fn agree(dir: &Path, found: Block, wanted: Wanted) -> Result<(), ClusterError> {
     let Block { base, nodes, scheme } = found;
     let differs = if let Some(other) = wanted.nodes.filter(|other| *other != usize::from(nodes)) {
@@ -213,7 +214,7 @@ fn plan(wanted: Wanted, is_free: &dyn Fn(u16) -> bool) -> Result<Block, ClusterE
 }
 
 impl Block {
-    /// `None` where ports end.
+    /// Returns `None` if the ports would exceed 65535, or there are no members.
     fn new(base: u16, nodes: usize, scheme: Scheme) -> Option<Self> {
         let nodes = u16::try_from(nodes).ok()?;
         base.checked_add(PEER_PORT_OFFSET)?.checked_add(nodes.checked_sub(1)?)?;
@@ -266,7 +267,7 @@ impl Block {
         }
         let nodes = value["members"].as_array().map_or(0, Vec::len);
         let base = value["members"][0]["client_port"].as_u64();
-        // Records of earlier versions do not have it.
+        // Records of earlier versions have no field `tls`.
         let scheme = if value["tls"] == true { Scheme::Https } else { Scheme::Http };
         let base = base.and_then(|base| u16::try_from(base).ok());
         let block = base.and_then(|base| Self::new(base, nodes, scheme));
@@ -297,16 +298,16 @@ const RECORD: &str = "cluster.json";
 /// Where the certificates lie.
 const TLS_DIRECTORY: &str = "tls";
 
-/// They are made anew at each start.
+/// The lifetime of the certificates, which are generated again at each start.
 const CERTIFICATE_YEARS: u32 = 1;
 
-/// The version of that record.
+/// The format version of `cluster.json`.
 const FORMAT: u64 = 1;
 
 /// The token of every cluster made here; other clusters of this machine have other ports.
 pub(super) const TOKEN: &str = "raftd-dev";
 
-/// Tolerates the failure of one.
+/// The default number of members, which tolerates one failure.
 const NODES: usize = 3;
 
 /// Distance between two tries for free ports, more than the largest cluster here.

@@ -6,7 +6,7 @@
 //!   had them (Leader Completeness, Figure 3), and the logs of one term are one log.
 //! * There is a quorum if any survivor could still be elected with the votes of the others, under
 //!   its own membership. Then no recovery is needed.
-//! * This module does no input or output. Read next: `show.rs`.
+//! * This module does no input or output.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use raft_runtime::{EntryId, Identity, Index, Membership, NodeId, Term};
 use super::survey::{LogFacts, Report};
 use crate::config::ids::MemberId;
 
-/// What was heard at the address of a member.
+/// The result of a probe at the address of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The member with this address.
@@ -99,7 +99,7 @@ pub struct Comparison {
     pub shared: Vec<Option<(Index, u64)>>,
     /// Whether acknowledged writes may be lost.
     pub loss: Loss,
-    /// Above every term that a survivor has seen.
+    /// A term above every one that a survivor has seen.
     pub term: Term,
 }
 
@@ -385,7 +385,7 @@ fn listed(who: &[String]) -> String {
     }
 }
 
-/// The majorities that are asked, in words.
+/// Describes the voters of a membership, for a message.
 fn voters(membership: &Membership) -> String {
     if membership.is_joint() {
         let (old, new) = (membership.outgoing().len(), membership.voters().len());

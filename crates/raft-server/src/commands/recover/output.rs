@@ -1,6 +1,4 @@
-//! A comparison in words, and as a document.
-//!
-//! Read next: `act.rs`, which does what was shown.
+//! Formats a comparison as text and as JSON.
 
 use std::fmt::Write as _;
 
@@ -16,7 +14,7 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
     let mut out = String::new();
     let Evidence { own, log, brought, .. } = *evidence;
     let mut line = |text: String| {
-        // A string takes everything.
+        // Writing into a string cannot fail.
         _ = writeln!(out, "{text}");
     };
     line(format!("cluster    {}", own.owner.cluster));

@@ -1,11 +1,9 @@
-//! What a survivor has: one JSON document per data directory, made where the directory is and read
-//! where the cluster is recovered.
+//! The report of a survivor: one JSON document per data directory, which is created on the machine
+//! of that directory and read where the cluster is recovered.
 //!
-//! * It holds what decides, not what people like to know: identity, term, vote, commit hint, where
-//!   the log begins and ends, the runs of equal terms in it, the membership.
+//! * It holds what the comparison needs: identity, term, vote, commit hint, where the log begins
+//!   and ends, the runs of equal terms in it, the membership.
 //! * It ends with a checksum over everything else, so that a cut or edited copy is refused.
-//!
-//! Read next: `compare.rs`, which sets reports against each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -93,7 +91,7 @@ impl LogFacts {
     /// Property).
     pub fn common(&self, other: &Self) -> Index {
         let mut index = self.last.index.min(other.last.index);
-        // What one of them has only in its snapshot was committed, and is in both.
+        // Entries that one log has only in its snapshot were committed, and so are equal in both.
         let compacted = self.covered.index.max(other.covered.index).min(index);
         while index > compacted && self.term_at(index) != other.term_at(index) {
             index = index.prev();
@@ -233,7 +231,7 @@ const VERSION: u64 = 1;
 /// Keys of a document are sorted, so equal content has one spelling.
 fn checksum(body: &Value) -> String {
     Sha1::digest(body.to_string()).iter().fold(String::new(), |mut out, byte| {
-        // A string takes everything.
+        // Writing into a string cannot fail.
         _ = write!(out, "{byte:02x}");
         out
     })

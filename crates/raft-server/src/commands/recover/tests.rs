@@ -64,7 +64,8 @@ fn shown(own: &LogFacts, other: &Report) -> String {
     output::describe(&evidence, &compare(&evidence))
 }
 
-/// Compares member 1 with others, while these answer and these are lost by name.
+/// Compares member 1 with the reports of others, given the answers of probes and the ids in
+/// `--lost`.
 fn compared(own: &LogFacts, others: &[Report], answers: &[Answer], lost: &[u64]) -> Comparison {
     let brought: Vec<(String, Report)> = others
         .iter()
@@ -294,7 +295,7 @@ fn what_does_not_fit_together_is_named() {
     assert_eq!(codes(&compared(&left, &[], &[], &[])), ["no-member"]);
 }
 
-/// What has to be said is said all at once, and directories are spelled without a slash at the end.
+/// All violations are reported at once, and a final slash of a directory is removed.
 #[test]
 fn command_lines_are_read() {
     let parse = |words: &[&str]| {
@@ -361,8 +362,9 @@ fn a_recovery_happens_once_and_is_counted() {
     assert_eq!((history.len(), &history[0]["recovery"]), (1, &Value::from(1)));
 }
 
-/// Whatever step it is cut short after, the same command finishes it: a piece is begun anew, and a
-/// fence without the directory that it names does not stop it. What is not its own it leaves alone.
+/// The same command finishes a recovery that was interrupted after any step: it rebuilds the
+/// partial directory, and ignores a fence whose target is missing. It does not remove foreign
+/// files.
 #[test]
 fn an_interrupted_recovery_is_taken_up_again() {
     let directory = tempfile::tempdir().unwrap();
@@ -375,7 +377,7 @@ fn an_interrupted_recovery_is_taken_up_again() {
     fs::write(part.join(AUDIT), "half").unwrap();
     said(&options);
 
-    // As a crash leaves it between the fence and the last rename.
+    // This is the state after a crash between the fence and the last rename.
     fs::rename(&new, &part).unwrap();
     said(&options);
     assert!(!part.exists());

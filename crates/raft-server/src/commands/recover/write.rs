@@ -1,14 +1,12 @@
-//! Makes the new data directory, in steps of which a crash leaves either nothing or something that
-//! the same command takes up again.
+//! Writes the new data directory, in steps that the same command can repeat after a crash.
 //!
-//! 1. All of it is built in `DIR.part`, which is never started from; an older piece is removed
-//!    before.
+//! 1. Everything is built in `DIR.part`, from which no member starts. What an earlier attempt left
+//!    there is removed first.
 //! 2. The old directory is fenced: a file [`FENCE`] in it names the new directory, and `raftd`
 //!    refuses to start with the old one. Its data does not change.
 //! 3. `DIR.part` becomes `DIR`.
 //!
 //! Between 2 and 3 there is a fence and no `DIR`: the command is run again and begins with 1.
-//! Read next: `raft_storage::force_new_cluster`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -106,7 +104,7 @@ pub struct Recovered {
 ///
 /// # Errors
 ///
-/// [`RecoverError`]; the same may be tried again.
+/// [`RecoverError`]; the recovery can be tried again.
 pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, RecoverError> {
     let failed = |path: &Path| {
         let path = path.to_path_buf();
@@ -158,9 +156,9 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     Ok(done)
 }
 
-/// The id of the cluster that begins: as clients see it the old one, and to its members another.
-/// Made from the disk that is recovered from and from the time, so that two recoveries, of two
-/// survivors or of one, are never one cluster with two pasts.
+/// The id of the new cluster: clients see the old one, and members another. It is derived from the
+/// surviving disk and from the time, so that two recoveries never form one cluster with two
+/// histories.
 fn next_cluster(old: Identity, number: usize, now: u64) -> ClusterId {
     let half = ids::recovered_half(old, number as u64, now);
     let seen = old.cluster.get() & u128::from(u64::MAX);
@@ -188,7 +186,7 @@ pub fn check_free(to: &Path) -> Result<(), RecoverError> {
     }
 }
 
-/// Removes what an earlier attempt left; nothing else.
+/// Removes the directory of an earlier attempt, unless it has foreign files.
 fn clear(part: &Path) -> Result<(), RecoverError> {
     let failed = |error| RecoverError::Io { path: part.into(), error };
     let entries = match fs::read_dir(part) {
@@ -206,7 +204,7 @@ fn clear(part: &Path) -> Result<(), RecoverError> {
     fs::remove_dir_all(part).map_err(failed)
 }
 
-/// What an attempt may leave.
+/// The names that an attempt may leave.
 const OURS: [&str; 8] =
     ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", GUARD, AUDIT, "RECOVERY.new"];
 

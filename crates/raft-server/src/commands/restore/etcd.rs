@@ -2,9 +2,6 @@
 //!
 //! Keys come with their history and revisions, leases with their time, and users with their
 //! passwords. Members and alarms are those of the old cluster and stay there.
-//!
-//! Read next: `replay.rs`, for what a member has in its log only; the crate `raft-etcd` for the
-//! files.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Seek};
@@ -36,7 +33,8 @@ pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, Resto
     let path = &options.file;
     let failed = |error| RestoreError::Etcd { file: path.into(), error };
     let open = || File::open(path).map_err(|error| RestoreError::Open { file: path.into(), error });
-    // The hash says nothing of a file that is no database, or is cut off.
+    // Open the database first: for a file that is none, or is cut off, that error is more useful
+    // than a wrong hash.
     let (mut database, hashed) = (Database::open(open()?).map_err(failed)?, open()?);
     let mut read = || -> Result<_, DatabaseError> {
         let contents = Contents::read(&mut database)?;
@@ -48,7 +46,8 @@ pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, Resto
         }
         Ok((store, notes))
     };
-    // Each takes some time for a large file, and nothing is written before both are done.
+    // Reading and hashing a large file both take time, so they run in parallel. Nothing is written
+    // before both are done.
     let (taken_over, verified) = thread::scope(|scope| {
         let verified = scope.spawn(|| verify_hash(hashed));
         (read(), verified.join().expect("it does not panic"))
@@ -145,7 +144,8 @@ fn take_over<R: Read + Seek>(
             invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
         })?;
     }
-    // Zero says that there was no compaction. No read or watch may depend on what is missing.
+    // Zero means that there was no compaction. Otherwise no read or watch may depend on the missing
+    // history.
     let compacted = if history.whole_from() > 0 { history.whole_from() } else { -1 };
     match history.check(database) {
         Err(DatabaseError::Lost(proof)) if options.config.accept_data_loss => {
@@ -249,6 +249,6 @@ fn note_empty_passwords(auth: &AuthStore, notes: &mut Vec<String>) {
     }
 }
 
-/// Only bcrypt can tell an empty password. These rounds take some seconds of the outage, and are
-/// enough for 128 users with the default cost.
+/// The limit of bcrypt rounds spent on finding empty passwords. They add some seconds to the
+/// outage, and are enough for 128 users with the default cost.
 const BCRYPT_ROUNDS_MAX: u64 = 128 << 10;

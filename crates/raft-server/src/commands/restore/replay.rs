@@ -107,7 +107,8 @@ impl Replay {
         request: Request,
     ) -> Result<(), String> {
         let mut change = |change| {
-            // Only the user counts for these, not when it was authenticated.
+            // These changes depend only on the user, not on the auth revision at which it logged
+            // in.
             let auth_revision = self.store.auth().revision();
             let caller = caller.map(|caller| Caller { auth_revision, ..caller });
             self.propose(caller, Action::Auth(change));
@@ -149,12 +150,12 @@ impl Replay {
         Ok(())
     }
 
-    /// A refused request changes nothing, as in etcd.
+    /// Applies a request. As in etcd, a refused one changes nothing.
     fn propose(&mut self, caller: Option<Caller<'_>>, action: Action<'_>) {
         _ = self.store.apply_proposal(&Proposal { caller, action });
     }
 
-    /// For requests that need no permission in etcd.
+    /// Applies a request that needs no permission in etcd.
     fn propose_as_root(&mut self, action: Action<'_>) {
         let auth_revision = self.store.auth().revision();
         self.propose(Some(Caller { user: ROOT, auth_revision }), action);

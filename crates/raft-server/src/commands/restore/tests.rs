@@ -85,7 +85,7 @@ fn found_in(directory: &TempDir, number: u64) -> (Machine, raft_runtime::Snapsho
     let manager = std::sync::Arc::new(storage.snapshots().unwrap());
     let mut source = manager.open_source(GroupId::ZERO, meta.id).unwrap();
     let mut bytes: Bytes = source.read_all().unwrap().into();
-    // Behind the prologue of the applier.
+    // Skip the two bytes that the runtime writes before the state.
     let mut state = Some(bytes.split_off(2));
     let mut machine = Machine::default();
     machine.restore(&mut state).unwrap();
@@ -106,7 +106,7 @@ fn members_of_one_file_and_one_cluster_begin_alike() {
     assert_eq!(machine_of_one.store.digest(), machine().store.digest());
     assert_eq!(machine_of_one.announced.get(77), None);
 
-    // A plain start takes the place that the disk gives.
+    // A plain start takes its ids from the disk.
     let options = RestoreOptions::parse(&words(&directory, 1, &[]), &[]).unwrap();
     let mut storage = FileStorage::open(&options.config.data_dir).unwrap();
     let restored = storage.restore(GroupId::ZERO).unwrap();

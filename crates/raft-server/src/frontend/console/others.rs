@@ -20,7 +20,7 @@ use crate::auth::{Caller, TOKEN};
 use crate::member::Member;
 use crate::member::peer_client::connect;
 
-/// Connections to other members, kept from one look to the next.
+/// Connections to other members, which are kept between requests.
 #[derive(Debug, Default)]
 pub(super) struct Others(Mutex<BTreeMap<u64, Channel>>);
 
@@ -36,8 +36,8 @@ impl Others {
         let mut asked = JoinSet::new();
         for other in members.iter().filter(|other| other.id != me.id()) {
             let (id, urls) = (other.id, other.client_urls.clone());
-            // A client that is identified by its certificate has no token. The certificate of this
-            // member will do then.
+            // A client that is identified by its certificate has no token. The other member then
+            // identifies this one by its certificate.
             let token = caller.and_then(Caller::token).cloned();
             let (known, tls) = (channels.remove(&id), me.config.ports.others.clone());
             asked.spawn(async move {
@@ -55,7 +55,7 @@ impl Others {
         }
         let mut views = BTreeMap::new();
         while let Some(answered) = asked.join_next().await {
-            // A task that panicked has said so; its member is one that was not asked.
+            // A task that panicked has printed its message, and its member is shown as not asked.
             let Ok((id, answer)) = answered else { continue };
             let view = match answer {
                 Ok((channel, view)) => {
@@ -101,14 +101,14 @@ async fn fetch(channel: Channel, token: Option<HeaderValue>) -> Result<View, Str
     Err(view["error"].as_str().unwrap_or("no reason was given").to_owned())
 }
 
-/// What lies at the bottom of an error: "connection refused" instead of "transport error".
+/// The text of the root cause of an error: "connection refused" instead of "transport error".
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().map(ToString::to_string).unwrap_or_default()
 }
 
-/// A member that needs longer is shown as one that does not answer, and all others in time.
+/// A member that needs longer is shown as unreachable, so that it does not delay the others.
 const ASK_TIME_MAX: Duration = Duration::from_millis(700);
 
-/// A view has some kilobytes.
+/// The limit of a view, which usually has some kilobytes.
 const VIEW_BYTES_MAX: usize = 1 << 20;

@@ -94,7 +94,7 @@ fn state(state: &MemberState) -> Value {
     })
 }
 
-/// How long proposals spent in each stage: numbers of them up to each bound, in seconds.
+/// How long proposals spent in each stage, as cumulative counts for bounds in seconds.
 fn stages(measured: &Metrics) -> Value {
     let one = |stage: Stage| {
         let times = measured.stage(stage);
@@ -191,5 +191,6 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// More than occur between two requests; the page keeps earlier ones.
+/// The number of recent events in a view. It is more than occur between two requests, and the page
+/// keeps earlier ones.
 const EVENTS_TOLD: usize = 48;

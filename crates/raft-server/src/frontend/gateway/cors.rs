@@ -1,7 +1,7 @@
 //! Tells browsers which pages may read the answers to HTTP requests (CORS, `--cors`).
 //!
-//! As with etcd, each answer says so, also one to OPTIONS on any path, with which a browser asks
-//! before its page may send a request. The console is an exception: only its own page reads it.
+//! As with etcd, every response has the headers, also that to a preflight request (OPTIONS) for any
+//! path. The console is an exception: only its own page reads it.
 
 use http::HeaderMap;
 use http::header::{
@@ -34,7 +34,7 @@ pub(crate) fn allow(origins: &[String], path: &str, request: &HeaderMap, answer:
     answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(HEADERS));
 }
 
-/// As etcd.
+/// The allowed methods and, below, headers are those of etcd.
 const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE";
 const HEADERS: &str = "accept, content-type, authorization";
 

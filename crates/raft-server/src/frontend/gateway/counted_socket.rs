@@ -23,13 +23,13 @@ pub(super) struct CountedSocket<S> {
     deadline: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
-/// What the connection and the reader of its messages both know.
+/// The counters that the connection and the reader of its messages share.
 pub(super) struct Count {
     reservation: Arc<Reservation>,
     /// The bytes that arrived since the last message.
     unfinished: AtomicU64,
     messages: AtomicU64,
-    /// The pings since everything was last written.
+    /// The number of pings since the last flush.
     unanswered: AtomicU64,
 }
 
@@ -47,7 +47,7 @@ impl Count {
         self.unfinished.store(rest, Ordering::Relaxed);
     }
 
-    /// Notes a ping. Returns `false` if too many answers wait for a client that does not read.
+    /// Counts a ping. Returns `false` if too many pongs wait for a client that does not read.
     pub(super) fn admits_ping(&self) -> bool {
         self.unanswered.fetch_add(1, Ordering::Relaxed) < UNANSWERED_PINGS_MAX
     }
@@ -117,7 +117,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
 /// A message is in the buffer of the socket, in the queue to its service, and in that service.
 const COPIES: u64 = 3;
 
-/// The answers to so many pings take 64 KiB at most.
+/// The limit of pongs that wait to be written. They take 64 KiB at most.
 const UNANSWERED_PINGS_MAX: u64 = 500;
 
 /// The header of a control frame of a client (RFC 6455 section 5.2).

@@ -2,8 +2,6 @@
 //!
 //! Each message of the client is a message of the call in JSON, and each answer is a message of its
 //! own, as with the web socket proxy in etcd. When the client closes the socket, its call ends.
-//!
-//! Read next: `counted_socket.rs`, the limits.
 
 use std::sync::Arc;
 
@@ -67,7 +65,7 @@ pub(crate) fn accept(
         let text = "a web socket needs the headers Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
         return refuse(&Status::invalid_argument(text));
     };
-    // A browser does not ask for permission before it opens a web socket.
+    // A browser sends no preflight request for a web socket, so the server checks the origin.
     if !cors::is_allowed(&services.member.config.cors, &headers) {
         return refuse(&Status::permission_denied("the origin of this page is not in --cors"));
     }
@@ -85,7 +83,7 @@ pub(crate) fn accept(
     identify(&mut request, &headers, client);
     let (services, client) = (Arc::clone(services), client.clone());
     tokio::spawn(async move {
-        // It fails if the client left before it had the answer.
+        // The upgrade fails if the client disconnected before it got the response.
         if let Ok(upgraded) = upgrade.await {
             serve(&services, upgraded, (request, method), (reservation, client)).await;
         }
@@ -94,7 +92,7 @@ pub(crate) fn accept(
 }
 
 /// Serves a call until it ends, the client closes the socket, or the member stops. The connection
-/// and what its request holds count until then.
+/// and the memory of its request count against their limits until then.
 async fn serve(
     services: &Services,
     upgraded: Upgraded,
@@ -133,7 +131,7 @@ async fn serve(
     }
 }
 
-/// Passes on what the client says, until it closes the socket.
+/// Passes the client's messages to the call, until the client closes the socket.
 async fn receive(
     (mut asked, count): (SplitStream<Socket>, &Count),
     (method, bytes_max): (&MethodDescriptor, usize),
@@ -152,7 +150,7 @@ async fn receive(
         let Some(open) = &messages else { continue };
         let message = read(method, &message.into_data(), bytes_max);
         let is_last = message.is_err() || !method.is_client_streaming();
-        // Where nothing is taken any more the call is over, and its answer on the way.
+        // If the service no longer reads, the call is over and its response is on the way.
         if open.send(message).await.is_err() || is_last {
             messages = None;
         }
@@ -193,7 +191,7 @@ fn token_in_protocol(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("Bearer {token}")).ok()
 }
 
-/// Of the protocol.
+/// The constant of the handshake in RFC 6455.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Most messages are short, and an idle socket keeps this buffer.

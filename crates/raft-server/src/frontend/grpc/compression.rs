@@ -48,7 +48,7 @@ pub(super) fn accepts_gzip(head: &Head) -> bool {
     accepted.split(|byte| *byte == b',').any(|encoding| encoding.trim_ascii() == b"gzip")
 }
 
-/// A message behind its prefix, decompressed if it is compressed.
+/// Returns a message with its prefix, decompressed if it is compressed.
 ///
 /// # Errors
 ///
@@ -59,7 +59,7 @@ pub(crate) fn decompressed(
     bytes_max: usize,
 ) -> Result<Bytes, Status> {
     let is_whole = message_len(&message).is_some_and(|len| message.len() == PREFIX_BYTES + len);
-    // What is not one whole message is refused by tonic.
+    // tonic refuses a body that is not one whole message.
     if !is_whole || message[0] == 0 {
         return Ok(message);
     }
@@ -68,7 +68,7 @@ pub(crate) fn decompressed(
         return Err(Status::internal(text));
     }
     let mut plain = vec![0; PREFIX_BYTES];
-    // One byte more tells that it is too long.
+    // Reading one byte beyond the limit shows that the message is too long.
     let limit = bytes_max as u64 + 1;
     let compressed = &message[PREFIX_BYTES..];
     MultiGzDecoder::new(compressed).take(limit).read_to_end(&mut plain).map_err(|error| {
@@ -85,8 +85,8 @@ pub(crate) fn decompressed(
     Ok(plain.into())
 }
 
-/// The same answer, compressed, if there is memory for it: a message is compressed whole, because
-/// its length comes first.
+/// Compresses a response, or returns it unchanged if the memory budget does not allow that. A
+/// message is compressed as a whole, because its length comes first.
 pub(super) async fn compress(answer: Answer, reservation: Arc<Reservation>) -> Answer {
     let plain = answer.clone();
     let grow = move |bytes| reservation.grow(bytes).ok();
@@ -94,7 +94,7 @@ pub(super) async fn compress(answer: Answer, reservation: Arc<Reservation>) -> A
     compressed.ok().flatten().map_or(plain, Answer::Compressed)
 }
 
-/// The same answer of another service, whose messages are compressed when they leave.
+/// Compresses the messages of a response from tonic while they are sent.
 pub(super) fn compress_messages(mut answer: Response<Body>) -> Response<Body> {
     if answer.headers().contains_key(GRPC_STATUS) {
         return answer;
@@ -116,7 +116,7 @@ pub(super) fn compress_messages(mut answer: Response<Body>) -> Response<Body> {
     })
 }
 
-/// A message in pieces, the first with its prefix, as one that is compressed. `None` if `grow`
+/// Compresses a message that comes in pieces, the first with its prefix. Returns `None` if `grow`
 /// refuses the memory for it.
 fn compressed(
     pieces: impl Iterator<Item = Bytes>,

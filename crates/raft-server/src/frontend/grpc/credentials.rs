@@ -15,7 +15,7 @@ use crate::auth::{Access, Caller, Shown, access_of};
 use crate::member::Member;
 use crate::member::freshness::Freshness;
 
-/// Whether authentication is on, or this member cannot tell.
+/// Whether authentication is on, or this member is not current and so cannot be sure.
 pub(super) fn are_needed(member: &Member) -> bool {
     member.store.is_auth_enabled() || member.freshness() != Freshness::Current
 }
@@ -37,8 +37,8 @@ pub(super) async fn check(
     let shown = Shown::by(request.headers(), request.extensions());
     wait_for_users(member, access, uri.path(), &shown).await?;
     if member.store.is_auth_enabled() && shown.is_nothing() {
-        // Authentication may be off by now: a member that started again, or is late, finds out
-        // before it sends a client away for good.
+        // Authentication may be off by now. A member that has restarted or is behind catches up
+        // before it returns an error that clients do not retry.
         member.log.linearizable().await?;
     }
     if !member.store.is_auth_enabled() {

@@ -1,5 +1,5 @@
-//! The time that a client gives a call, in the header `grpc-timeout`. When it is over the call is
-//! cancelled: a client that fell silent while it waited for a lock does not get it any more.
+//! The deadline of a call, from the header `grpc-timeout`. When it passes, the call is cancelled,
+//! so that a client that vanished while it waited for a lock does not get the lock.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -39,7 +39,7 @@ pub(crate) fn read(value: &[u8]) -> Result<Duration, Status> {
     })
 }
 
-/// The same answer, unless the time is over before.
+/// Ends a call, and its streamed response, with `DeadlineExceeded` after `limit`.
 pub(super) fn within(
     limit: Duration,
     answering: PendingReply,

@@ -20,7 +20,7 @@ use super::kv_fast_path::decode;
 ///
 /// A status for a message that is no transaction, or too deep.
 pub(super) fn decode_txn(message: Bytes) -> Result<pb::TxnRequest, Status> {
-    // Two messages are two references to the same bytes.
+    // Cloning `Bytes` copies no data.
     pb::TxnRequest::decode(message.clone()).or_else(|_| txn(message, TXN_DEPTH_MAX))
 }
 

@@ -14,7 +14,7 @@ pub(super) fn speak_like_go(headers: &mut HeaderMap) {
     }
     let said = Status::from_header_map(headers).and_then(|status| in_words_of_go(&status));
     if let Some(said) = said {
-        // An HTTP header can hold it, because percent encoding makes it one.
+        // This cannot fail, because the message is percent-encoded for the header.
         let _ = said.add_header(headers);
     }
 }

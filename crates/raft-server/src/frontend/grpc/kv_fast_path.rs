@@ -1,5 +1,5 @@
-//! Calls of the store without a detour through tonic: one plain message for one of its methods.
-//! Nearly all calls are such, and the detour costs more than the call.
+//! The fast path for unary calls of the KV service, which bypasses tonic. Nearly all calls are
+//! such, and tonic's overhead costs more than the call.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::api::encoding::range::txn_answer;
 use crate::api::encoding::response::Answer;
 use crate::api::memory_budget::Reservation;
 
-/// A call that was read.
+/// A decoded call.
 pub(super) enum StoreCall {
     Range(pb::RangeRequest),
     Put(pb::PutRequest),
@@ -43,8 +43,8 @@ impl StoreCall {
         only_message(body).map(decode)
     }
 
-    /// Answers it. The services find the caller in the extensions. `gzip` is what a compressed
-    /// answer may hold, if the client wants one.
+    /// Executes the call. The service finds the caller in the extensions. `gzip` is the reservation
+    /// for a compressed response, if the client wants one.
     pub(super) async fn answer(
         self,
         api: Arc<Api>,

@@ -1,9 +1,9 @@
 //! The body of a streaming request, such as a watch or renewals of leases.
 //!
-//! Only whole messages reach the service. They and what is missing one's end count as held by the
-//! request until they are read, with what each costs besides; the longest one counts until the end,
-//! because the decoder keeps a buffer of that size. If a client sends more than is read, the call
-//! fails and the messages are dropped.
+//! Only whole messages reach the service. Unread and incomplete messages count against the memory
+//! budget, each with an overhead. The longest one counts until the end, because the decoder keeps a
+//! buffer of that size. If a client sends more than the budget allows, the call fails and the
+//! messages are dropped.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::api::encoding::framing::{PREFIX_BYTES, message_len, too_long};
 use crate::api::memory_budget::{Exhausted, Reservation};
 use crate::frontend::grpc::compression::decompressed;
 
-/// Where the connection puts what comes. The body ends when this is dropped.
+/// Splits the data that the connection receives into messages. The body ends when this is dropped.
 pub(super) struct MessageDecoder {
     messages: UnboundedSender<Result<Bytes, Status>>,
     /// The incomplete last message.
@@ -32,7 +32,7 @@ pub(super) struct MessageDecoder {
 pub(super) struct MessageStream {
     messages: UnboundedReceiver<Result<Bytes, Status>>,
     reservation: Arc<Reservation>,
-    /// The longest message that was read, which stays held.
+    /// The length of the longest message that was read, which stays reserved.
     longest: u64,
 }
 
@@ -51,7 +51,7 @@ impl From<Exhausted> for Refused {
     }
 }
 
-/// A body of which nothing came yet.
+/// Creates both ends of an empty body.
 pub(super) fn open(
     reservation: Arc<Reservation>,
     is_gzip: bool,
@@ -67,11 +67,11 @@ pub(super) fn open(
 }
 
 impl MessageDecoder {
-    /// Takes a part of the body. Messages may have so many bytes.
+    /// Takes a part of the body, and passes on each message that is complete.
     ///
     /// # Errors
     ///
-    /// [`Refused`]; the body should end with a reason then.
+    /// [`Refused`]; the caller should then end the body with [`Self::fail`].
     pub(super) fn take(&mut self, data: &[u8], message_bytes_max: usize) -> Result<(), Refused> {
         self.reservation.grow(data.len() as u64)?;
         self.rest.extend_from_slice(data);
@@ -83,7 +83,8 @@ impl MessageDecoder {
                 break;
             }
             self.reservation.grow(MESSAGE_OVERHEAD_BYTES)?;
-            // What was read frees its memory: it shares none with what comes.
+            // Each message is a copy, so that reading it frees its memory whatever else has
+            // arrived.
             let message = Bytes::copy_from_slice(&self.rest[..PREFIX_BYTES + len]);
             self.rest.advance(message.len());
             let packed_len = message.len();
@@ -135,7 +136,7 @@ impl Body for MessageStream {
     }
 }
 
-/// What a message costs that waits, beside its bytes.
+/// The cost of a queued message, beside its bytes.
 const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 #[cfg(test)]
@@ -150,8 +151,8 @@ mod tests {
         Some(frame.map(|frame| frame.into_data().unwrap()).map_err(|error| error.message().into()))
     }
 
-    /// Messages come whole, however they are cut, and are held until they are read; the longest one
-    /// for longer. Frames without anything in them cost nothing.
+    /// Messages arrive whole, however they are split, and stay reserved until they are read; the
+    /// longest one for longer. Empty frames cost nothing.
     #[tokio::test]
     async fn unread_messages_are_held_until_they_are_read() {
         let memory = MemoryBudget::for_requests_of(0);
@@ -176,7 +177,8 @@ mod tests {
         assert_eq!(memory.used(), 0);
     }
 
-    /// A message that is longer than any may be need not come, and one that ends too early is none.
+    /// A message above the limit is refused as soon as its length arrives, and an incomplete one is
+    /// an error.
     #[tokio::test]
     async fn only_whole_messages_are_some() {
         let memory = MemoryBudget::for_requests_of(0);

@@ -29,7 +29,7 @@ impl ReadySet {
         Waker::from(Arc::new(StreamWaker { stream, ready: Arc::clone(self) }))
     }
 
-    /// Wakes this task from now on.
+    /// Sets the task that the streams wake from now on.
     pub(super) fn register(&self, task: &Waker) {
         self.lock().connection.get_or_insert_with(|| task.clone()).clone_from(task);
     }

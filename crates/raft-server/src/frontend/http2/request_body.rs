@@ -10,16 +10,16 @@ use crate::api::encoding::framing::{PREFIX_BYTES, is_grpc, message_len, too_long
 use crate::api::memory_budget::{Exhausted, Reservation};
 use crate::frontend::gateway::text_bytes_max;
 
-/// A request that came, or of which something is missing.
+/// A request with the part of its body that has arrived.
 #[derive(Default)]
 pub(super) struct RequestBody {
     pub(super) head: Head,
     pub(super) body: Vec<u8>,
-    /// Why nothing is done for it.
+    /// The error, if the request is refused.
     pub(super) refusal: Option<Status>,
     /// Whether it is not gRPC, so that its length is unknown before its end.
     pub(super) is_text: bool,
-    /// Bytes that came since time began anew, and how often was looked since then.
+    /// The bytes that arrived, and the checks that passed, since the time limit was last restarted.
     part_bytes: usize,
     looks: u64,
 }
@@ -30,8 +30,8 @@ impl RequestBody {
         Self { head, refusal, is_text, ..Self::default() }
     }
 
-    /// Takes a part of the body. Returns whether it is enough for an answer, even if more comes:
-    /// more than one message makes no sense, and one that is too long need not come.
+    /// Takes a part of the body. Returns whether the request can be answered without the rest,
+    /// because it has a second message or is too long.
     pub(super) fn take(
         &mut self,
         data: &[u8],
@@ -58,15 +58,15 @@ impl RequestBody {
         Ok(self.refusal.is_some() || self.body.len() > PREFIX_BYTES + len)
     }
 
-    /// Notes a look. Returns whether too little came for too long.
+    /// Counts a periodic check. Returns whether too little has arrived for too long.
     pub(super) const fn is_late(&mut self) -> bool {
         self.looks += 1;
         self.looks > looks_in(ARRIVAL_TIME_MAX)
     }
 }
 
-/// Time for each part of a request, and for all of a smaller one: any line is faster. A client that
-/// sends single bytes to keep the stream open is disconnected then.
+/// The time limit for each [`PART_BYTES`] of a request, or for all of a smaller one. Any real link
+/// is faster, so it ends only requests that send single bytes to keep the stream open.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
 const PART_BYTES: usize = 64 << 10;
 
@@ -83,8 +83,8 @@ mod tests {
         (memory, reservation)
     }
 
-    /// A message that is longer than any may be is enough when its length came, and two messages
-    /// are when the second begins.
+    /// A request is answered as soon as the length of an oversized message has arrived, or a second
+    /// message begins.
     #[test]
     fn what_makes_no_sense_need_not_come() {
         let (_, reservation) = reservation();
@@ -119,7 +119,7 @@ mod tests {
         }
     }
 
-    /// Bytes are held until the request is answered, and what is too much for all is refused.
+    /// Bytes stay reserved until the request is answered, and those beyond the budget are refused.
     #[test]
     fn bytes_are_held_while_they_are_needed() {
         let (memory, reservation) = reservation();

@@ -1,4 +1,4 @@
-//! An answer on its way out, as fast as its client takes it.
+//! Sends a response, as fast as its client reads it.
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -18,17 +18,17 @@ use crate::frontend::metered_io::TAKING_TIME_MAX;
 
 /// An answer of which something was not sent yet.
 pub(super) struct ResponseBody {
-    /// Data that came of the body.
+    /// Data of the body that is not sent yet.
     rest: Bytes,
-    /// What gives more of it.
+    /// The source of further data.
     body: Option<Body>,
     trailers: Option<Cow<'static, Block>>,
-    /// How often was looked since something was sent.
+    /// The number of periodic checks since data was last sent.
     looks: u64,
 }
 
 impl ResponseBody {
-    /// Sends the headers. `None` if that was all.
+    /// Sends the headers. Returns `None` if the response has no body.
     pub(super) fn begin(reply: Reply, stream: u32, connection: &mut Connection) -> Option<Self> {
         match reply {
             Reply::Message(rest) => {
@@ -45,7 +45,7 @@ impl ResponseBody {
         }
     }
 
-    /// Sends what there is and has room, but no more than one turn allows.
+    /// Sends as much data as the send window, the output buffer and one turn allow.
     pub(super) fn advance(
         &mut self,
         stream: u32,
@@ -95,7 +95,8 @@ impl ResponseBody {
         }
     }
 
-    /// Notes a look. Returns whether the client takes nothing of what is there.
+    /// Counts a periodic check. Returns whether the client has read none of the pending data for
+    /// too long.
     pub(super) fn is_untaken(&mut self) -> bool {
         self.looks = if self.rest.is_empty() { 0 } else { self.looks + 1 };
         self.looks > looks_in(TAKING_TIME_MAX)
@@ -118,7 +119,7 @@ fn add(block: &mut Block, headers: &HeaderMap) {
 static MESSAGE: LazyLock<Block> =
     LazyLock::new(|| Block::answer(200).with("content-type", b"application/grpc"));
 
-/// What follows such a message.
+/// The trailers of a call that succeeded.
 static SUCCESS: LazyLock<Block> = LazyLock::new(|| Block::default().with("grpc-status", b"0"));
 
 #[cfg(test)]
@@ -129,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection on which GET / was asked, by a client that grants so many bytes to an answer.
+    /// A connection with a request `GET /`, from a client with this initial window.
     fn asked(window: u32) -> Connection {
         let [a, b, c, d] = window.to_be_bytes();
         let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, a, b, c, d];

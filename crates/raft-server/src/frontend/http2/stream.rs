@@ -1,7 +1,6 @@
 //! One request and its answer: it arrives, it is answered, and the answer leaves.
 //!
-//! What a request holds in memory counts from its headers until the last of its answer left. Read
-//! next: `request_body.rs`, `messages.rs`, `response_body.rs`.
+//! The memory of a request counts from its headers until all of its response has been sent.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -25,11 +24,11 @@ pub(super) struct Stream {
     reservation: Arc<Reservation>,
     waker: Waker,
     stage: Stage,
-    /// Where the rest of a request goes that is answered while it comes.
+    /// Takes the rest of a request that is answered while its body still arrives.
     source: Option<MessageDecoder>,
     /// Whether it is a streaming call, in which the client has no time limit.
     is_streaming: bool,
-    /// Whether it is among those that wait for room.
+    /// Whether it is in the connection's queue of blocked streams.
     pub(super) is_blocked: bool,
 }
 
@@ -46,7 +45,7 @@ pub(super) enum Progress {
     Waits,
     /// It sent a frame of data and has more.
     HadTurn,
-    /// Its data has no room.
+    /// Its data waits for the send window or the output buffer.
     Blocked,
     /// It is over.
     Done,
@@ -56,7 +55,7 @@ pub(super) enum Progress {
 pub(super) type Sides<'a> = (&'a Arc<Router>, &'a Client);
 
 impl Stream {
-    /// Begins one for a request.
+    /// Creates the stream for a request whose headers have arrived.
     pub(super) fn begin(asked: Head, waker: Waker, (router, client): Sides<'_>) -> Self {
         let reservation = client.budget.begin();
         let refusal = reservation.is_refused().then(|| router.refuse_busy(client));
@@ -70,8 +69,8 @@ impl Stream {
         }
     }
 
-    /// Whether the request is answered when all of it came. A gRPC client may wait for an error
-    /// before it sends a message.
+    /// Whether the request is answered only when its body is complete. A gRPC client may wait for
+    /// an error before it sends a message.
     pub(super) fn waits_for_body(&self, router: &Router) -> bool {
         let Stage::RequestBody(request) = &self.stage else { return false };
         let head = &request.head;
@@ -106,7 +105,7 @@ impl Stream {
         taken.unwrap_or(true) || is_complete
     }
 
-    /// Lets the server answer what came. `is_complete`: nothing more will.
+    /// Passes the request to the router. `is_complete` is whether no more of its body is expected.
     pub(super) fn answer(&mut self, (router, client): Sides<'_>, is_complete: bool) {
         let Stage::RequestBody(request) = &mut self.stage else { return };
         let RequestBody { head, body, refusal, .. } = std::mem::take(request);
@@ -125,7 +124,7 @@ impl Stream {
         self.stage = Stage::PendingReply(router.answer(asked, client));
     }
 
-    /// Goes on as far as it can.
+    /// Polls the reply, and sends as much of it as possible.
     pub(super) fn advance(&mut self, stream: u32, connection: &mut Connection) -> Progress {
         let mut context = Context::from_waker(&self.waker);
         if let Stage::PendingReply(answering) = &mut self.stage {
@@ -141,8 +140,8 @@ impl Stream {
         response.advance(stream, connection, &mut context)
     }
 
-    /// Notes a look at it. Returns whether its request has to be answered as it is: too little
-    /// came.
+    /// Counts a periodic check. Returns whether the request has timed out, and has to be answered
+    /// with that error.
     pub(super) fn is_late(&mut self, (router, client): Sides<'_>) -> bool {
         let Stage::RequestBody(request) = &mut self.stage else { return false };
         let is_late = request.is_late();
@@ -153,10 +152,10 @@ impl Stream {
         is_late
     }
 
-    /// Notes a look at it. Returns whether its client takes nothing of the answer.
+    /// Counts a periodic check. Returns whether the client has stopped reading the response.
     pub(super) fn is_untaken(&mut self) -> bool {
         let Stage::ResponseBody(response) = &mut self.stage else { return false };
-        // The service holds little memory until then.
+        // A streaming call has no such limit: its service holds little memory while it waits.
         response.is_untaken() && !self.is_streaming
     }
 }

@@ -4,7 +4,7 @@ use http_body_util::BodyExt as _;
 
 use super::*;
 
-/// A server of which everything is known in advance.
+/// A server whose health the test sets.
 #[derive(Default)]
 struct Patient {
     has_no_leader: bool,
@@ -99,7 +99,8 @@ fn health_of_a_healthy_member() {
     assert_eq!(answer.metrics.health_failures.value(), 0);
 }
 
-/// The first thing that is wrong is the reason: alarm, leader, read; each can be looked past.
+/// The first failure is the reason: alarm, leader, read. The query can exclude alarms and the
+/// leader.
 #[test]
 fn health_of_an_ill_member() {
     let ill = || Patient {
@@ -151,7 +152,7 @@ fn livez_asks_the_local_state_only() {
     assert_eq!(seen(dead, "/livez"), (503, "[-]serializable_read failed: stopped\n\n".into()));
 }
 
-/// Ready means all four checks; a failure lists them all, unasked.
+/// Ready means that all four checks pass. A failure lists them all, even without `verbose`.
 #[test]
 fn readyz_lists_every_check() {
     assert_eq!(
@@ -227,7 +228,7 @@ fn metrics_are_served() {
     assert!(answer.body.contains("\netcd_server_has_leader 0\n"));
 }
 
-/// Only GET is answered, and only where something is.
+/// Only GET is answered, and only for known paths.
 #[test]
 fn other_methods_and_paths_are_refused() {
     for path in ["/health", "/livez", "/readyz/non_learner", "/version", "/metrics"] {

@@ -1,7 +1,7 @@
-//! Which watches a key concerns.
+//! Finds the watches that match a key.
 //!
-//! Nearly all watches are of one key or of all keys with a prefix, and those are found by looking
-//! them up, however many there are. Only others are compared one by one.
+//! Nearly all watches are for one key or one prefix, and those are found by lookups, however many
+//! there are. Only other ranges are compared one by one.
 
 use std::collections::BTreeMap;
 
@@ -45,12 +45,12 @@ impl Keys {
         Self { key, range_end: Bytes::new(), kind: Kind::One }
     }
 
-    /// The same as in a request.
+    /// The key and the range end, as a request has them.
     pub(crate) fn range(&self) -> (&[u8], &[u8]) {
         (&self.key, &self.range_end)
     }
 
-    /// What all keys begin with, if they are all that do.
+    /// The prefix of a watch of the kind `Prefix`; empty for all keys.
     fn prefix(&self) -> Bytes {
         if self.range_end == b"\0"[..] { Bytes::new() } else { self.key.clone() }
     }
@@ -60,7 +60,7 @@ impl Keys {
     }
 }
 
-/// The first key after all that begin so; empty if there is none.
+/// The first key after all keys with this prefix; empty if there is none.
 fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.last() == Some(&0xff) {
@@ -88,7 +88,7 @@ impl Index {
     }
 
     pub(super) fn add(&mut self, keys: &Keys, watch: Watch) {
-        // Most keys have one watch, and a vector would begin with room for four.
+        // Most keys have one watch, and an empty vector would grow to a capacity of four.
         let room = || Vec::with_capacity(1);
         match keys.kind {
             Kind::One => insert(self.keys.entry(keys.key.clone()).or_insert_with(room), watch),
@@ -123,7 +123,7 @@ impl Index {
         }
     }
 
-    /// Calls `tell` with each watch that matches a key.
+    /// Calls `visit` with each watch that matches a key.
     pub(super) fn each_of(&self, key: &[u8], mut tell: impl FnMut(&Watch)) {
         let of_key = self.keys.get(key).into_iter();
         let begins = self.lens.keys().map_while(|len| key.get(..*len));
@@ -132,7 +132,7 @@ impl Index {
         self.others.iter().filter(|(keys, _)| keys.holds(key)).for_each(|(_, watch)| tell(watch));
     }
 
-    /// Calls `tell` with each watch.
+    /// Calls `visit` with each watch.
     pub(super) fn each(&self, tell: impl FnMut(&Watch)) {
         let found = self.keys.values().chain(self.prefixes.values()).flatten();
         found.chain(self.others.iter().map(|(_, watch)| watch)).for_each(tell);
@@ -143,7 +143,7 @@ fn insert(watches: &mut Vec<Watch>, watch: Watch) {
     watches.insert(watches.partition_point(|other| other.number < watch.number), watch);
 }
 
-/// Returns whether it was the last one there.
+/// Removes a watch, and returns whether it was the last one for its key.
 fn remove(watches: &mut BTreeMap<Bytes, Vec<Watch>>, key: &Bytes, number: u64) -> bool {
     let Some(here) = watches.get_mut(key) else { return false };
     if let Ok(place) = here.binary_search_by_key(&number, |watch| watch.number) {

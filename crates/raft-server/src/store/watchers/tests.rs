@@ -28,7 +28,7 @@ impl Reader {
         }
     }
 
-    /// Like a watch stream.
+    /// Takes events as a watch stream does.
     fn read(&mut self, watchers: &Watchers) {
         let (events, left_out) = self.watch.queue.take();
         self.note(events.iter().map(|queued| &*queued.event));
@@ -46,7 +46,7 @@ impl Reader {
         }
     }
 
-    /// What happened to its keys, up to a revision.
+    /// The events of its keys in the history, up to a revision.
     fn truth(&self, store: &SharedStore, until: i64) -> Vec<(i64, Vec<u8>)> {
         let (mut all, mut next) = (Vec::new(), self.begin);
         while next <= until {
@@ -118,8 +118,8 @@ fn every_watch_gets_all_events_once_and_in_order() {
     }
 }
 
-/// A member that gets a snapshot, or whose clients are slow while history is compacted, does not
-/// pretend that nothing happened.
+/// A watch whose events were compacted before it got them ends with an error, and skips nothing
+/// silently.
 #[test]
 fn a_watch_that_misses_compacted_events_gets_an_error() {
     let (mut store, watchers) = store();

@@ -33,7 +33,7 @@ where
         let mut fields = Fields::default();
         event.record(&mut fields);
         write!(out, ",\"msg\":{}{}", Value::from(fields.message), fields.others)?;
-        // Spans have been formatted as objects of their own.
+        // The fields of each span are already formatted as a JSON object, whose braces are removed.
         for span in context.event_scope().into_iter().flatten() {
             let extensions = span.extensions();
             let fields = extensions.get::<FormattedFields<N>>();
@@ -42,7 +42,7 @@ where
                 write!(out, ",{fields}")?;
             }
         }
-        // Lines that are looked for by their subject, not by their place in the code.
+        // An explicit target, such as `audit`, is shown so that collectors can filter by it.
         if metadata.module_path() != Some(metadata.target()) {
             write!(out, ",\"target\":{}", Value::from(metadata.target()))?;
         }

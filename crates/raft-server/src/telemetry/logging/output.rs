@@ -26,7 +26,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// Opens one; `rotation` is for files.
+    /// Opens an output. `rotation` applies only to files.
     pub(super) fn open(output: &LogOutput, rotation: Option<LogRotation>) -> io::Result<Self> {
         Ok(match output {
             LogOutput::Stderr => Self::Stderr,
@@ -40,7 +40,7 @@ impl Output {
         })
     }
 
-    /// Writes a line with one system call. One that cannot be written goes to standard error.
+    /// Writes a line with one system call. If that fails, the line goes to standard error.
     pub(super) fn write(&self, level: Level, line: &[u8]) -> io::Result<()> {
         let written = match self {
             Self::Stderr => return io::stderr().write_all(line),
@@ -104,15 +104,15 @@ impl LogFile {
         fs::rename(&self.path, Backups::of(&self.path).path(&now))?;
         *self = Self::open(&self.path, self.rotation)?;
         let backups = Backups::of(&self.path);
-        // Compressing takes seconds, for which no line waits. Without a thread, the next rotation
-        // does it.
+        // Compressing takes seconds, so another thread does it. If that thread cannot start, the
+        // next rotation cleans up.
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds());
         let tidy = move || _ = backups.tidy(rotation, now);
         std::thread::Builder::new().name("log files".to_owned()).spawn(tidy).map(drop)
     }
 }
 
-/// The files that were set aside, beside the log file. For `raftd.log` they are called
+/// The rotated files, in the directory of the log file. For `raftd.log` they are called
 /// `raftd-2026-01-31T12-00-00.000000.log`, as with etcd.
 struct Backups {
     directory: PathBuf,
@@ -135,7 +135,7 @@ impl Backups {
         self.directory.join(format!("{}{time}{}", self.prefix, self.ending))
     }
 
-    /// Those there are, the newest first.
+    /// Lists the rotated files, the newest first.
     fn list(&self) -> io::Result<Vec<PathBuf>> {
         let here = self.directory.as_os_str().is_empty();
         let files = fs::read_dir(if here { Path::new(".") } else { &self.directory })?;
@@ -152,7 +152,8 @@ impl Backups {
         Ok(files)
     }
 
-    /// Removes what is too old or too many, and compresses the others if asked to.
+    /// Removes the files beyond the limits of age and number, and compresses the others if that is
+    /// configured.
     fn tidy(&self, rotation: LogRotation, now: SystemTime) -> io::Result<()> {
         for (place, file) in self.list()?.into_iter().enumerate() {
             let age = now.duration_since(fs::metadata(&file)?.modified()?).unwrap_or_default();

@@ -1,7 +1,5 @@
-//! What the store does, counted as in etcd: on every member that applies a command, with the
+//! Metrics of the store, counted as in etcd: on every member that applies a command, including the
 //! operations inside of transactions. Reads are counted by the member that answers them.
-//!
-//! Read next: `state_machine.rs`, which tells what it applied.
 
 use std::time::Duration;
 
@@ -43,7 +41,7 @@ impl Series for BySuccess {
 
     fn write(&self, name: &str, labels: &[(&str, &str)], out: &mut Exposition) {
         for (success, times) in ["false", "true"].into_iter().zip(&self.0) {
-            // As with etcd, what never happened has no series.
+            // As with etcd, a histogram without observations has no series.
             if times.count() > 0 {
                 times.write(name, &[labels, &[("success", success)]].concat(), out);
             }
@@ -84,24 +82,24 @@ impl Series for ApplyTimes {
     }
 }
 
-/// Measures the commands of a batch, with one look at the clock for each.
+/// Measures the commands of a batch, and reads the clock only once for each.
 #[derive(Debug, Default)]
 pub(crate) struct BatchClock(Option<(Instant, Instant)>);
 
 impl BatchClock {
-    /// A command begins.
+    /// Starts the clock at the first command of a batch.
     pub(crate) fn begin(&mut self) {
         self.0.get_or_insert_with(|| (Instant::now(), Instant::now()));
     }
 
-    /// The command ended: the time since the end of the one before it.
+    /// Returns the time since the previous command ended, or since the batch began.
     pub(crate) fn lap(&mut self) -> Duration {
         let now = Instant::now();
         let Some((_, last)) = &mut self.0 else { return Duration::ZERO };
         now.duration_since(std::mem::replace(last, now))
     }
 
-    /// The batch ended: the time for all its commands; `None` if there were none.
+    /// Ends the batch and returns the time of all its commands; `None` if there were none.
     pub(crate) fn end(&mut self) -> Option<Duration> {
         self.0.take().map(|(began, last)| last.duration_since(began))
     }
@@ -122,7 +120,7 @@ impl Operations {
         self.put_bytes += (request.key.len() + request.value.len()) as u64;
     }
 
-    /// Adds what was executed of a transaction.
+    /// Adds the operations in the executed branch of a transaction.
     fn txn(&mut self, request: &TxnRequest<'_>, done: &TxnResponse) {
         let executed = if done.succeeded { &request.success } else { &request.failure };
         for (op, response) in executed.iter().zip(&done.responses) {
@@ -173,7 +171,7 @@ impl Metrics {
         self.count(done);
     }
 
-    /// Counts a compaction by what it took from the history.
+    /// Counts the changes that a compaction removed from the history.
     pub(crate) fn compacted(&self, before: &Stats, after: &Stats) {
         if after.compacted_revision > before.compacted_revision {
             let readable = |stats: &Stats| stats.changes.saturating_sub(stats.reclaimable_changes);
@@ -196,7 +194,7 @@ impl Metrics {
     }
 
     fn count(&self, Operations { ranges, puts, put_bytes, deletes }: Operations) {
-        // A transaction with one operation is none, as in etcd.
+        // As in etcd, only a command with several operations counts as a transaction.
         if ranges + puts + deletes > 1 {
             self.txn.inc();
         }
@@ -222,7 +220,7 @@ fn op_of(action: &Action<'_>) -> &'static str {
         Action::Command(Command::Compact(_)) | Action::Forget(_) => "Compaction",
         Action::Lease(LeaseChange::Grant { .. }) => "LeaseGrant",
         Action::Lease(LeaseChange::Revoke { .. }) => "LeaseRevoke",
-        // Both write down how much time leases have left.
+        // Both record the remaining time of leases, like a checkpoint in etcd.
         Action::Lease(LeaseChange::Renew { .. } | LeaseChange::Tick { .. }) => "LeaseCheckpoint",
         Action::Auth(change) => match change {
             AuthChange::Enable => "AuthEnable",
@@ -240,7 +238,7 @@ fn op_of(action: &Action<'_>) -> &'static str {
     }
 }
 
-/// All of these names, the frequent ones first.
+/// All names that `op_of` returns, the frequent ones first.
 const OPS: [&str; 18] = [
     "Put",
     "Txn",
@@ -262,7 +260,8 @@ const OPS: [&str; 18] = [
     "AuthRoleRevokePermission",
 ];
 
-/// A command that takes longer delays all others: etcd's default of `--warning-apply-duration`.
+/// A command that takes longer is logged as slow. It is etcd's default of
+/// `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl Exposition {
         _ = writeln!(self.text, "# TYPE {name} {}", kind.name());
     }
 
-    /// Writes one sample. The labels are in the order of etcd's, for scripts that search the text.
+    /// Writes one sample. The labels are in etcd's order, for scripts that search the text.
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64) {
         let mut labels = labels.to_vec();
         labels.sort_unstable_by_key(|(label, _)| (*label == "le", *label));
@@ -78,7 +78,7 @@ impl Exposition {
         _ = writeln!(self.text, " {}", number(value));
     }
 
-    /// All that was written.
+    /// Returns the text.
     pub fn into_text(self) -> String {
         self.text
     }

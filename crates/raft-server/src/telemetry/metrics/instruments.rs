@@ -1,8 +1,8 @@
 //! Counters, gauges, histograms, and families of them by label: numbers that many threads store
 //! and one reader renders.
 //!
-//! Each number is an atomic on its own. A rendering is not a snapshot of all of them; Prometheus
-//! does not ask for one. Read next: `metrics/exposition.rs`.
+//! Each number is an atomic of its own. A rendering is not a consistent snapshot of all of them,
+//! which Prometheus does not require.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::exposition::{Exposition, MetricKind};
 
-/// What can be shown under one name.
+/// A metric that can be rendered under one name.
 pub trait Series {
     /// The type of the metric.
     const KIND: MetricKind;
@@ -25,7 +25,7 @@ pub trait Series {
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Zero.
+    /// Creates a counter at zero.
     pub const fn new() -> Self {
         Self(AtomicU64::new(0))
     }
@@ -64,7 +64,7 @@ impl Series for Counter {
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Zero.
+    /// Creates a gauge at zero.
     pub const fn new() -> Self {
         // The bits of 0.0 are zero.
         Self(AtomicU64::new(0))
@@ -104,7 +104,7 @@ impl Series for Gauge {
     }
 }
 
-/// How often a number fell below each of some bounds.
+/// Counts observations in buckets with fixed upper bounds.
 #[derive(Debug)]
 pub struct Histogram {
     /// Upper bounds, ascending, inclusive; above the last comes infinity.
@@ -116,13 +116,14 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// `count` bounds, the first at `start`, each `factor` times the one before.
+    /// Creates a histogram with `count` bounds: `start`, and each further one `factor` times the
+    /// one before.
     pub fn exponential(start: f64, factor: f64, count: u32) -> Self {
         let bounds = std::iter::successors(Some(start), |bound| Some(bound * factor));
         Self::with_bounds(bounds.take(count as usize).collect())
     }
 
-    /// These upper bounds.
+    /// Creates a histogram with these upper bounds.
     ///
     /// # Panics
     ///
@@ -145,8 +146,8 @@ impl Histogram {
         self.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// Takes over what was counted elsewhere with the same bounds: one count per bound and one for
-    /// infinity, not cumulative, and the sum of all observations.
+    /// Copies a histogram that is kept elsewhere with the same bounds: one count per bound and one
+    /// for infinity, not cumulative, and the sum of all observations.
     pub fn take_over(&self, counts: &[u64], sum: f64) {
         for (mine, theirs) in self.counts.iter().zip(counts) {
             mine.store(*theirs, Ordering::Relaxed);
@@ -188,14 +189,14 @@ pub struct Family<S> {
 }
 
 impl<S: Default> Family<S> {
-    /// No series yet; each will have these labels.
+    /// Creates an empty family whose series have these labels.
     pub fn new(labels: &'static [&'static str]) -> Self {
         Self::with_maker(labels, S::default)
     }
 }
 
 impl Family<Gauge> {
-    /// Shows 1 for these values of the labels, and 0 for those that were there before.
+    /// Sets the series with these label values to 1, and all others to 0.
     pub fn set_present(&self, present: &BTreeSet<Vec<String>>) {
         for (values, gauge) in self.series.read().unwrap_or_else(PoisonError::into_inner).iter() {
             gauge.set_flag(present.contains(values));
@@ -207,7 +208,7 @@ impl Family<Gauge> {
 }
 
 impl Family<Histogram> {
-    /// No histogram yet; each will have these labels and be made by `make`.
+    /// Creates an empty family whose histograms have these labels and are created by `make`.
     pub fn with(labels: &'static [&'static str], make: fn() -> Histogram) -> Self {
         Self::with_maker(labels, make)
     }
@@ -218,8 +219,8 @@ impl<S> Family<S> {
         Self { labels, make, series: RwLock::new(BTreeMap::new()) }
     }
 
-    /// The series with these values of the labels, made now if there is none. Keep it where it is
-    /// used often: this looks it up.
+    /// Returns the series with these label values, and creates it if there is none. The lookup
+    /// allocates and takes a lock, so a hot path should keep the result.
     ///
     /// # Panics
     ///
@@ -235,7 +236,7 @@ impl<S> Family<S> {
         Arc::clone(series.entry(key).or_insert_with(|| Arc::new((self.make)())))
     }
 
-    /// Forgets all series, as when the one true label changes.
+    /// Removes all series.
     pub fn clear(&self) {
         self.series.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -256,7 +257,7 @@ impl<S: Series> Series for Family<S> {
 /// Adds to a float atomically.
 fn add_float(bits: &AtomicU64, value: f64) {
     let add = |old: u64| Some((f64::from_bits(old) + value).to_bits());
-    // The closure never gives up, so neither does the update.
+    // The closure never returns `None`, so the update cannot fail.
     _ = bits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
 }
 

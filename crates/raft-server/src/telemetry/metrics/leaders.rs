@@ -11,7 +11,8 @@ pub(crate) struct SeenLeaders {
 }
 
 impl SeenLeaders {
-    /// How many leaders began since the last call. As in etcd, the loss of one is no change.
+    /// Returns the number of new leaders since the last call. As in etcd, the loss of a leader is
+    /// not a change.
     pub(crate) fn count_new(&mut self, events: &[EventRecord]) -> u64 {
         let mut count = 0;
         for event in events.iter().filter(|event| event.number >= self.next) {

@@ -1,7 +1,7 @@
 //! What the operating system knows about this process, read from `/proc` when asked.
 //!
 //! A system without `/proc` has no such metrics: the families are left out rather than shown as
-//! zero. Read next: `metrics.rs`.
+//! zero.
 
 use std::fs;
 
@@ -50,7 +50,7 @@ fn gauge(out: &mut Exposition, name: &str, help: &str, value: f64) {
     out.sample(name, &[], value);
 }
 
-/// What we need of `/proc/self/stat`.
+/// The fields of `/proc/self/stat` that the metrics need.
 #[derive(Debug, PartialEq, Eq)]
 struct Stat {
     cpu_ticks: u64,
@@ -82,7 +82,7 @@ fn boot_seconds() -> Option<u64> {
 }
 
 fn open_files() -> Option<f64> {
-    // The listing itself holds one of them open.
+    // The listing itself holds one file descriptor open.
     let count = fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1);
     u64::try_from(count).ok().map(as_float)
 }

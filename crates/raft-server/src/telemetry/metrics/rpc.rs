@@ -1,8 +1,7 @@
 //! Calls of clients, counted by service, method and code under the names of Go's gRPC middleware.
 //!
 //! The methods come from the protocol's own description, so none can be missing. All series exist
-//! from the start: an alert on the rate of failures sees the first failure. Read next:
-//! `metrics/series.rs`.
+//! from the start: an alert on the rate of failures sees the first failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +60,8 @@ impl MethodMetrics {
             .then(|| CallTimer { method: Arc::clone(self), began: Instant::now() })
     }
 
-    /// The same for a call that ends with its answer. Other calls are measured by their service.
+    /// Like [`Self::timer`], for a call that ends with its response. A call with a client stream
+    /// gets `None`, because its service measures it.
     pub fn answer_timer(self: &Arc<Self>) -> Option<CallTimer> {
         if self.is_client_stream() { None } else { self.timer() }
     }
@@ -71,7 +71,7 @@ impl MethodMetrics {
         self.kind != UNARY
     }
 
-    /// Whether the client sends one message after the other.
+    /// Whether the client sends a stream of messages.
     pub fn is_client_stream(&self) -> bool {
         ["client_stream", "bidi_stream"].contains(&self.kind)
     }
@@ -95,7 +95,7 @@ impl RpcMetrics {
         Self::with_times(false)
     }
 
-    /// The same, and how long calls take.
+    /// Like [`Self::new`], with histograms of the durations of calls.
     pub(crate) fn timed() -> Self {
         Self::with_times(true)
     }
@@ -255,7 +255,7 @@ impl Method {
             received: Counter::new(),
             sent: Counter::new(),
             handled: std::array::from_fn(|_| Counter::new()),
-            // An answer that streams ends behind the service, where nothing measures it.
+            // A server stream ends after its service has returned, so no timer sees its end.
             seconds: (has_times && kind != "server_stream")
                 .then(|| Histogram::with_bounds(CALL_SECONDS.to_vec())),
         }

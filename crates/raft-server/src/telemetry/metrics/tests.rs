@@ -78,7 +78,7 @@ fn what_is_no_more_is_shown_as_zero() {
     assert!(rendered(&family).ends_with("x{id=\"1\"} 0\nx{id=\"2\"} 1\nx{id=\"3\"} 1\n"));
 }
 
-/// Every line of the whole is a comment or a sample with a number, and each family comes once.
+/// Every line of a scrape is a comment or a sample with a number, and each family appears once.
 #[test]
 fn the_whole_is_well_formed() {
     let metrics = Metrics::new();

@@ -8,7 +8,7 @@ use super::instruments::{Counter, Series};
 /// Requests by version. Counting takes no lock, and allocates only for a new version.
 #[derive(Debug, Default)]
 pub struct ClientVersions {
-    /// In the order in which they came.
+    /// The versions in the order of their first requests.
     known: [OnceLock<Version>; VERSIONS_MAX],
     others: [Counter; 2],
 }
@@ -54,7 +54,7 @@ impl Series for ClientVersions {
     }
 }
 
-/// Clients choose what they send; further versions are counted together.
+/// Clients can send any version, so those beyond this number are counted together as `other`.
 const VERSIONS_MAX: usize = 32;
 /// A longer text is not a version.
 const VERSION_BYTES_MAX: usize = 64;

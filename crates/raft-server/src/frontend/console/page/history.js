@@ -17,7 +17,7 @@ export class History {
       for (const event of member.view?.events ?? []) {
         const key = `${member.id} ${event.number} ${event.at}`;
         if (this.events.has(key)) continue;
-        // The clock of the member may be wrong; how long ago it was is right.
+        // The member's clock may be wrong, so only the age of the event is used.
         const at = now - (member.view.now - event.at);
         this.events.set(key, { ...event, at, member: member.id });
       }
@@ -52,7 +52,8 @@ export class History {
     const outage = this.outages.findLast((outage) => outage.member === member.id);
     const isOpen = outage && outage.to === null;
     if (!member.view && !isOpen) {
-      // Other members noticed before this page did.
+      // Start the outage when another member lost the connection, which is before this page
+      // noticed.
       const told = this.sorted().findLast((event) => event.peer === member.id
         && ["lost", "connected"].includes(event.kind));
       const from = told?.kind === "lost" ? told.at : this.samples.at(-1)?.at ?? now;

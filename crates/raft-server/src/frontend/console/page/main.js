@@ -33,7 +33,7 @@ async function look() {
   draw();
 }
 
-/** The state with what follows from it. */
+/** Returns the state with derived values: the leader, the quorums, and which members are behind. */
 function understood(state) {
   const members = state.members.map((member) => {
     const view = state.views[member.id];

@@ -22,7 +22,7 @@ export function drawStages(cluster, history) {
     place.replaceChildren(made("p", why, "empty"));
     return;
   }
-  // The last minute, or everything if there were no recent writes.
+  // Use the last minute, or all samples if there were no recent writes.
   const before = history.samples.find((sample) => sample.stages)?.stages;
   const halves = Object.fromEntries([...WAY, ...INSIDE].map((name) => {
     const now = stages[name];
@@ -59,7 +59,7 @@ export function drawStages(cluster, history) {
   place.replaceChildren(way);
 }
 
-/** A quantile of the durations recorded since then, in seconds. */
+/** A quantile of the durations that were recorded between `since` and `now`, in seconds. */
 function quantile(now, since, part) {
   const counts = now.buckets.map(([bound, n], i) => [bound, n - (since?.buckets[i][1] ?? 0)]);
   const all = counts.at(-1)?.[1] ?? 0;

@@ -54,7 +54,7 @@ function drawLanes(cluster, history, events, now) {
       svg.append(node("rect", { x: left, y: y + 12 - high / 2, height: high, class: role,
         width: Math.max(least, right - left) }));
       if (role !== "leader") continue;
-      // Behind the marks of snapshots that are in the way.
+      // The label starts after any snapshot marks that it would overlap.
       const start = marks.reduce((at, mark) => mark > at - 6 && mark < at + 46 ? mark + 8 : at, left + 6);
       if (start + 46 > right) continue;
       const text = svg.appendChild(node("text", { x: start, y: y + 16, class: "term" }));
@@ -123,7 +123,7 @@ function stories(events, cluster) {
         const cause = campaign ? why(campaign.event.cause) : why(event.cause);
         tell("election", `${name} leads term ${count(event.term)}${took}: ${cause}.`);
         leads.add(member);
-      // An old leader that was down and hears the new one is not an event.
+      // A former leader that was down and learns of the new one is not reported.
       } else if (leads.delete(member) && event.cause !== "leader heard") {
         tell("election", `${name} is no longer the leader: ${why(event.cause)}.`);
       }
@@ -172,7 +172,7 @@ function sentence(event, name, called) {
     case "disk stalled": return `Writes to the disk of ${name} are stalled.`;
     case "disk full": return `The disk of ${name} is nearly full.`;
     case "disk has room": return `The disk of ${name} has room again.`;
-    // The other end of each is shown already: the offer, and the broken connection.
+    // The remaining kinds repeat what another event already shows.
     default: return "";
   }
 }

@@ -48,7 +48,7 @@ export function situation(cluster) {
     noRoom.length && `The disk of ${list(noRoom)} is nearly full.`,
     wrong.length && `The data of ${list(wrong)} is not that of the others.`,
   ].filter(Boolean).join(" ");
-  // Members word their troubles themselves, each with its remedy.
+  // Each member sends the messages for its own troubles, with their remedies.
   const reported = members
     .flatMap(({ name, view, trouble }) => (trouble ? [trouble] : view?.troubles ?? []).map((sentence) => `${name} reports: ${sentence}.`)).join("\n");
   const wait = late.length ? `${verb(late, "is", "are")} catching up.` : "";
