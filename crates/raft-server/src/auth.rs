@@ -27,7 +27,7 @@ use raft_kv::{AuthChange, Command, Response, SharedStore};
 use raft_runtime::{EntryId, WriteError};
 
 use crate::config::ids::ClientName;
-use crate::store::proposer::{Log, write_refused};
+use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 
 pub use self::method_permissions::{ACCESS, Access, access_of};
@@ -115,7 +115,7 @@ const AUTHENTICATE_TRIES: usize = 3;
 /// The users as this member knows them. Reads the store, and changes it through the log.
 #[derive(Debug)]
 pub struct Users {
-    pub(crate) log: Log,
+    pub(crate) log: Proposer,
     pub(crate) store: SharedStore,
     pub(crate) kind: TokenKind,
     pub(crate) tokens: Tokens,
@@ -130,9 +130,9 @@ impl Users {
     /// [`EtcdError::UserEmpty`] without credentials, [`EtcdError::InvalidAuthToken`] if the token
     /// is invalid or expired, [`EtcdError::AuthOldRevision`] if it is signed and older than the
     /// last change of users.
-    async fn identify(&self, shown: Shown) -> Result<Caller, Status> {
-        let Some(token) = shown.token else {
-            let ClientName(user) = shown.name.ok_or(EtcdError::UserEmpty)?;
+    async fn identify(&self, credentials: Shown) -> Result<Caller, Status> {
+        let Some(token) = credentials.token else {
+            let ClientName(user) = credentials.name.ok_or(EtcdError::UserEmpty)?;
             return Ok(Caller { user, auth_revision: self.store.auth().revision(), token: None });
         };
         let text = token.to_str().map_err(|_| EtcdError::InvalidAuthToken)?;
@@ -180,17 +180,18 @@ impl Users {
     pub async fn admit(
         &self,
         access: Access,
-        shown: Shown,
+        credentials: Shown,
         path: &str,
         from: SocketAddr,
     ) -> Result<Caller, Status> {
-        let tell = |caller: Option<&Caller>, status: &Status| {
+        let log_refusal = |caller: Option<&Caller>, status: &Status| {
             audit::not_admitted(caller, path, from, status);
         };
-        let caller = self.identify(shown).await.inspect_err(|status| tell(None, status))?;
+        let caller =
+            self.identify(credentials).await.inspect_err(|status| log_refusal(None, status))?;
         if access == Access::Root {
             let checked = self.must_be_root(Some(&caller));
-            checked.inspect_err(|status| tell(Some(&caller), status))?;
+            checked.inspect_err(|status| log_refusal(Some(&caller), status))?;
         }
         Ok(caller)
     }

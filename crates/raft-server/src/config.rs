@@ -189,7 +189,7 @@ impl Config {
     ) -> (Parsed, Vec<String>) {
         let rows = rows();
         let mut warnings = Vec::new();
-        let arguments = modern(arguments, &rows, &mut warnings);
+        let arguments = strip_experimental(arguments, &rows, &mut warnings);
         let known: Vec<Flag> =
             rows.iter().map(|row| row.flag).chain(more.iter().copied()).collect();
         let mut parsed = go_flags::parse(&arguments, &known);
@@ -223,7 +223,7 @@ impl Config {
                  this member announces {url}; add the URLs that clients use to reach it"
             ));
         }
-        answer_unsupported(&rows, &mut parsed, &mut warnings);
+        report_unsupported(&rows, &mut parsed, &mut warnings);
         (parsed, warnings)
     }
 
@@ -289,7 +289,11 @@ impl fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 /// Rewrites the old spelling `--experimental-x` of a known flag to `--x`.
-fn modern(arguments: &[String], rows: &[Row], warnings: &mut Vec<String>) -> Vec<String> {
+fn strip_experimental(
+    arguments: &[String],
+    rows: &[Row],
+    warnings: &mut Vec<String>,
+) -> Vec<String> {
     let rewrite = |argument: &String| {
         let body = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'));
         let Some(rest) = body.and_then(|body| body.strip_prefix("experimental-")) else {
@@ -412,7 +416,7 @@ fn prefer_file(
 }
 
 /// Warns of flags without effect and refuses those that must not be ignored.
-fn answer_unsupported(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>) {
+fn report_unsupported(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>) {
     for row in rows {
         let name = row.flag.name;
         let Some(value) = parsed.text(name) else { continue };

@@ -39,7 +39,7 @@ use self::mirror::Mirror;
 use self::state_machine::{Announced, announcement};
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
-use crate::store::proposer::Log;
+use crate::store::proposer::Proposer;
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
 use crate::store::watchers::Watchers;
@@ -57,7 +57,7 @@ pub struct Member {
     /// The handle of the Raft node.
     pub raft: Raft,
     /// Proposes the commands of clients to the replicated log.
-    pub log: Log,
+    pub log: Proposer,
     /// The local store, for reads.
     pub store: SharedStore,
     /// The watches of the store.
@@ -169,7 +169,7 @@ impl Member {
     }
 
     /// Reserves quota for a write that makes the store larger by `cost` bytes.
-    pub(crate) fn reserve_room(&self, cost: u64) -> Result<quota::Room<'_>, EtcdError> {
+    pub(crate) fn reserve_quota(&self, cost: u64) -> Result<quota::QuotaPermit<'_>, EtcdError> {
         if cost > 0 && self.has_raised(AlarmType::Nospace) {
             return Err(EtcdError::NoSpace);
         }
@@ -194,7 +194,7 @@ impl Member {
         }
         self.must_take_writes()?;
         let caller = self.users.checked(caller, command).await?;
-        let _room = self.reserve_room(quota::cost_of(command))?;
+        let _permit = self.reserve_quota(quota::cost_of(command))?;
         self.log.propose(command.encode_for(known(caller.as_ref()))).await
     }
 
@@ -205,13 +205,13 @@ impl Member {
     /// leader since its start returns an error after which clients try another member. etcd does
     /// not listen for clients at that time.
     pub(crate) async fn lost_leader(&self) -> Status {
-        let (mut heard_at, timeout) = (Instant::now(), self.config.election_timeout);
-        while heard_at.elapsed() <= 3 * timeout {
+        let (mut had_leader_at, timeout) = (Instant::now(), self.config.election_timeout);
+        while had_leader_at.elapsed() <= 3 * timeout {
             let slept_at = Instant::now();
             sleep(timeout).await;
             // After a long pause between two checks, the time without a leader is unknown.
             if self.leader() != 0 || slept_at.elapsed() > 2 * timeout {
-                heard_at = Instant::now();
+                had_leader_at = Instant::now();
             }
         }
         self.no_leader()

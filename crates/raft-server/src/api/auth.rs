@@ -28,7 +28,7 @@ impl Api {
 
     /// Waits until this member has applied all changes of users, and checks the caller against
     /// them. Returns the header of the response.
-    async fn look(
+    async fn prepare_read(
         &self,
         access: Access,
         caller: Option<&Caller>,
@@ -70,7 +70,7 @@ impl Auth for Api {
         &self,
         _: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        let header = self.look(Access::Open, None).await?;
+        let header = self.prepare_read(Access::Open, None).await?;
         let auth = self.0.store.auth();
         let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
@@ -112,7 +112,7 @@ impl Auth for Api {
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         let (caller, pb::AuthUserGetRequest { name }) = Caller::take(request);
-        let header = self.look(Access::User, caller.as_ref()).await?;
+        let header = self.prepare_read(Access::User, caller.as_ref()).await?;
         if caller.as_ref().is_none_or(|caller| caller.user() != name) {
             self.0.users.must_be_root(caller.as_ref())?;
         }
@@ -125,7 +125,7 @@ impl Auth for Api {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        let header = self.look(Access::Root, Caller::of(&request).as_ref()).await?;
+        let header = self.prepare_read(Access::Root, Caller::of(&request).as_ref()).await?;
         let users = self.0.store.auth().users().map(str::to_owned).collect();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
@@ -185,7 +185,7 @@ impl Auth for Api {
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         let (caller, pb::AuthRoleGetRequest { role }) = Caller::take(request);
-        let header = self.look(Access::User, caller.as_ref()).await?;
+        let header = self.prepare_read(Access::User, caller.as_ref()).await?;
         let auth = self.0.store.auth();
         let has_role = caller.as_ref().is_some_and(|caller| {
             auth.roles_of(caller.user()).is_ok_and(|mut roles| roles.any(|held| held == role))
@@ -202,7 +202,7 @@ impl Auth for Api {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        let header = self.look(Access::Root, Caller::of(&request).as_ref()).await?;
+        let header = self.prepare_read(Access::Root, Caller::of(&request).as_ref()).await?;
         let roles = self.0.store.auth().roles().map(str::to_owned).collect();
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
     }

@@ -76,7 +76,8 @@ impl Election for Api {
         mut request: Request<pb::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let reservation = request.extensions_mut().remove::<Arc<Reservation>>();
-        let (opener, pb::LeaderRequest { name }) = (Opener::of(&request), request.into_inner());
+        let (opener, pb::LeaderRequest { name }) =
+            (Opener::from_request(&request), request.into_inner());
         let (answers, waiting) = channel(1);
         let api = self.clone();
         tokio::spawn(async move {
@@ -133,7 +134,7 @@ impl Api {
         answers: &Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
         let mut stopping = self.0.stopping.subscribe();
-        let (mut told, mut rules) = ((0, 0), self.0.catch_up.changes());
+        let (mut last_sent, mut rules) = ((0, 0), self.0.catch_up.changes());
         loop {
             self.0.must_serve_streams()?;
             let caller = opener.caller(&self.0.users)?;
@@ -150,9 +151,9 @@ impl Api {
                 reservation.grow(bytes).map_err(|_| EtcdError::TooManyRequests)?;
             }
             if let Some(kv) = kv
-                && told != (kv.create_revision, kv.mod_revision)
+                && last_sent != (kv.create_revision, kv.mod_revision)
             {
-                told = (kv.create_revision, kv.mod_revision);
+                last_sent = (kv.create_revision, kv.mod_revision);
                 let answer = pb::LeaderResponse { header: self.0.header(revision), kv: Some(kv) };
                 if answers.send(Ok(answer)).await.is_err() {
                     return Ok(());

@@ -45,7 +45,7 @@ impl Api {
             Ok(RangeMessage::new(member.header(reader.revision), reader))
         };
         let began = Instant::now();
-        let read = considerately(is_short, read).await?;
+        let read = offload_if_long(is_short, read).await?;
         self.0.metrics.ranged(read.is_ok(), began.elapsed());
         read
     }
@@ -73,7 +73,7 @@ impl Api {
                 }
                 answer.map_err(|error| protobuf::refused(&error))
             };
-            Answer::Txn(considerately(is_short, read).await??)
+            Answer::Txn(offload_if_long(is_short, read).await??)
         } else {
             self.0.propose(caller, &command, &request).await?
         };
@@ -101,7 +101,8 @@ impl Kv for Api {
         let asked = request.get_ref();
         protobuf::range(asked).validate().map_err(|error| protobuf::refused(&error))?;
         range_stream::check(asked)?;
-        let (member, opener, asked) = (Arc::clone(&self.0), Opener::of(&request), asked.clone());
+        let (member, opener, asked) =
+            (Arc::clone(&self.0), Opener::from_request(&request), asked.clone());
         let parts = RangeParts::new(self.read_range(request).await?).map(move |part| {
             member.must_serve_streams()?;
             member.must_be_allowed_to_read(&opener, (&asked.key, &asked.range_end))?;
@@ -169,7 +170,7 @@ impl Kv for Api {
 
 /// Runs a short read on this thread. A long one moves to a blocking thread, so that it does not
 /// delay the other connections of this thread.
-async fn considerately<T: Send + 'static>(
+async fn offload_if_long<T: Send + 'static>(
     is_short: bool,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
@@ -206,7 +207,7 @@ mod tests {
     async fn a_long_read_leaves_the_thread_to_others() {
         let here = thread::current().id();
         let place = || thread::current().id();
-        assert_eq!(considerately(true, place).await.unwrap(), here);
-        assert_ne!(considerately(false, place).await.unwrap(), here);
+        assert_eq!(offload_if_long(true, place).await.unwrap(), here);
+        assert_ne!(offload_if_long(false, place).await.unwrap(), here);
     }
 }

@@ -56,7 +56,7 @@ impl Lease for Api {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let needs_leader = needs_leader(&request);
-        let (opener, mut requests) = (Opener::of(&request), request.into_inner());
+        let (opener, mut requests) = (Opener::from_request(&request), request.into_inner());
         let mut streamed = Streamed::new(&self.0, "/etcdserverpb.Lease/LeaseKeepAlive");
         let (answers, waiting) = mpsc::channel::<JoinHandle<_>>(RENEWALS_MAX);
         let (api, mut stopping) = (self.clone(), self.0.stopping.subscribe());

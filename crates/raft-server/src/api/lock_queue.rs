@@ -130,19 +130,19 @@ impl Waiter {
         let mut stopping = member.stopping.subscribe();
         let mut renewals = interval_at(Instant::now() + RENEWAL_INTERVAL, RENEWAL_INTERVAL);
         loop {
-            let (revision, before) = match self.look().await? {
-                Look::Gone => return Ok(None),
-                Look::First(revision) => {
+            let (revision, before) = match self.find_position().await? {
+                Position::Gone => return Ok(None),
+                Position::First(revision) => {
                     let (key, created, lease) = (self.key.clone(), self.created, self.lease);
                     if self.is_lent {
                         self.renew().await;
                     }
                     return Ok(Some(First { key, created, lease, revision }));
                 }
-                Look::Behind(revision, before) => (revision, Keys::one(before)),
+                Position::Behind(revision, before) => (revision, Keys::one(before)),
             };
             let own = Keys::one(self.key.clone());
-            let mut news = pin!(async {
+            let mut changed = pin!(async {
                 tokio::select! {
                     () = member.watchers.wait(&before, revision) => (),
                     () = member.watchers.wait(&own, revision) => (),
@@ -150,7 +150,7 @@ impl Waiter {
             });
             loop {
                 tokio::select! {
-                    () = news.as_mut() => break,
+                    () = changed.as_mut() => break,
                     _ = renewals.tick(), if self.is_lent => self.renew().await,
                     () = asked_to_stop(&mut stopping) => return Err(EtcdError::Stopped.into()),
                 }
@@ -159,7 +159,7 @@ impl Waiter {
     }
 
     /// Finds the key right before this client's.
-    async fn look(&mut self) -> Result<Look, Status> {
+    async fn find_position(&mut self) -> Result<Position, Status> {
         let before = pb::RangeRequest {
             sort_order: SortOrder::Descend.into(),
             max_create_revision: self.created - 1,
@@ -171,27 +171,27 @@ impl Waiter {
             self.api.execute(self.caller.as_ref(), None, ops).await?;
         let (own, before): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|kv| kv.create_revision == self.created);
-        let Some(own) = own.first() else { return Ok(Look::Gone) };
+        let Some(own) = own.first() else { return Ok(Position::Gone) };
         if let Some(before) = before.into_iter().next() {
-            return Ok(Look::Behind(revision, before.key));
+            return Ok(Position::Behind(revision, before.key));
         }
         if own.mod_revision != self.modified && !self.is_kept {
             // Another call of the same client waits with this key, and would delete it when it
             // ends.
             return self.claim().await;
         }
-        Ok(Look::First(revision))
+        Ok(Position::First(revision))
     }
 
     /// Modifies the key, so that no other call of the same client deletes it when it ends.
-    async fn claim(&self) -> Result<Look, Status> {
+    async fn claim(&self) -> Result<Position, Status> {
         let (ignore_value, ignore_lease) = (true, true);
         let key = self.key.clone();
         let put = pb::PutRequest { key, ignore_value, ignore_lease, ..Default::default() };
         let same = created_at(&self.key, self.created);
         let done =
             self.api.execute(self.caller.as_ref(), Some(same), [Op::RequestPut(put)]).await?;
-        Ok(if done.succeeded { Look::First(done.revision) } else { Look::Gone })
+        Ok(if done.succeeded { Position::First(done.revision) } else { Position::Gone })
     }
 
     /// Renews a lease that the client does not know. Errors are ignored: an expired lease shows as
@@ -218,7 +218,7 @@ impl Waiter {
 }
 
 /// The position of a client in the queue.
-enum Look {
+enum Position {
     /// The client's key no longer exists.
     Gone,
     /// The client is first at this revision.

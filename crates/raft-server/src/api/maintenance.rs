@@ -117,7 +117,7 @@ impl Maintenance for Api {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let format = BackupFormat::of(request.metadata())?;
-        backup::begin(&self.0, format, Opener::of(&request)).await
+        backup::begin(&self.0, format, Opener::from_request(&request)).await
     }
 
     async fn move_leader(

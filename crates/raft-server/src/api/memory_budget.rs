@@ -108,7 +108,7 @@ impl Reservation {
         let all = memory.used.fetch_add(bytes, Ordering::Relaxed) + bytes;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let left = memory.max.saturating_sub(all);
-        let left_here = left.saturating_mul(NEIGHBOURS_PARTS).saturating_sub(by_address);
+        let left_here = left.saturating_mul(ADDRESS_SHARE).saturating_sub(by_address);
         if own <= left.min(left_here) {
             return Ok(());
         }
@@ -172,7 +172,7 @@ const BYTES_MIN: u64 = 256 << 20;
 
 /// One address may hold this multiple of the free memory. That is most of the limit, because a
 /// proxy has many clients behind one address.
-const NEIGHBOURS_PARTS: u64 = 3;
+const ADDRESS_SHARE: u64 = 3;
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,7 @@ impl Mirror for Api {
             Some(Step::Part(part)) => part.offset.saturating_add(part.data.len() as u64),
             Some(Step::Begin(_) | Step::End(_)) | None => 0,
         };
-        let _room = member.reserve_room(cost.min(u32::MAX.into()))?;
+        let _permit = member.reserve_quota(cost.min(u32::MAX.into()))?;
         let answer = member.raft.try_propose(command(request, known(caller.as_ref()))).await;
         let revision = revision_in(answer.map_err(|error| write_refused(&error))?)?;
         Ok(Response::new(CopyResponse { revision }))

@@ -29,12 +29,12 @@ impl Watch for Api {
         let refused = request.extensions_mut().remove::<Refused>();
         let reservation = request.extensions_mut().remove::<Arc<Reservation>>();
         let streamed = Streamed::new(&self.0, "/etcdserverpb.Watch/Watch");
-        let (opener, requests) = (Opener::of(&request), request.into_inner());
+        let (opener, requests) = (Opener::from_request(&request), request.into_inner());
         let (answers, waiting) = mpsc::channel(ANSWERS_MAX);
         let member = Arc::clone(&self.0);
         let stream =
             WatchStream { member, opener, refused, answers, reservation, needs_leader, streamed };
-        tokio::spawn(stream.hold(requests));
+        tokio::spawn(stream.serve(requests));
         Ok(Response::new(ReceiverStream::new(waiting)))
     }
 }

@@ -19,7 +19,7 @@ pub const TARGET: &str = crate::telemetry::logging::AUDIT;
 /// Logs a change.
 pub fn changed(caller: Option<&Caller>, change: &AuthChange<'_>) {
     let by = caller.map(Caller::user);
-    let change = ChangeFields::of(change);
+    let change = ChangeFields::new(change);
     tracing::info!(
         target: TARGET,
         by,
@@ -76,22 +76,22 @@ struct ChangeFields<'a> {
 }
 
 impl<'a> ChangeFields<'a> {
-    fn of(change: &AuthChange<'a>) -> Self {
-        let told = |what, user, role| Self { what, user, role, ..Self::default() };
+    fn new(change: &AuthChange<'a>) -> Self {
+        let fields = |what, user, role| Self { what, user, role, ..Self::default() };
         match *change {
-            AuthChange::Enable => told("auth enable", None, None),
-            AuthChange::Disable => told("auth disable", None, None),
-            AuthChange::UserAdd { name, .. } => told("user add", Some(name), None),
-            AuthChange::UserDelete { name } => told("user delete", Some(name), None),
-            AuthChange::UserChangePassword { name, .. } => told("user passwd", Some(name), None),
+            AuthChange::Enable => fields("auth enable", None, None),
+            AuthChange::Disable => fields("auth disable", None, None),
+            AuthChange::UserAdd { name, .. } => fields("user add", Some(name), None),
+            AuthChange::UserDelete { name } => fields("user delete", Some(name), None),
+            AuthChange::UserChangePassword { name, .. } => fields("user passwd", Some(name), None),
             AuthChange::UserGrantRole { user, role } => {
-                told("user grant-role", Some(user), Some(role))
+                fields("user grant-role", Some(user), Some(role))
             }
             AuthChange::UserRevokeRole { user, role } => {
-                told("user revoke-role", Some(user), Some(role))
+                fields("user revoke-role", Some(user), Some(role))
             }
-            AuthChange::RoleAdd { name } => told("role add", None, Some(name)),
-            AuthChange::RoleDelete { name } => told("role delete", None, Some(name)),
+            AuthChange::RoleAdd { name } => fields("role add", None, Some(name)),
+            AuthChange::RoleDelete { name } => fields("role delete", None, Some(name)),
             AuthChange::RoleGrantPermission { role, access, key, range_end } => Self {
                 permission: Some(match access {
                     Access::Read => "read",
@@ -100,12 +100,12 @@ impl<'a> ChangeFields<'a> {
                 }),
                 key: Some(key.escape_ascii().to_string()),
                 range_end: Some(range_end.escape_ascii().to_string()),
-                ..told("role grant-permission", None, Some(role))
+                ..fields("role grant-permission", None, Some(role))
             },
             AuthChange::RoleRevokePermission { role, key, range_end } => Self {
                 key: Some(key.escape_ascii().to_string()),
                 range_end: Some(range_end.escape_ascii().to_string()),
-                ..told("role revoke-permission", None, Some(role))
+                ..fields("role revoke-permission", None, Some(role))
             },
         }
     }

@@ -19,7 +19,7 @@ pub(crate) struct Opener {
 
 impl Opener {
     /// Reads the credentials of a request.
-    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+    pub(crate) fn from_request<T>(request: &Request<T>) -> Self {
         Self { caller: Caller::of(request), name: request.extensions().get().cloned() }
     }
 

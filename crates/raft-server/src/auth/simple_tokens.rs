@@ -36,22 +36,22 @@ struct Memory {
     is_listening: bool,
     /// How long a token is valid after its last use at this member.
     ttl: Duration,
-    given: BTreeMap<Hash, Given>,
+    issued: BTreeMap<Hash, IssuedToken>,
     /// The number of tokens at which the expired ones are removed.
     sweep_at: usize,
 }
 
-struct Given {
+struct IssuedToken {
     user: Arc<str>,
     auth_revision: u64,
-    shown: Instant,
+    used_at: Instant,
 }
 
 type Hash = [u8; 32];
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} tokens", self.memory().given.len())
+        write!(f, "{} tokens", self.memory().issued.len())
     }
 }
 
@@ -81,13 +81,13 @@ impl Tokens {
         let hash: Hash = Sha256::digest(letters).into();
         let mut memory = self.memory();
         let ttl = memory.ttl;
-        let given = memory.given.get_mut(&hash)?;
-        if given.shown.elapsed() > ttl {
-            memory.given.remove(&hash);
+        let issued = memory.issued.get_mut(&hash)?;
+        if issued.used_at.elapsed() > ttl {
+            memory.issued.remove(&hash);
             return None;
         }
-        given.shown = clock::now();
-        Some((Arc::clone(&given.user), given.auth_revision))
+        issued.used_at = clock::now();
+        Some((Arc::clone(&issued.user), issued.auth_revision))
     }
 
     /// Applies the command without its first byte.
@@ -108,8 +108,10 @@ impl Tokens {
         if !auth.honours(Caller { user, auth_revision }) {
             return Ok(Bytes::new());
         }
-        self.memory()
-            .remember(*hash, Given { user: user.into(), auth_revision, shown: clock::now() });
+        self.memory().remember(
+            *hash,
+            IssuedToken { user: user.into(), auth_revision, used_at: clock::now() },
+        );
         Ok(Bytes::copy_from_slice(&id.index.get().to_le_bytes()))
     }
 
@@ -119,16 +121,16 @@ impl Tokens {
 }
 
 impl Memory {
-    fn remember(&mut self, hash: Hash, given: Given) {
+    fn remember(&mut self, hash: Hash, issued: IssuedToken) {
         if !self.is_listening {
             return;
         }
-        if self.given.len() >= self.sweep_at {
+        if self.issued.len() >= self.sweep_at {
             let ttl = self.ttl;
-            self.given.retain(|_, given| given.shown.elapsed() <= ttl);
-            self.sweep_at = (2 * self.given.len()).max(SWEEP_MIN);
+            self.issued.retain(|_, issued| issued.used_at.elapsed() <= ttl);
+            self.sweep_at = (2 * self.issued.len()).max(SWEEP_MIN);
         }
-        self.given.insert(hash, given);
+        self.issued.insert(hash, issued);
     }
 }
 

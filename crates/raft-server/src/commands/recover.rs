@@ -354,16 +354,16 @@ pub struct CommandOutput {
 /// Prints the report to stdout and a summary to stderr.
 fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
     refuse_running(directory)?;
-    let report = look(directory)?;
-    let told = match &report.log {
+    let report = survey_directory(directory)?;
+    let summary = match &report.log {
         Ok(log) => output::facts(&report, log),
         Err(damage) => format!("unreadable: {damage}"),
     };
-    _ = writeln!(io::stderr(), "raftd recover: {}: {told}", directory.display());
+    _ = writeln!(io::stderr(), "raftd recover: {}: {summary}", directory.display());
     Ok(CommandOutput { out: report.encode(), status: 0 })
 }
 
-fn look(directory: &Path) -> Result<Report, RecoverError> {
+fn survey_directory(directory: &Path) -> Result<Report, RecoverError> {
     Report::of(directory, clock::unix_seconds())
         .map_err(|_| RecoverError::NoDirectory(directory.into()))
 }
@@ -394,19 +394,19 @@ pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> 
     let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
         return survey(data_dir);
     };
-    look(data_dir)?;
+    survey_directory(data_dir)?;
     if let Some(fence) = fence(data_dir)?.filter(|fence| fence.into.exists()) {
         return Err(RecoverError::Fenced { directory: data_dir.clone(), fence });
     }
     let mut source = open(data_dir)?;
     // Read it again, now that the directory is locked and cannot change.
-    let report = look(data_dir)?;
+    let report = survey_directory(data_dir)?;
     let log = report
         .log
         .clone()
         .map_err(|damage| RecoverError::Damaged { directory: data_dir.clone(), damage })?;
     let brought = read_reports(survivors)?;
-    let answers = ask(&addresses(&log, &brought), protection)?;
+    let answers = probe_all(&addresses(&log, &brought), protection)?;
     let evidence = Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost };
     let found = compare(&evidence);
     let mut document = output::document(&evidence, &found);
@@ -503,18 +503,18 @@ fn addresses(log: &LogFacts, brought: &[(String, Report)]) -> BTreeMap<NodeId, B
 }
 
 /// Asks all addresses concurrently for the member there.
-fn ask(
+fn probe_all(
     addresses: &BTreeMap<NodeId, BTreeSet<String>>,
     protection: &Protection,
 ) -> Result<Vec<Answer>, RecoverError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| RecoverError::Io { path: "tokio".into(), error })?;
     runtime.block_on(async {
-        let mut asked = JoinSet::new();
+        let mut probes = JoinSet::new();
         for (node, addresses) in addresses {
             for address in addresses {
                 let (node, address, protection) = (*node, address.clone(), protection.clone());
-                asked.spawn(async move {
+                probes.spawn(async move {
                     match probe(&address, &protection, PROBE_TIME_MAX).await {
                         Err(ProbeError::Encrypted) => Err(RecoverError::Encrypted { address }),
                         Err(error) => Ok(Answer { node, address, said: Err(error.to_string()) }),
@@ -523,7 +523,7 @@ fn ask(
                 });
             }
         }
-        let answers = asked.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
+        let answers = probes.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
         let mut answers = answers?;
         // A member that answers at one of several addresses comes first.
         answers.sort_by_key(|answer| (answer.node, answer.said.is_err(), answer.address.clone()));

@@ -125,7 +125,7 @@ impl RestoreOptions {
         }
         let skip_hash_check = parsed.is_on(SKIP_HASH_CHECK.name);
         let is_for_mirror = parsed.is_on(FOR_MIRROR.name);
-        serve_nowhere(&mut parsed);
+        fill_peer_flags(&mut parsed);
         for (name, example) in NEEDED {
             if parsed.text(name).is_none() {
                 parsed
@@ -161,7 +161,7 @@ impl RestoreOptions {
 
 /// Completes the flags about the peer port, which is not opened: the names of the members are
 /// enough here, as they are for etcdutl.
-fn serve_nowhere(parsed: &mut Parsed) {
+fn fill_peer_flags(parsed: &mut Parsed) {
     let is_tls =
         parsed.text("initial-advertise-peer-urls").is_some_and(|urls| urls.contains("https:"));
     if !is_tls {
@@ -202,7 +202,7 @@ const NEEDED: [(&str, &str); 5] = [
 
 /// Restores a backup and prints the result. Returns the exit status.
 pub fn run(options: &RestoreOptions) -> ExitCode {
-    let said = match restore(options) {
+    let failure = match restore(options) {
         Ok(restored) => {
             // If stdout is closed, the exit status still reports the result.
             let text = restored.describe(options);
@@ -211,7 +211,7 @@ pub fn run(options: &RestoreOptions) -> ExitCode {
         }
         Err(error) => error,
     };
-    _ = writeln!(io::stderr(), "raftd restore: {said}");
+    _ = writeln!(io::stderr(), "raftd restore: {failure}");
     ExitCode::FAILURE
 }
 

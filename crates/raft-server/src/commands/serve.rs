@@ -40,7 +40,7 @@ use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::transport;
 use crate::member::trouble;
 use crate::store::auto_compaction::compact_periodically;
-use crate::store::proposer::Log;
+use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
 use crate::telemetry::certificate_expiry::watch_certificates;
 use crate::telemetry::logging::{name_member, open_outputs};
@@ -248,14 +248,14 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
     let threads = WorkerPool::start()
         .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
     let connections_max = connections_for_clients(files_max);
-    let reception = ClientListener::new(&member, refusals, connections_max, threads);
+    let client_listener = ClientListener::new(&member, refusals, connections_max, threads);
     let mut acceptors = JoinSet::new();
     for (listener, port) in listeners {
-        let reception = match port.scope() {
-            Scope::All => reception.clone(),
-            Scope::Probes => reception.for_probes(),
+        let client_listener = match port.scope() {
+            Scope::All => client_listener.clone(),
+            Scope::Probes => client_listener.for_probes(),
         };
-        acceptors.spawn(accept(listener, port, reception, member.stopping.subscribe()));
+        acceptors.spawn(accept(listener, port, client_listener, member.stopping.subscribe()));
     }
     let mut background = spawn_background_tasks(&member);
     let raft = member.raft.clone();
@@ -323,8 +323,8 @@ fn log_recovery(report: &RecoveryReport, restored: &Restored) {
     }
     // The damaged place stays in its file after a copy has been added to the log.
     let is_missing = |damage: &&Corruption| {
-        let holes = restored.holes.iter().map(|hole| hole.id.index);
-        holes.into_iter().any(|index| damage.lost.iter().any(|(_, lost)| lost.contains(&index)))
+        let indexes = restored.holes.iter().map(|entry| entry.id.index);
+        indexes.into_iter().any(|index| damage.lost.iter().any(|(_, lost)| lost.contains(&index)))
     };
     for damage in report.missing.iter().filter(is_missing) {
         tracing::error!(
@@ -454,7 +454,7 @@ fn start_node(
     let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
     raft.avoid_leading(corrupt.is_set());
     let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
-    let log = Log { raft: raft.clone(), metrics: Arc::clone(&metrics) };
+    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics) };
     let users = Users {
         log: log.clone(),
         store: store.clone(),

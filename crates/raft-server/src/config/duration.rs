@@ -15,7 +15,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
         // The longer names come first: `ms` is not `m`.
         let (unit, after) =
             UNITS.iter().find_map(|(name, unit)| Some((*unit, after.strip_prefix(name)?)))?;
-        nanos = nanos.checked_add(times(number, unit)?)?;
+        nanos = nanos.checked_add(to_nanos(number, unit)?)?;
         rest = after;
         if rest.is_empty() {
             break;
@@ -26,7 +26,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Converts a decimal number of a unit to nanoseconds, rounding down.
-fn times(number: &str, unit: u64) -> Option<u128> {
+fn to_nanos(number: &str, unit: u64) -> Option<u128> {
     let (whole, part) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() && part.is_empty() {
         return None;

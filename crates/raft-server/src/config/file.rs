@@ -126,7 +126,7 @@ impl Setting {
             }
             (None, Some(text)) if !text.is_empty() && !OLD_KEYS.contains(&plain) => {
                 let rows = rows.filter(|row| !matches!(row.support, Support::Ineffective { .. }));
-                let near = go_flags::slip(name, rows.map(|row| row.flag.name));
+                let near = go_flags::misspelled(name, rows.map(|row| row.flag.name));
                 near.map_or(Ok(None), |near| {
                     Err(format!("{key} is not known; did you mean {near}?"))
                 })

@@ -190,7 +190,10 @@ pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&
 
 /// Returns the known word of which `word` is clearly a misspelling: at most one letter in four
 /// differs, and at most two in all.
-pub(crate) fn slip<'a>(word: &str, mut known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn misspelled<'a>(
+    word: &str,
+    mut known: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
     let bound = (word.len() / 4).min(2);
     known.find(|candidate| distance(word, candidate) <= bound)
 }

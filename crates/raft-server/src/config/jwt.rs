@@ -151,12 +151,12 @@ impl JwtKeys {
             (None, None) => return Err("jwt needs pub-key or priv-key".to_owned()),
         };
         let keys = Self { method, key: Key::Pair { public, private }, ttl };
-        keys.check_itself()?;
+        keys.check_key_pair()?;
         Ok(keys)
     }
 
     /// Verifies a token of its own, so that mismatched keys fail the start and not the first login.
-    fn check_itself(&self) -> Result<(), String> {
+    fn check_key_pair(&self) -> Result<(), String> {
         let Key::Pair { private: Some(_), .. } = &self.key else { return Ok(()) };
         let token = self.sign("", 0, u64::MAX).map_err(|status| status.message().to_owned())?;
         match self.verify(&token) {

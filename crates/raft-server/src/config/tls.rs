@@ -366,10 +366,10 @@ pub(super) fn warnings(ports: &Ports, peers: &[Url]) -> Vec<String> {
         let old = old.join(",");
         format!("--cipher-suites names weak suites, which are not offered; remove {old}")
     });
-    strangers(ports, peers).into_iter().chain(old).collect()
+    unauthenticated_peers(ports, peers).into_iter().chain(old).collect()
 }
 
-fn strangers(ports: &Ports, peers: &[Url]) -> Option<String> {
+fn unauthenticated_peers(ports: &Ports, peers: &[Url]) -> Option<String> {
     if let Protection::Tls(Tls { trust: Trust::Anybody, .. }) = &ports.peers {
         let warning = "--peer-auto-tls encrypts but does not authenticate: any host that reaches \
                        the peer port can act as a member";

@@ -149,7 +149,7 @@ const HEADERS_BYTES_MAX: usize = 32 << 10;
 /// Time for the headers of a request of HTTP/1.1, and between two requests.
 const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
 /// After GOAWAY on an unused connection, wait this long for a request that was already sent.
-const FAREWELL_TIME_MAX: Duration = Duration::from_secs(10);
+const GOAWAY_GRACE_TIME: Duration = Duration::from_secs(10);
 
 impl ClientListener {
     /// Serves one connection until it ends or has to be closed.
@@ -245,7 +245,7 @@ impl ClientListener {
                 }
                 // The first request may be in flight, and is still answered.
                 leave(connection.as_mut());
-                match timeout(FAREWELL_TIME_MAX, connection.as_mut()).await {
+                match timeout(GOAWAY_GRACE_TIME, connection.as_mut()).await {
                     Ok(served) => served,
                     Err(_) if permit.is_new() => return,
                     Err(_) => connection.await,

@@ -75,14 +75,14 @@ impl ConnectionLimiter {
     ///
     /// [`Refusal::Full`] or [`Refusal::Address`].
     pub fn take(self: &Arc<Self>, from: IpAddr) -> Result<ConnectionPermit, Refusal> {
-        let address = neighbourhood(from);
+        let address = address_key(from);
         let mut taken = self.taken();
-        let neighbours = taken.by_address.get(&address).map_or(0, |neighbours| neighbours.count);
-        let (neighbours_max, is_full) = (self.max - self.max / 8, taken.count >= self.max);
-        if is_full || neighbours >= neighbours_max {
+        let address_count = taken.by_address.get(&address).map_or(0, |usage| usage.count);
+        let (address_max, is_full) = (self.max - self.max / 8, taken.count >= self.max);
+        if is_full || address_count >= address_max {
             let refusal = if is_full { Refusal::Full } else { Refusal::Address };
             // A closed connection counts until its task ends, which is soon.
-            if taken.count.max(neighbours + self.max / 8) >= self.max + LEAVING_MAX {
+            if taken.count.max(address_count + self.max / 8) >= self.max + LEAVING_MAX {
                 return Err(refusal);
             }
             let mut new_connections = taken.without_request.iter();
@@ -98,9 +98,9 @@ impl ConnectionLimiter {
         taken.count += 1;
         self.metrics.client_connections.set_count(taken.count as u64);
         taken.without_request.insert(number, NewConnection { address, leave: Arc::clone(&leave) });
-        let neighbours = taken.by_address.entry(address).or_default();
-        neighbours.count += 1;
-        let address_bytes = Arc::clone(&neighbours.bytes);
+        let usage = taken.by_address.entry(address).or_default();
+        usage.count += 1;
+        let address_bytes = Arc::clone(&usage.bytes);
         drop(taken);
         let (is_new, received_bytes) = (AtomicBool::new(true), AtomicU64::new(0));
         let limiter = Arc::clone(self);
@@ -147,10 +147,10 @@ impl ConnectionPermit {
     /// Waits until the connection has to be closed, and returns the reason; never returns once it
     /// has made a request in time.
     pub async fn evicted(&self) -> Refusal {
-        let dawdled = async {
+        let timed_out = async {
             sleep(GREETING_TIME_MAX).await;
-            let has_spoken = self.received_bytes.load(Ordering::Relaxed) >= GREETING_BYTES;
-            if !has_spoken && self.is_new() {
+            let has_greeted = self.received_bytes.load(Ordering::Relaxed) >= GREETING_BYTES;
+            if !has_greeted && self.is_new() {
                 return Refusal::Silent;
             }
             sleep(FIRST_REQUEST_TIME_MAX).await;
@@ -160,7 +160,7 @@ impl ConnectionPermit {
             std::future::pending().await
         };
         tokio::select! {
-            refusal = dawdled => refusal,
+            refusal = timed_out => refusal,
             () = self.leave.notified() => Refusal::Crowded,
         }
     }
@@ -172,9 +172,9 @@ impl Drop for ConnectionPermit {
         taken.count -= 1;
         self.limiter.metrics.client_connections.set_count(taken.count as u64);
         taken.without_request.remove(&self.number);
-        if let Some(neighbours) = taken.by_address.get_mut(&self.address) {
-            neighbours.count -= 1;
-            if neighbours.count == 0 {
+        if let Some(usage) = taken.by_address.get_mut(&self.address) {
+            usage.count -= 1;
+            if usage.count == 0 {
                 taken.by_address.remove(&self.address);
             }
         }
@@ -183,7 +183,7 @@ impl Drop for ConnectionPermit {
 
 /// The key by which addresses are counted: a host with an IPv6 address usually has all with the
 /// same first 64 bits.
-fn neighbourhood(address: IpAddr) -> IpAddr {
+fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(own) => IpAddr::V6(Ipv6Addr::from_bits(own.to_bits() >> 64 << 64)),
         own @ IpAddr::V4(_) => own,
@@ -221,7 +221,7 @@ mod tests {
     /// At the limit, the oldest connection without a request is closed. If all have made one, new
     /// connections are refused.
     #[tokio::test]
-    async fn newcomers_make_room() {
+    async fn connections_without_a_request_are_evicted_first() {
         let limiter = limiter(3);
         let take = |last| limiter.take(address(last));
         let (first, second, third) = (take(1).unwrap(), take(2).unwrap(), take(3).unwrap());
@@ -252,10 +252,11 @@ mod tests {
             let new_connection = take(same).unwrap();
             new_connection.mark_active();
             assert_eq!(take(same).unwrap_err(), Refusal::Address);
-            let stranger = take(other).unwrap();
-            let [own, others] = [&new_connection, &stranger].map(ConnectionPermit::address_bytes);
+            let from_elsewhere = take(other).unwrap();
+            let [own, others] =
+                [&new_connection, &from_elsewhere].map(ConnectionPermit::address_bytes);
             assert!(Arc::ptr_eq(&own, &taken[0].address_bytes) && !Arc::ptr_eq(&own, &others));
-            drop(stranger);
+            drop(from_elsewhere);
             drop((taken, new_connection));
             take(same).unwrap();
             assert!(limiter.taken().by_address.is_empty(), "nothing is kept of who left");

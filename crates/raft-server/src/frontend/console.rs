@@ -77,12 +77,12 @@ impl Console {
             let body = json!({ "error": error, "trouble": trouble }).to_string();
             return Some(respond(code, JSON, body));
         }
-        let told = match path {
+        let result = match path {
             "/token" => self.token(&request.headers, from).await,
             "/member" => self.own_state(request, from).await,
             _ => self.cluster_state(request, from).await,
         };
-        Some(match told {
+        Some(match result {
             Ok(body) => respond(StatusCode::OK, JSON, body),
             Err(status) => {
                 let body = json!({ "error": status.message() }).to_string();
@@ -94,7 +94,7 @@ impl Console {
     /// The state of this member.
     async fn own_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
         self.admit(request, from).await?;
-        Ok(view::of(&self.member).await?.to_string())
+        Ok(view::own_view(&self.member).await?.to_string())
     }
 
     /// The state of all members, at most [`FRESH`] old.
@@ -109,7 +109,7 @@ impl Console {
         }
         let membership = self.member.show().await;
         let others = self.others.ask(&self.member, &membership.members, caller.as_ref());
-        let (own, mut views) = tokio::join!(view::of(&self.member), others);
+        let (own, mut views) = tokio::join!(view::own_view(&self.member), others);
         views.insert(format!("{:x}", self.member.id()), own?);
         let state = view::cluster(&self.member, &membership, &views).to_string();
         *latest = Some((Instant::now(), state.clone()));
@@ -122,14 +122,14 @@ impl Console {
         if !self.member.store.is_auth_enabled() {
             return Ok(None);
         }
-        let shown = Shown::by(&request.headers, &request.extensions);
+        let credentials = Shown::by(&request.headers, &request.extensions);
         let path = request.uri.path();
-        self.member.users.admit(Access::User, shown, path, from).await.map(Some)
+        self.member.users.admit(Access::User, credentials, path, from).await.map(Some)
     }
 
     /// Returns a token for name and password, like `Auth.Authenticate`.
     async fn token(&self, headers: &HeaderMap, from: SocketAddr) -> Result<String, Status> {
-        let Some((name, password)) = credentials(headers) else {
+        let Some((name, password)) = basic_credentials(headers) else {
             return Err(Status::invalid_argument("name and password are sent as Basic"));
         };
         let token = self.member.users.authenticate(&name, password).await;
@@ -140,7 +140,7 @@ impl Console {
 }
 
 /// Name and password of a header `Authorization: Basic …`.
-fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?;
     let text = String::from_utf8(STANDARD.decode(value).ok()?).ok()?;
     let (name, password) = text.split_once(':')?;

@@ -118,9 +118,9 @@ async fn begin(
     reservation: Arc<Reservation>,
 ) -> Response<Body> {
     let answer = answering.await;
-    let mut answers = Answers::of(answer, method, Arc::clone(&reservation));
+    let mut answers = Answers::new(answer, method, Arc::clone(&reservation));
     if answers.method.is_server_streaming() {
-        return go_on(answers).await;
+        return stream_response(answers).await;
     }
     match answers.next().await {
         Some(Ok(message)) => in_pieces(reservation.offer(message.into())),
@@ -183,8 +183,8 @@ fn find(path: &str) -> Option<(String, MethodDescriptor)> {
 /// Translates a body to one message, or several for a client stream. An empty body is an empty
 /// message.
 fn read(method: &MethodDescriptor, body: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
-    let things = body.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
-    if things > THINGS_MAX {
+    let elements = body.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
+    if elements > JSON_ELEMENTS_MAX {
         return Err(EtcdError::TooManyOps.into());
     }
     let messages = translate_request(method, body);
@@ -217,7 +217,7 @@ fn translate_request(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, se
 /// The messages of an answer, as JSON, and its status if that is an error.
 struct Answers {
     body: Body,
-    came: BytesMut,
+    buffer: BytesMut,
     /// The status, once it is known.
     status: Option<Status>,
     method: MethodDescriptor,
@@ -226,25 +226,29 @@ struct Answers {
 }
 
 impl Answers {
-    fn of(answer: Response<Body>, method: MethodDescriptor, reservation: Arc<Reservation>) -> Self {
+    fn new(
+        answer: Response<Body>,
+        method: MethodDescriptor,
+        reservation: Arc<Reservation>,
+    ) -> Self {
         let (parts, body) = answer.into_parts();
         let reservation = (!method.is_server_streaming()).then_some(reservation);
-        Self { body, came: BytesMut::new(), status: failure(&parts.headers), method, reservation }
+        Self { body, buffer: BytesMut::new(), status: failure(&parts.headers), method, reservation }
     }
 
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
-            if let Some(len) = message_len(&self.came).filter(|len| *len >= LONG_BYTES)
+            if let Some(len) = message_len(&self.buffer).filter(|len| *len >= LONG_BYTES)
                 && let Some(reservation) = self.reservation.take()
             {
                 // The message and its JSON, which is a third longer, are in memory together.
                 reservation.grow_for_answer(len as u64 * 5 / 2).await;
             }
-            if let Some(len) = message_len(&self.came)
-                && self.came.len() >= PREFIX_BYTES + len
+            if let Some(len) = message_len(&self.buffer)
+                && self.buffer.len() >= PREFIX_BYTES + len
             {
-                self.came.advance(PREFIX_BYTES);
-                let (message, method) = (self.came.split_to(len).freeze(), self.method.clone());
+                self.buffer.advance(PREFIX_BYTES);
+                let (message, method) = (self.buffer.split_to(len).freeze(), self.method.clone());
                 if len < LONG_BYTES {
                     return Some(translate(&method, message));
                 }
@@ -256,7 +260,7 @@ impl Answers {
                 return Some(Err(status));
             }
             match self.body.frame().await?.map(Frame::into_data) {
-                Ok(Ok(data)) => self.came.extend_from_slice(&data),
+                Ok(Ok(data)) => self.buffer.extend_from_slice(&data),
                 Ok(Err(frame)) => {
                     self.status = frame.into_trailers().ok().as_ref().and_then(failure);
                 }
@@ -284,7 +288,7 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
 
 /// Translates a streamed response message by message. If it begins with an error, that sets the
 /// HTTP status.
-async fn go_on(mut answers: Answers) -> Response<Body> {
+async fn stream_response(mut answers: Answers) -> Response<Body> {
     let mut next = answers.next().await;
     if let Some(Err(status)) = next {
         let code = status_code(status.code());
@@ -371,7 +375,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 pub(crate) const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// The limit of elements in a request. Each is much larger in memory than in JSON.
-const THINGS_MAX: usize = 50_000;
+const JSON_ELEMENTS_MAX: usize = 50_000;
 
 /// A message of this size takes milliseconds to translate, and so moves to a blocking thread.
 const LONG_BYTES: usize = 256 << 10;

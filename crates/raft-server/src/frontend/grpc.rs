@@ -38,7 +38,7 @@ use raft_api::v3lockpb::lock_server::LockServer;
 use raft_http2::Head;
 use tower_service::Service as _;
 
-use self::go_status::speak_like_go;
+use self::go_status::translate_status;
 use self::kv_fast_path::StoreCall;
 use crate::api::encoding::GRPC_ENCODING;
 
@@ -120,16 +120,16 @@ impl Services {
     /// Answers one call of this client, within the client's deadline.
     pub(crate) fn answer(
         self: &Arc<Self>,
-        asked: IncomingRequest,
+        incoming: IncomingRequest,
         client: &Client,
     ) -> PendingReply {
-        let method = self.begin(asked.head.path(), asked.head.field(API_VERSION));
+        let method = self.begin(incoming.head.path(), incoming.head.field(API_VERSION));
         let timer = method.as_ref().and_then(MethodMetrics::answer_timer);
-        let limit = asked.head.field("grpc-timeout").map(deadline::read).transpose();
+        let limit = incoming.head.field("grpc-timeout").map(deadline::read).transpose();
         let answering = match limit {
-            Ok(None) => self.answer_call(asked, client, method),
+            Ok(None) => self.answer_call(incoming, client, method),
             Ok(Some(limit)) => {
-                let answering = self.answer_call(asked, client, method.clone());
+                let answering = self.answer_call(incoming, client, method.clone());
                 deadline::within(limit, answering, method)
             }
             Err(status) => answered(status.into_http(), method.as_deref()),
@@ -143,50 +143,50 @@ impl Services {
 
     fn answer_call(
         self: &Arc<Self>,
-        mut asked: IncomingRequest,
+        mut incoming: IncomingRequest,
         client: &Client,
         method: Option<Arc<MethodMetrics>>,
     ) -> PendingReply {
-        let is_gzip = match self.unpack(&mut asked) {
-            Ok(is_gzip) => is_gzip && compression::accepts_gzip(&asked.head),
+        let is_gzip = match self.unpack(&mut incoming) {
+            Ok(is_gzip) => is_gzip && compression::accepts_gzip(&incoming.head),
             Err(status) => return answered(status.into_http(), method.as_deref()),
         };
-        if let (Some(method), IncomingBody::Complete(body)) = (&method, &asked.body)
-            && let Some(call) = StoreCall::read(asked.head.path(), body)
+        if let (Some(method), IncomingBody::Complete(body)) = (&method, &incoming.body)
+            && let Some(call) = StoreCall::read(incoming.head.path(), body)
         {
-            let gzip = is_gzip.then_some(asked.reservation);
-            return self.ask_store(call, (&asked.head, gzip), client, Arc::clone(method));
+            let gzip = is_gzip.then_some(incoming.reservation);
+            return self.call_store(call, (&incoming.head, gzip), client, Arc::clone(method));
         }
-        let body = match asked.body {
+        let body = match incoming.body {
             IncomingBody::Complete(body) => Body::new(Full::from(body)),
             IncomingBody::Streaming(body) => body,
         };
-        let Some(mut request) = request(&asked.head, body, client) else {
+        let Some(mut request) = request(&incoming.head, body, client) else {
             return malformed(method.as_deref());
         };
-        request.extensions_mut().insert(asked.reservation);
+        request.extensions_mut().insert(incoming.reservation);
         request.headers_mut().remove(GRPC_ENCODING);
         let (services, from) = (Arc::clone(self), client.from);
         Box::pin(async move {
-            let answer = services.go_on(method, request, from).await;
+            let answer = services.dispatch(method, request, from).await;
             Reply::Http(if is_gzip { compression::compress_messages(answer) } else { answer })
         })
     }
 
     /// Decompresses the message of a complete request. Returns whether the request uses gzip, or
     /// the error that refuses it.
-    fn unpack(&self, asked: &mut IncomingRequest) -> Result<bool, Status> {
-        if let Some(status) = asked.refusal.take() {
+    fn unpack(&self, incoming: &mut IncomingRequest) -> Result<bool, Status> {
+        if let Some(status) = incoming.refusal.take() {
             return Err(status);
         }
-        let is_gzip = compression::is_gzip(&asked.head)?;
-        if let IncomingBody::Complete(body) = &mut asked.body {
+        let is_gzip = compression::is_gzip(&incoming.head)?;
+        if let IncomingBody::Complete(body) = &mut incoming.body {
             let bytes_max = self.member.config.message_bytes_max();
             let packed_len = body.len();
             *body = compression::decompressed(mem::take(body), is_gzip, bytes_max)?;
             if body.len() > packed_len {
                 let more = (body.len() - packed_len) as u64;
-                asked.reservation.grow(more).map_err(|_| EtcdError::TooManyRequests)?;
+                incoming.reservation.grow(more).map_err(|_| EtcdError::TooManyRequests)?;
             }
         }
         Ok(is_gzip)
@@ -200,7 +200,7 @@ impl Services {
     ) -> Response<Body> {
         let method = self.begin(request.uri().path(), None);
         let _timer = method.as_ref().and_then(MethodMetrics::answer_timer);
-        self.go_on(method, request, from).await
+        self.dispatch(method, request, from).await
     }
 
     /// Answers a call that did not come as gRPC, with all of its messages. A long answer of the
@@ -217,7 +217,7 @@ impl Services {
         };
         let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };
         let _timer = method.answer_timer();
-        match ask_store_for(Arc::clone(&self.api), call, (request, None), from, &method).await {
+        match call_store_as(Arc::clone(&self.api), call, (request, None), from, &method).await {
             Reply::Message(message) => Response::new(Body::new(Full::from(message))),
             Reply::Http(answer) => answer,
         }
@@ -233,7 +233,7 @@ impl Services {
         Some(method)
     }
 
-    async fn go_on(
+    async fn dispatch(
         &self,
         method: Option<Arc<MethodMetrics>>,
         mut request: Request<Body>,
@@ -251,14 +251,14 @@ impl Services {
             Err(status) => status.into_http(),
         };
         if answer.headers().contains_key(GRPC_STATUS) {
-            speak_like_go(answer.headers_mut());
+            translate_status(answer.headers_mut());
         }
         count(method.as_deref(), &answer);
         answer
     }
 
     /// Answers a KV call on the fast path.
-    fn ask_store(
+    fn call_store(
         &self,
         call: Result<StoreCall, Status>,
         (head, gzip): (&Head, Option<Arc<Reservation>>),
@@ -279,7 +279,7 @@ impl Services {
             return malformed(Some(&method));
         };
         let from = client.from;
-        Box::pin(async move { ask_store_for(api, call, (request, gzip), from, &method).await })
+        Box::pin(async move { call_store_as(api, call, (request, gzip), from, &method).await })
     }
 
     /// Passes a call to its service. `is_known` is whether the API has such a method.
@@ -316,7 +316,7 @@ impl Services {
 }
 
 /// Checks the credentials of a request, and answers its KV call on the fast path.
-async fn ask_store_for(
+async fn call_store_as(
     api: Arc<Api>,
     call: StoreCall,
     (mut request, gzip): (Request<Body>, Option<Arc<Reservation>>),

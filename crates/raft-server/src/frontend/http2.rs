@@ -51,26 +51,26 @@ pub(crate) struct Http2 {
     /// Streams that wait for the send window or the output buffer, in the same order. They are
     /// retried when `has_capacity` is set.
     blocked: VecDeque<u32>,
-    has_room: bool,
+    has_capacity: bool,
     /// The start of an incomplete frame.
     rest: Vec<u8>,
     /// The client's protocol error. The connection reports it to the client, and then closes.
     fault: Option<ErrorCode>,
     is_unflushed: bool,
-    review: Review,
+    check: PeriodicCheck,
 }
 
 /// The periodic check of all time limits of a connection, so that streams need no timers of their
 /// own.
-struct Review {
+struct PeriodicCheck {
     timer: Pin<Box<Sleep>>,
     /// Whether the timer is set to the short interval, because requests or output are pending.
     is_soon: bool,
     /// Whether the client has sent anything since the last check.
-    is_heard: bool,
-    heard_at: Instant,
+    has_received: bool,
+    received_at: Instant,
     /// When the unanswered keepalive ping was sent.
-    asked_at: Option<Instant>,
+    pinged_at: Option<Instant>,
     /// The number of checks that found the output buffer full since the last write.
     full: u32,
 }
@@ -89,12 +89,12 @@ impl Http2 {
         config: ClientConfig,
     ) -> Self {
         let limits = Limits { streams_max: config.streams_max, ..Limits::default() };
-        let review = Review {
+        let check = PeriodicCheck {
             timer: Box::pin(sleep(Duration::ZERO)),
             is_soon: false,
-            is_heard: true,
-            heard_at: Instant::now(),
-            asked_at: None,
+            has_received: true,
+            received_at: Instant::now(),
+            pinged_at: None,
             full: 0,
         };
         Self {
@@ -107,11 +107,11 @@ impl Http2 {
             ready: Arc::default(),
             due: VecDeque::new(),
             blocked: VecDeque::new(),
-            has_room: false,
+            has_capacity: false,
             rest: Vec::new(),
             fault: None,
             is_unflushed: false,
-            review,
+            check,
         }
     }
 
@@ -123,9 +123,9 @@ impl Http2 {
     fn serve(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut written = 0;
         for _ in 0..ROUNDS {
-            let was_listening = self.is_listening();
-            let is_heard = match self.hear(context)? {
-                Poll::Ready(0) => return Poll::Ready(self.left()),
+            let was_reading = self.is_reading();
+            let has_received = match self.read_input(context)? {
+                Poll::Ready(0) => return Poll::Ready(self.closed_by_client()),
                 Poll::Ready(_) => true,
                 Poll::Pending => false,
             };
@@ -134,22 +134,22 @@ impl Http2 {
                 if self.connection.output().is_empty() {
                     break;
                 }
-                let Poll::Ready(bytes) = self.speak(context)? else { break };
+                let Poll::Ready(bytes) = self.write_output(context)? else { break };
                 written += bytes;
                 if written >= WRITTEN_BYTES_MAX {
                     return yield_thread(context);
                 }
             }
-            let is_all_said =
+            let is_all_sent =
                 self.connection.output().is_empty() && self.flush(context)?.is_ready();
-            if is_all_said && (self.connection.is_over() || self.fault.is_some()) {
+            if is_all_sent && (self.connection.is_over() || self.fault.is_some()) {
                 ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
                 let fault = self.fault.map(|code| io::Error::other(format!("{code:?}")));
                 return Poll::Ready(fault.map_or(Ok(()), Err));
             }
             // Stop if no input came, unless reading was paused by a full output buffer and can
             // resume.
-            if !is_heard && (was_listening || !self.is_listening()) {
+            if !has_received && (was_reading || !self.is_reading()) {
                 return Poll::Pending;
             }
         }
@@ -157,7 +157,7 @@ impl Http2 {
     }
 
     /// The result for a connection that the client closed: an error if requests are unanswered.
-    fn left(&self) -> io::Result<()> {
+    fn closed_by_client(&self) -> io::Result<()> {
         let is_all_answered = self.streams.is_empty();
         if is_all_answered { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
@@ -171,38 +171,38 @@ impl Http2 {
         Poll::Ready(Ok(()))
     }
 
-    fn is_listening(&mut self) -> bool {
+    fn is_reading(&mut self) -> bool {
         self.fault.is_none() && self.connection.output().len() < OUTPUT_BYTES_MAX
     }
 
     /// Reads from the socket once, and processes the frames. Returns the number of bytes.
-    fn hear(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if !self.is_listening() {
+    fn read_input(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if !self.is_reading() {
             return Poll::Pending;
         }
         let mut input = INPUT.take();
         input.resize(INPUT_BYTES, 0);
         let mut buffer = ReadBuf::new(&mut input);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
-        let came = buffer.filled().len();
-        if came > 0 {
-            self.understand(&input[..came]);
+        let received = buffer.filled().len();
+        if received > 0 {
+            self.decode_frames(&input[..received]);
         }
         INPUT.set(input);
-        read.map_ok(|()| came)
+        read.map_ok(|()| received)
     }
 
-    fn understand(&mut self, came: &[u8]) {
-        self.review.is_heard = true;
+    fn decode_frames(&mut self, received: &[u8]) {
+        self.check.has_received = true;
         let mut joined = std::mem::take(&mut self.rest);
-        let mut input = came;
+        let mut input = received;
         if !joined.is_empty() {
-            joined.extend_from_slice(came);
+            joined.extend_from_slice(received);
             input = &joined;
         }
         loop {
             match self.connection.next(&mut input) {
-                Ok(Some(event)) => self.happen(event),
+                Ok(Some(event)) => self.handle_event(event),
                 Ok(None) => break,
                 Err(code) => {
                     self.fault = Some(code);
@@ -214,7 +214,7 @@ impl Http2 {
         self.rest = input.to_vec();
     }
 
-    fn happen(&mut self, event: Event<'_>) {
+    fn handle_event(&mut self, event: Event<'_>) {
         let sides = (&self.router, &self.client);
         match event {
             Event::Request { stream, head, is_complete } => {
@@ -236,19 +236,19 @@ impl Http2 {
                 }
             }
             Event::Reset { stream } => {
-                let left = self.streams.remove(&stream);
-                if left.is_some_and(|stream_state| stream_state.is_blocked) {
+                let removed = self.streams.remove(&stream);
+                if removed.is_some_and(|stream_state| stream_state.is_blocked) {
                     self.blocked.retain(|blocked| *blocked != stream);
                 }
             }
-            Event::Room => self.has_room = true,
+            Event::Room => self.has_capacity = true,
         }
     }
 
     /// Advances all streams that can make progress.
     fn drive(&mut self) {
         self.ready.take(&mut self.due);
-        if std::mem::take(&mut self.has_room) {
+        if std::mem::take(&mut self.has_capacity) {
             for stream in self.blocked.drain(..) {
                 if let Some(stream_state) = self.streams.get_mut(&stream) {
                     stream_state.is_blocked = false;
@@ -274,28 +274,28 @@ impl Http2 {
     }
 
     /// Writes as much output as the socket takes at once. Returns the number of bytes.
-    fn speak(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    fn write_output(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let output = self.connection.output();
         // Responses may be blocked by the full output buffer, which this write drains.
-        self.has_room |= output.len() >= DATA_BYTES_MAX;
+        self.has_capacity |= output.len() >= DATA_BYTES_MAX;
         let written = ready!(Pin::new(&mut self.stream).poll_write(context, output))?;
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
         output.drain(..written);
-        self.review.full = 0;
+        self.check.full = 0;
         self.is_unflushed = true;
         Poll::Ready(Ok(written))
     }
 
     /// Cancels streams that are late, if a check is due. Returns whether there may be something to
     /// send.
-    fn look(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+    fn check_timeouts(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let is_busy = !self.streams.is_empty() || !self.connection.output().is_empty();
-        if is_busy && !self.review.is_soon {
-            self.review.come_at(Instant::now() + REVIEW_TIME, is_busy);
+        if is_busy && !self.check.is_soon {
+            self.check.schedule(Instant::now() + CHECK_INTERVAL, is_busy);
         }
-        if self.review.timer.as_mut().poll(context).is_pending() {
+        if self.check.timer.as_mut().poll(context).is_pending() {
             return Ok(false);
         }
         for (stream, stream_state) in &mut self.streams {
@@ -303,20 +303,20 @@ impl Http2 {
             if stream_state.is_late(sides) {
                 stream_state.answer(sides, true);
                 self.due.push_back(*stream);
-            } else if stream_state.is_untaken() {
+            } else if stream_state.is_unread() {
                 return Err(io::ErrorKind::TimedOut.into());
             }
         }
         // Response data does not fill the buffer this far, so it holds hundreds of refusals. A
         // client that keeps sending requests and reads no responses is disconnected.
-        self.review.full += u32::from(self.connection.output().len() >= OUTPUT_BYTES_MAX);
-        if self.review.full > 1 {
+        self.check.full += u32::from(self.connection.output().len() >= OUTPUT_BYTES_MAX);
+        if self.check.full > 1 {
             return Err(io::ErrorKind::TimedOut.into());
         }
         let now = Instant::now();
-        let next = self.review.keep_alive(now, &self.config, &mut self.connection)?;
-        let next = if is_busy { next.min(now + REVIEW_TIME) } else { next };
-        self.review.come_at(next, is_busy);
+        let next = self.check.keep_alive(now, &self.config, &mut self.connection)?;
+        let next = if is_busy { next.min(now + CHECK_INTERVAL) } else { next };
+        self.check.schedule(next, is_busy);
         Ok(true)
     }
 }
@@ -331,7 +331,7 @@ impl Future for Http2 {
         }
         let served = loop {
             let served = self.serve(context);
-            if served.is_ready() || !self.look(context)? {
+            if served.is_ready() || !self.check_timeouts(context)? {
                 break served;
             }
         };
@@ -342,8 +342,8 @@ impl Future for Http2 {
     }
 }
 
-impl Review {
-    fn come_at(&mut self, next: Instant, is_soon: bool) {
+impl PeriodicCheck {
+    fn schedule(&mut self, next: Instant, is_soon: bool) {
         self.timer.as_mut().reset(next);
         self.is_soon = is_soon;
     }
@@ -356,18 +356,18 @@ impl Review {
         config: &ClientConfig,
         connection: &mut Connection,
     ) -> io::Result<Instant> {
-        if std::mem::take(&mut self.is_heard) {
-            (self.heard_at, self.asked_at) = (now, None);
+        if std::mem::take(&mut self.has_received) {
+            (self.received_at, self.pinged_at) = (now, None);
         }
         let Some(interval) = config.keepalive_interval else { return Ok(now + FOREVER) };
-        if now < self.heard_at + interval {
-            return Ok(self.heard_at + interval);
+        if now < self.received_at + interval {
+            return Ok(self.received_at + interval);
         }
-        let asked_at = *self.asked_at.get_or_insert_with(|| {
+        let pinged_at = *self.pinged_at.get_or_insert_with(|| {
             connection.ping();
             now
         });
-        let until = asked_at + config.keepalive_timeout;
+        let until = pinged_at + config.keepalive_timeout;
         if now < until { Ok(until) } else { Err(io::ErrorKind::TimedOut.into()) }
     }
 }
@@ -398,11 +398,11 @@ const DATA_BYTES_MAX: usize = 32 << 10;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Time between two checks while requests or output are pending.
-const REVIEW_TIME: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The number of checks in this time.
-const fn looks_in(time: Duration) -> u64 {
-    time.as_secs() / REVIEW_TIME.as_secs()
+const fn checks_in(time: Duration) -> u64 {
+    time.as_secs() / CHECK_INTERVAL.as_secs()
 }
 
 /// The delay of the next check if none is needed.

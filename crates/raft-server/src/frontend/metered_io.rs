@@ -52,7 +52,7 @@ impl MeteredStream {
 
 /// Time limit for a client that reads nothing. A socket becomes writable only when a third of its
 /// buffer is free, which takes long on a slow link.
-pub(crate) const TAKING_TIME_MAX: Duration = Duration::from_mins(5);
+pub(crate) const UNREAD_TIME_MAX: Duration = Duration::from_mins(5);
 
 impl AsyncRead for MeteredStream {
     fn poll_read(
@@ -76,7 +76,7 @@ impl AsyncRead for MeteredStream {
 }
 
 impl AsyncWrite for MeteredStream {
-    /// Counts the written bytes. Fails if the socket has not been writable for `TAKING_TIME_MAX`.
+    /// Counts the written bytes. Fails if the socket has not been writable for `UNREAD_TIME_MAX`.
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -87,7 +87,7 @@ impl AsyncWrite for MeteredStream {
             self.metrics.client_sent_bytes.add(written.as_ref().map_or(0, |bytes| *bytes as u64));
             return Poll::Ready(written);
         }
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(TAKING_TIME_MAX)));
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(UNREAD_TIME_MAX)));
         ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }

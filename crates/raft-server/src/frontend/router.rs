@@ -87,26 +87,26 @@ impl Router {
     /// Answers one request of this client.
     pub(crate) fn answer(
         self: &Arc<Self>,
-        asked: IncomingRequest,
+        incoming: IncomingRequest,
         client: &Client,
     ) -> PendingReply {
-        if !client.is_served(asked.head.path()) {
+        if !client.is_served(incoming.head.path()) {
             return Box::pin(async { Reply::Http(not_found().map(Body::new)) });
         }
-        if !is_grpc(asked.head.field("content-type")) {
-            return self.answer_plain(asked, client);
+        if !is_grpc(incoming.head.field("content-type")) {
+            return self.answer_plain(incoming, client);
         }
-        let needs_leader = asked.head.field(HAS_LEADER).is_some_and(|value| value == b"true");
+        let needs_leader = incoming.head.field(HAS_LEADER).is_some_and(|value| value == b"true");
         // Streams end some time after the leader is lost.
-        if !needs_leader || self.member.leader() != 0 || self.is_stream(&asked.head) {
-            return self.services.answer(asked, client);
+        if !needs_leader || self.member.leader() != 0 || self.is_stream(&incoming.head) {
+            return self.services.answer(incoming, client);
         }
         let (router, client) = (Arc::clone(self), client.clone());
         Box::pin(async move {
             let Err(status) = router.member.must_have_leader().await else {
-                return router.services.answer(asked, &client).await;
+                return router.services.answer(incoming, &client).await;
             };
-            if let Some(method) = router.member.metrics.rpc.method(asked.head.path()) {
+            if let Some(method) = router.member.metrics.rpc.method(incoming.head.path()) {
                 method.started.inc();
                 method.handled(status.code());
             }
@@ -115,9 +115,10 @@ impl Router {
     }
 
     /// Answers a request that is not gRPC.
-    fn answer_plain(self: &Arc<Self>, asked: IncomingRequest, client: &Client) -> PendingReply {
-        let body = if let IncomingBody::Complete(body) = asked.body { body } else { Bytes::new() };
-        let Some(request) = request(&asked.head, Body::empty(), client) else {
+    fn answer_plain(self: &Arc<Self>, incoming: IncomingRequest, client: &Client) -> PendingReply {
+        let body =
+            if let IncomingBody::Complete(body) = incoming.body { body } else { Bytes::new() };
+        let Some(request) = request(&incoming.head, Body::empty(), client) else {
             return malformed(None);
         };
         let (router, client) = (Arc::clone(self), client.clone());
@@ -126,20 +127,20 @@ impl Router {
             let mut answer = if request.method == Method::OPTIONS {
                 Response::new(Body::empty())
             } else if !router.has_method(request.uri.path()) {
-                let mut answer = router.operate(&request, &client, &asked.reservation).await;
+                let mut answer = router.operate(&request, &client, &incoming.reservation).await;
                 let len = answer.body().size_hint().lower();
                 answer.headers_mut().insert(CONTENT_LENGTH, len.into());
                 answer.map(Body::new)
-            } else if let Some(status) = asked.refusal {
+            } else if let Some(status) = incoming.refusal {
                 gateway::refuse(&status)
             } else {
-                gateway::answer(&router.services, (&request, body, asked.reservation), &client)
+                gateway::answer(&router.services, (&request, body, incoming.reservation), &client)
                     .await
             };
             let (origins, path) = (&router.member.config.cors, request.uri.path());
             cors::allow(origins, path, &request.headers, answer.headers_mut());
-            let is_only_asked = request.method == Method::HEAD;
-            Reply::Http(answer.map(|body| if is_only_asked { Body::empty() } else { body }))
+            let is_head = request.method == Method::HEAD;
+            Reply::Http(answer.map(|body| if is_head { Body::empty() } else { body }))
         })
     }
 
@@ -186,8 +187,8 @@ impl Router {
             return match body {
                 // Keeps the reservation until the answer, even if the service drops it earlier.
                 Ok(body) => {
-                    let asked = (&request, body, Arc::clone(&reservation));
-                    gateway::answer(&self.services, asked, client).await
+                    let incoming = (&request, body, Arc::clone(&reservation));
+                    gateway::answer(&self.services, incoming, client).await
                 }
                 Err(Some(status)) => gateway::refuse(&status),
                 Err(None) => gateway::refuse(&self.refuse_busy(client)),

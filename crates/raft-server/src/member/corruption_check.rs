@@ -44,7 +44,7 @@ pub(crate) async fn compare_data(member: Arc<Member>) {
     }
     member.catch_up.since_start.wait().await;
     if checks.at_start {
-        for _ in 0..STARTS_MAX {
+        for _ in 0..START_ATTEMPTS_MAX {
             if compare(&member).await {
                 break;
             }
@@ -71,18 +71,19 @@ async fn compare(member: &Arc<Member>) -> bool {
     let others = membership.members().keys().filter(|node| **node != member.raft.id());
     let mut hashes = Vec::new();
     for other in others {
-        let asked = timeout(ASK_TIME_MAX, hash_of(member, other.get(), own, token.clone())).await;
-        hashes.push((other.get(), asked.ok().flatten()));
+        let response =
+            timeout(HASH_TIME_MAX, hash_of(member, other.get(), own, token.clone())).await;
+        hashes.push((other.get(), response.ok().flatten()));
     }
     let votes: Vec<Option<u32>> = hashes.iter().map(|(_, hash)| *hash).collect();
     let is_other = |hash: &Option<u32>| hash.is_some_and(|hash| hash != own.hash);
     let different = hashes.iter().filter(|(_, hash)| is_other(hash));
     let members: Vec<String> = different.map(|(id, _)| format!("{id:x}")).collect();
     let (revision, members) = (own.revision, members.join(" "));
-    match judge(own.hash, &votes) {
-        Verdict::Equal => return true,
-        Verdict::Unknown if members.is_empty() => return false,
-        Verdict::Unknown => {
+    match compare_hashes(own.hash, &votes) {
+        HashComparison::Equal => return true,
+        HashComparison::Unknown if members.is_empty() => return false,
+        HashComparison::Unknown => {
             tracing::warn!(
                 revision,
                 members,
@@ -91,14 +92,14 @@ async fn compare(member: &Arc<Member>) -> bool {
             );
             return false;
         }
-        Verdict::Right => {
+        HashComparison::Right => {
             tracing::error!(
                 revision,
                 members,
                 "the data of other members differs from that of the majority"
             );
         }
-        Verdict::Wrong => {
+        HashComparison::Wrong => {
             member.set_corrupt(true).await;
             tracing::error!(
                 revision,
@@ -108,7 +109,7 @@ async fn compare(member: &Arc<Member>) -> bool {
                  member readmit"
             );
         }
-        Verdict::Undecided => {
+        HashComparison::Undecided => {
             member.set_corrupt(true).await;
             tracing::error!(
                 revision,
@@ -159,7 +160,7 @@ async fn hash_of(
 
 /// The result of comparing a member's hash with those of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum HashComparison {
     Equal,
     /// Too few members answered.
     Unknown,
@@ -173,32 +174,32 @@ enum Verdict {
 
 /// Compares this member's hash with those of all others; `None` stands for a member that did not
 /// answer.
-fn judge(own: u32, others: &[Option<u32>]) -> Verdict {
+fn compare_hashes(own: u32, others: &[Option<u32>]) -> HashComparison {
     let members = others.len() + 1;
     let with = |hash: u32| others.iter().filter(|other| **other == Some(hash)).count();
     let is_majority = |count: usize| 2 * count > members;
     let has_all = others.iter().all(Option::is_some);
     let differs = others.iter().flatten().any(|other| *other != own);
     if !differs {
-        return if has_all { Verdict::Equal } else { Verdict::Unknown };
+        return if has_all { HashComparison::Equal } else { HashComparison::Unknown };
     }
     if is_majority(with(own) + 1) {
-        Verdict::Right
+        HashComparison::Right
     } else if others.iter().flatten().any(|other| is_majority(with(*other))) {
-        Verdict::Wrong
+        HashComparison::Wrong
     } else if has_all {
-        Verdict::Undecided
+        HashComparison::Undecided
     } else {
-        Verdict::Unknown
+        HashComparison::Unknown
     }
 }
 
 /// The limit of attempts for the comparison after the start.
-const STARTS_MAX: usize = 10;
+const START_ATTEMPTS_MAX: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time limit for the hash of another member, which takes long for a large store.
-const ASK_TIME_MAX: Duration = Duration::from_secs(30);
+const HASH_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -206,10 +207,10 @@ mod tests {
 
     /// The minority is wrong. Members that do not answer may be on either side.
     #[test]
-    fn a_member_is_judged_by_the_majority_of_all() {
-        use Verdict::{Equal, Right, Undecided, Unknown, Wrong};
+    fn the_majority_of_all_members_decides_which_hash_is_right() {
+        use HashComparison::{Equal, Right, Undecided, Unknown, Wrong};
         let (a, b, c) = (Some(1), Some(2), Some(3));
-        for (others, verdict) in [
+        for (others, expected) in [
             (&[][..], Equal),
             (&[a, a], Equal),
             (&[a, None], Unknown),
@@ -222,7 +223,7 @@ mod tests {
             (&[b, b, b, None], Wrong),
             (&[a, a, b, None], Right),
         ] {
-            assert_eq!(judge(1, others), verdict, "{others:?}");
+            assert_eq!(compare_hashes(1, others), expected, "{others:?}");
         }
     }
 }

@@ -217,7 +217,7 @@ pub(crate) async fn follow_cluster(member: Arc<Member>) {
     loop {
         let term = tokio::select! {
             term = confirm(&member) => term,
-            never = judge_unconfirmed(&member, &mut rules) => match never {},
+            never = publish_unconfirmed(&member, &mut rules) => match never {},
         };
         member.catch_up.current_in.store(term, Ordering::Release);
         tokio::select! {
@@ -250,7 +250,7 @@ async fn confirm(member: &Arc<Member>) -> u64 {
 }
 
 /// Publishes the freshness of a member that is not current.
-async fn judge_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::Infallible {
+async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert::Infallible {
     let progress = || (member.raft.applied_index(), member.raft.leader());
     let (mut last, mut quiet_since) = (progress(), Instant::now());
     loop {

@@ -75,7 +75,7 @@ impl Member {
     }
 
     fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
-        let is_heard = |node: &NodeId| {
+        let is_reachable = |node: &NodeId| {
             let peer = network.peers.get(node);
             *node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected)
         };
@@ -84,7 +84,7 @@ impl Member {
         metrics.voters.set_count(membership.voters().len() as u64);
         metrics.learners.set_count(membership.learners().count() as u64);
         metrics.is_joint.set_flag(membership.is_joint());
-        metrics.failures_tolerated.set_count(failures_tolerated(membership, is_heard));
+        metrics.failures_tolerated.set_count(failures_tolerated(membership, is_reachable));
         let me = hexadecimal(self.raft.id());
         let known = membership.members().keys();
         let known = known.map(|node| vec![me.clone(), hexadecimal(*node)]).collect();
@@ -134,10 +134,10 @@ impl Member {
 
 /// How many of the connected voters may fail before the quorum is lost, in either half of a joint
 /// membership.
-fn failures_tolerated(membership: &Membership, is_heard: impl Fn(&NodeId) -> bool) -> u64 {
+fn failures_tolerated(membership: &Membership, is_reachable: impl Fn(&NodeId) -> bool) -> u64 {
     let spare = |voters: &BTreeSet<NodeId>| {
         let quorum = voters.len() / 2 + 1;
-        voters.iter().filter(|node| is_heard(node)).count().saturating_sub(quorum)
+        voters.iter().filter(|node| is_reachable(node)).count().saturating_sub(quorum)
     };
     let halves = [membership.voters(), membership.outgoing()];
     let spares = halves.into_iter().filter(|half| !half.is_empty()).map(spare);
@@ -171,9 +171,9 @@ mod tests {
             Membership::bootstrap(ids.iter().map(member).collect::<BTreeMap<_, _>>())
         };
         let three = members(&[1, 2, 3]);
-        for (heard, expected) in [(3, 1), (2, 0), (1, 0)] {
-            let is_heard = |node: &NodeId| node.get() <= heard;
-            assert_eq!(failures_tolerated(&three, is_heard), expected, "{heard} of 3");
+        for (reachable, expected) in [(3, 1), (2, 0), (1, 0)] {
+            let is_reachable = |node: &NodeId| node.get() <= reachable;
+            assert_eq!(failures_tolerated(&three, is_reachable), expected, "{reachable} of 3");
         }
         assert_eq!(failures_tolerated(&members(&[1, 2, 3, 4, 5]), |_| true), 2);
     }

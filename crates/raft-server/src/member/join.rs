@@ -71,7 +71,7 @@ impl MemberIdentity {
         // would refuse the connections of this one, which might then bootstrap the cluster again.
         let (others, protection) = (other_addresses(config), &config.ports.peers);
         let (found, _) =
-            timeout(PROBE_TIME_MAX, ask_all(&others, protection)).await.unwrap_or_default();
+            timeout(PROBE_TIME_MAX, probe_all(&others, protection)).await.unwrap_or_default();
         let successors =
             found.values().map(|other| Self { cluster: other.cluster, is_founder: false, ..first });
         let mut successors = successors
@@ -86,8 +86,10 @@ impl MemberIdentity {
     /// [`JoinError`]; nothing was written.
     pub async fn learned(config: &Config) -> Result<Self, JoinError> {
         // The running members may still have to be started.
-        let patience = (2 * LEARN_TIME_MAX).as_micros();
-        notify(&format!("EXTEND_TIMEOUT_USEC={patience}\nSTATUS=looking for the cluster to join"));
+        let extension_micros = (2 * LEARN_TIME_MAX).as_micros();
+        notify(&format!(
+            "EXTEND_TIMEOUT_USEC={extension_micros}\nSTATUS=looking for the cluster to join"
+        ));
         let (cluster, round) = learn_cluster(config).await?;
         // A name server that was slow for this member is slow for those that dial it. They may have
         // to wait for a lookup that began before the name existed, and then for their next one.
@@ -214,11 +216,11 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
         return Err(JoinError::Alone);
     }
     let began = clock::now();
-    let mut told: Option<std::time::Instant> = None;
+    let mut logged_at: Option<std::time::Instant> = None;
     let mut slowest = Duration::ZERO;
     loop {
         let asked = clock::now();
-        let (found, last) = ask_all(&addresses, &config.ports.peers).await;
+        let (found, last) = probe_all(&addresses, &config.ports.peers).await;
         slowest = slowest.max(asked.elapsed());
         if let Some(cluster) = agreed(config.member_id(), &found)? {
             tracing::info!(
@@ -231,8 +233,8 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
         if began.elapsed() > LEARN_TIME_MAX {
             return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });
         }
-        if told.is_none_or(|told| told.elapsed() > LEARN_TELL_INTERVAL) {
-            told = Some(clock::now());
+        if logged_at.is_none_or(|logged_at| logged_at.elapsed() > LEARN_LOG_INTERVAL) {
+            logged_at = Some(clock::now());
             tracing::info!(
                 answers = last.join("; "),
                 "asking the members of --initial-cluster which cluster to join"
@@ -243,7 +245,7 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
 }
 
 /// The members that answered, by address, and the errors of the others.
-async fn ask_all(
+async fn probe_all(
     addresses: &[(String, String)],
     protection: &Protection,
 ) -> (BTreeMap<String, Identity>, Vec<String>) {
@@ -301,7 +303,7 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
         tokio::select! {
             // An error means that the node stopped; there is nothing to wait for.
             _ = added => return,
-            () = sleep(WAITING_TELL_DELAY) => {}
+            () = sleep(WAITING_LOG_DELAY) => {}
         }
         // A refused member has another problem, which `trouble.rs` logs.
         if trouble::refusal(member).is_some() || !member.raft.troubles().is_empty() {
@@ -326,7 +328,7 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
              --initial-cluster-token"
         );
         let added = status.wait_for(|status| status.membership.members().contains_key(&me));
-        if timeout(WAITING_TELL_INTERVAL, added).await.is_ok() {
+        if timeout(WAITING_LOG_INTERVAL, added).await.is_ok() {
             return;
         }
     }
@@ -343,16 +345,16 @@ const INVITATION_TIME_MAX: Duration = Duration::from_secs(3);
 const LEARN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time between two log lines about the search for the cluster.
-const LEARN_TELL_INTERVAL: Duration = Duration::from_secs(5);
+const LEARN_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time limit of a probe. A running member answers in a round trip or two.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The leader contacts a member that was added before it started within this time.
-const WAITING_TELL_DELAY: Duration = Duration::from_secs(1);
+const WAITING_LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// Time between two log lines about waiting to be added.
-const WAITING_TELL_INTERVAL: Duration = Duration::from_secs(30);
+const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {

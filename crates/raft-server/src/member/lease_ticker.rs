@@ -33,7 +33,7 @@ pub(crate) async fn change(
         member.must_take_writes()?;
     }
     let is_grant = matches!(change, LeaseChange::Grant { .. });
-    let _room = member.reserve_room(if is_grant { LEASE_COST_BYTES } else { 0 })?;
+    let _quota = member.reserve_quota(if is_grant { LEASE_COST_BYTES } else { 0 })?;
     let mut answer = propose(member, change, caller.as_ref()).await;
     // The users changed after the caller was identified. Nothing was applied, so a retry is safe.
     if answer.as_ref().err().and_then(EtcdError::from_status) == Some(EtcdError::AuthOldRevision)
@@ -96,13 +96,13 @@ pub(crate) fn ttl_min(election_timeout: Duration) -> i64 {
 /// Proposes the passed time as a command, while this member leads and there are leases.
 ///
 /// A lease that was renewed needs two ticks until its time counts, and one to end. These come
-/// [`LOOK_INTERVAL`] apart, so that it ends less than half a second late; an idle cluster writes
+/// [`POLL_INTERVAL`] apart, so that it ends less than half a second late; an idle cluster writes
 /// two ticks a second. Each tick ends a limited number of leases, and the next ones follow at once.
 pub(crate) async fn tick_leases(member: Arc<Member>) {
     let (mut clock, mut ended) = (LeaseClock::default(), 0);
     loop {
         // Always pause: a tick counts whole milliseconds, and other commands need their turn.
-        sleep(if ended == 0 { LOOK_INTERVAL } else { PAUSE_MIN }).await;
+        sleep(if ended == 0 { POLL_INTERVAL } else { PAUSE_MIN }).await;
         ended = tick(&member, &mut clock).await;
         member.metrics.leases_expired.add(ended);
     }
@@ -166,7 +166,7 @@ impl LeaseClock {
 pub(crate) const RENEWALS_AT_LEADER_MAX: usize = 4;
 
 /// Time between two checks of the leases.
-const LOOK_INTERVAL: Duration = Duration::from_millis(125);
+const POLL_INTERVAL: Duration = Duration::from_millis(125);
 
 /// Time between two ticks while no lease is renewed and none expires.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);

@@ -133,16 +133,16 @@ mod tests {
         let shown = |announced: &Announced| states(&members, announced, Scheme::Http);
         let silent = &shown(&announced)[0];
         assert_eq!((silent.name.as_str(), &silent.peer_urls[..]), ("", &["http://a:1".into()][..]));
-        let told = pb::Member {
+        let announcement = pb::Member {
             id: 1,
             name: "n1".to_owned(),
             peer_urls: vec!["http://a:1".to_owned(), "http://c:1".to_owned()],
             client_urls: vec!["http://a:2".to_owned()],
             is_learner: true,
         };
-        announced.insert(told.clone());
-        assert_eq!(shown(&announced)[0].peer_urls, told.peer_urls);
-        announced.insert(pb::Member { peer_urls: vec!["http://old:1".to_owned()], ..told });
+        announced.insert(announcement.clone());
+        assert_eq!(shown(&announced)[0].peer_urls, announcement.peer_urls);
+        announced.insert(pb::Member { peer_urls: vec!["http://old:1".to_owned()], ..announcement });
         assert_eq!(shown(&announced)[0].peer_urls, ["http://a:1"], "it has moved");
         assert!(shown(&announced).iter().all(|state| state.is_voter));
     }

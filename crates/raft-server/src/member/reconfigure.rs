@@ -86,7 +86,7 @@ impl Member {
         request: own::ChangeRequest,
         origin: &RequestOrigin,
     ) -> Result<own::ChangeResponse, Status> {
-        match self.led(&LeaderRequest::Change(request), origin).await? {
+        match self.run_at_leader(&LeaderRequest::Change(request), origin).await? {
             LeaderAnswer::Changed(response) => Ok(response),
             LeaderAnswer::Led(_) => {
                 Err(Status::internal("raftd: the leader returned the answer to another request"))
@@ -97,7 +97,7 @@ impl Member {
     /// Transfers leadership to a voter, or for zero to the most up-to-date one, from any member.
     pub async fn transfer(&self, target: u64, origin: &RequestOrigin) -> Result<u64, Status> {
         let request = own::TransferLeadershipRequest { target };
-        match self.led(&LeaderRequest::Transfer(request), origin).await? {
+        match self.run_at_leader(&LeaderRequest::Transfer(request), origin).await? {
             LeaderAnswer::Led(leader) => Ok(leader),
             LeaderAnswer::Changed(_) => {
                 Err(Status::internal("raftd: the leader returned the answer to another request"))
@@ -106,7 +106,7 @@ impl Member {
     }
 
     /// Executes a request here if this member leads, and otherwise forwards it to the leader.
-    async fn led(
+    async fn run_at_leader(
         &self,
         request: &LeaderRequest,
         origin: &RequestOrigin,
@@ -117,7 +117,7 @@ impl Member {
                 Some(leader) if leader == self.raft.id() => self.run_here(request).await,
                 Some(leader) => match origin {
                     RequestOrigin::Client(caller) => {
-                        self.hand_over(leader, deadline, request.clone(), caller.as_ref()).await
+                        self.forward(leader, deadline, request.clone(), caller.as_ref()).await
                     }
                     RequestOrigin::Member => Err(EtcdError::NotLeader.into()),
                 },
@@ -125,8 +125,8 @@ impl Member {
             };
             let known = tried.as_ref().err().and_then(EtcdError::from_status);
             // Both errors mean that nothing was changed, so a retry is safe.
-            let is_passing = matches!(known, Some(EtcdError::NotLeader | EtcdError::NoLeader));
-            if !is_passing || Instant::now() >= deadline {
+            let is_transient = matches!(known, Some(EtcdError::NotLeader | EtcdError::NoLeader));
+            if !is_transient || Instant::now() >= deadline {
                 return tried;
             }
             if matches!(origin, RequestOrigin::Member) {
@@ -149,7 +149,7 @@ impl Member {
     }
 
     /// Forwards a request to the leader, at the client URLs that it announced.
-    async fn hand_over(
+    async fn forward(
         &self,
         leader: NodeId,
         deadline: Instant,
@@ -219,7 +219,7 @@ impl Member {
         request: &own::ChangeRequest,
     ) -> Result<own::ChangeResponse, Status> {
         let membership = self.raft.membership().await;
-        let (mut changes, mut added, mut told) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut changes, mut added, mut new_urls) = (Vec::new(), Vec::new(), Vec::new());
         for change in &request.changes {
             let kind = change.kind.as_ref();
             let kind = kind.ok_or_else(|| Status::invalid_argument("the request has no change"))?;
@@ -234,7 +234,7 @@ impl Member {
                         self.announce_for(change.node(), &add.peer_urls).await?;
                     }
                 }
-                Kind::Move(moved) => told.push((change.node(), &moved.peer_urls)),
+                Kind::Move(moved) => new_urls.push((change.node(), &moved.peer_urls)),
                 Kind::Promote(_) | Kind::Demote(_) | Kind::Remove(_) | Kind::Readmit(_) => {}
             }
             changes.push(change);
@@ -252,7 +252,7 @@ impl Member {
             Err(ChangeError::Refused(ChangeRefusal::Redundant)) => membership,
             Err(error) => return Err(change_refused(&error, is_promotion)),
         };
-        for (node, urls) in told {
+        for (node, urls) in new_urls {
             self.announce_for(node, urls).await.map_err(partly_applied)?;
         }
         Ok(own::ChangeResponse { membership: Some(self.shown(&after)), added })
@@ -271,15 +271,15 @@ impl Member {
             })
         };
         let peers = self.raft.metrics().network().peers;
-        let is_heard = |node: &NodeId| {
+        let is_reachable = |node: &NodeId| {
             *node == self.raft.id() || peers.get(node).is_some_and(|peer| peer.is_connected)
         };
         let voters = membership.voters();
         let (before, left) = (voters.len(), voters.iter().filter(|node| !leaves(node)));
         let left: Vec<&NodeId> = left.collect();
-        let heard = left.iter().filter(|node| is_heard(node)).count();
+        let reachable = left.iter().filter(|node| is_reachable(node)).count();
         // A change that leaves no voter is another error, which the node reports.
-        left.len() < before && !left.is_empty() && heard <= left.len() / 2
+        left.len() < before && !left.is_empty() && reachable <= left.len() / 2
     }
 
     /// Converts one part of a request to a change for the node, with the id of a new member or the
@@ -304,7 +304,7 @@ impl Member {
             Kind::Readmit(readmit) => {
                 let node = node(readmit.id)?;
                 let incarnation = if readmit.incarnation.is_empty() {
-                    self.ask_incarnation(node, membership).await?
+                    self.probe_incarnation(node, membership).await?
                 } else {
                     let number = u128::from_str_radix(&readmit.incarnation, 16);
                     Incarnation::new(number.map_err(|_| {
@@ -351,7 +351,7 @@ impl Member {
     }
 
     /// Asks a member which disk it has now.
-    async fn ask_incarnation(
+    async fn probe_incarnation(
         &self,
         node: NodeId,
         membership: &Membership,
@@ -386,8 +386,8 @@ impl Member {
         let is_member = self.raft.membership().await.members().contains_key(&node);
         let known = self.announced.get(node.get()).filter(|_| is_member).unwrap_or_default();
         let urls = peer_urls(urls)?.iter().map(Url::to_string).collect();
-        let told = pb::Member { id: node.get(), peer_urls: urls, is_learner: false, ..known };
-        match self.raft.propose(announcement(&told)).await {
+        let member = pb::Member { id: node.get(), peer_urls: urls, is_learner: false, ..known };
+        match self.raft.propose(announcement(&member)).await {
             Ok(_) => Ok(()),
             Err(error) => Err(write_refused(&error)),
         }
@@ -480,7 +480,7 @@ mod tests {
     #[test]
     fn refusals_are_said_in_the_words_of_etcd() {
         let node = NodeId::new(7).unwrap();
-        let said = |refusal, is_promotion| {
+        let converted = |refusal, is_promotion| {
             EtcdError::from_status(&change_refused(&ChangeError::Refused(refusal), is_promotion))
         };
         for (refusal, expected) in [
@@ -492,9 +492,9 @@ mod tests {
             (ChangeRefusal::NoVoters, EtcdError::MemberNotEnoughStarted),
             (ChangeRefusal::NotReady, EtcdError::Timeout),
         ] {
-            assert_eq!(said(refusal.clone(), true), Some(expected), "{refusal}");
+            assert_eq!(converted(refusal.clone(), true), Some(expected), "{refusal}");
         }
-        assert_eq!(said(ChangeRefusal::AlreadySo { node }, false), None, "a demotion is ours");
+        assert_eq!(converted(ChangeRefusal::AlreadySo { node }, false), None, "a demotion is ours");
         let transfer =
             |refusal| EtcdError::from_status(&transfer_refused(&TransferError::Refused(refusal)));
         let learner = TransferRefusal::NotAVoter { node };

@@ -151,11 +151,11 @@ fn describe(extent: &Extent) -> String {
 
 /// Logs each trouble and each refusal when it begins, and then once a minute.
 pub(crate) async fn log_troubles(member: Arc<Member>) {
-    let patience = LEADERLESS_MIN.max(3 * member.config.election_timeout);
+    let leaderless_max = LEADERLESS_MIN.max(3 * member.config.election_timeout);
     let (mut led_at, mut logged) = (clock::now(), BTreeMap::new());
     loop {
-        sleep(LOOK_INTERVAL).await;
-        logged.retain(|_, at: &mut Instant| at.elapsed() < TELL_INTERVAL);
+        sleep(POLL_INTERVAL).await;
+        logged.retain(|_, at: &mut Instant| at.elapsed() < LOG_INTERVAL);
         let mut is_due = |kind| {
             let is_new = !logged.contains_key(&kind);
             logged.entry(kind).or_insert_with(clock::now);
@@ -174,8 +174,8 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         if member.raft.leader().is_some() {
             led_at = clock::now();
         }
-        let refusal =
-            refused_for(&member, RefusalCode::Cluster).filter(|_| led_at.elapsed() > patience);
+        let refusal = refused_for(&member, RefusalCode::Cluster)
+            .filter(|_| led_at.elapsed() > leaderless_max);
         if let Some(refusal) = refusal.filter(|_| is_due(("cluster", None))) {
             log_other_cluster(&refusal);
         }
@@ -240,11 +240,11 @@ fn log_other_cluster(refusal: &str) {
     );
 }
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The least time without a leader before a refusal by another cluster is logged. An election needs
 /// a while.
 const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 
 /// Time between two log lines about the same trouble.
-const TELL_INTERVAL: Duration = Duration::from_mins(1);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);

@@ -20,16 +20,16 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
         Retention::Time(time) => (time / 10).clamp(STEP_MIN, STEP_MAX),
         Retention::Revisions(_) => STEP_MIN,
     };
-    let mut pace = interval(step);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut seen = Seen::default();
+    let mut ticks = interval(step);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut samples = RevisionSamples::default();
     loop {
-        pace.tick().await;
+        ticks.tick().await;
         let now = Instant::now();
         let (newest, compacted) = (store.revision(), store.compacted_revision());
         let oldest = match retention {
             Retention::All => return,
-            Retention::Time(time) => seen.newest_before(now, newest, time),
+            Retention::Time(time) => samples.newest_before(now, newest, time),
             Retention::Revisions(count) => Some(newest - count),
         };
         let is_leader = raft.metrics().status().role == RoleName::Leader;
@@ -51,9 +51,9 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
 
 /// Samples of the newest revision, with their times.
 #[derive(Debug, Default)]
-struct Seen(VecDeque<(Instant, i64)>);
+struct RevisionSamples(VecDeque<(Instant, i64)>);
 
-impl Seen {
+impl RevisionSamples {
     /// Records the newest revision, and returns the one that was the newest `time` ago; `None` if
     /// no sample is that old.
     fn newest_before(&mut self, now: Instant, newest: i64, time: Duration) -> Option<i64> {
@@ -78,14 +78,14 @@ mod tests {
     /// interval.
     #[test]
     fn history_is_kept_as_long_as_it_shall_be() {
-        let (begin, mut seen) = (Instant::now(), Seen::default());
+        let (begin, mut samples) = (Instant::now(), RevisionSamples::default());
         let time = Duration::from_mins(1);
         for second in (0..300).step_by(10) {
             let now = begin + Duration::from_secs(second);
-            let oldest = seen.newest_before(now, second.cast_signed(), time);
+            let oldest = samples.newest_before(now, second.cast_signed(), time);
             let expected = second.checked_sub(60).map(u64::cast_signed);
             assert_eq!(oldest, expected, "after {second} s");
         }
-        assert!(seen.0.len() <= 7, "nothing older is remembered");
+        assert!(samples.0.len() <= 7, "nothing older is remembered");
     }
 }

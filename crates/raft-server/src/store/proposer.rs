@@ -14,12 +14,16 @@ use crate::telemetry::metrics::Metrics;
 /// Proposes commands to the replicated log, and waits for linearizable reads. Clones share the Raft
 /// node.
 #[derive(Clone, Debug)]
-pub struct Log {
+pub struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) metrics: Arc<Metrics>,
 }
 
-impl Log {
+/// The name of [`Proposer`] in version 0.1.
+#[deprecated(note = "use `Proposer`")]
+pub type Log = Proposer;
+
+impl Proposer {
     /// Proposes a command of the store, and returns the store's answer.
     ///
     /// # Errors
@@ -110,16 +114,20 @@ mod tests {
             WriteError::NoSession,
             WriteError::Session(SessionError::Expired),
         ] {
-            let said = EtcdError::from_status(&write_refused(&error)).unwrap();
-            assert_eq!(said.is_ambiguous(), error.outcome() != Outcome::NotApplied, "{error:?}");
+            let reported = EtcdError::from_status(&write_refused(&error)).unwrap();
+            assert_eq!(
+                reported.is_ambiguous(),
+                error.outcome() != Outcome::NotApplied,
+                "{error:?}"
+            );
         }
     }
 
     #[test]
     fn no_error_after_the_first_step_says_that_nothing_was_changed() {
         for error in EtcdError::ALL {
-            let said = EtcdError::from_status(&partly_applied((*error).into()));
-            assert!(said.unwrap().is_ambiguous(), "{error}");
+            let reported = EtcdError::from_status(&partly_applied((*error).into()));
+            assert!(reported.unwrap().is_ambiguous(), "{error}");
         }
     }
 }

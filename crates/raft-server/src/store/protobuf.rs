@@ -97,7 +97,7 @@ fn compare(compare: &pb::Compare) -> Result<Compare<'_>, Status> {
         Status::invalid_argument(format!("etcdserver: unknown compare {what} {found}"))
     };
     // An operand that is missing, or of another kind, is zero or empty.
-    let operand = Operand::of(compare.target_union.as_ref());
+    let operand = Operand::new(compare.target_union.as_ref());
     let target = match compare.target {
         0 => CompareTarget::Version(operand.version),
         1 => CompareTarget::Create(operand.create),
@@ -127,7 +127,7 @@ struct Operand<'a> {
 }
 
 impl<'a> Operand<'a> {
-    fn of(sent: Option<&'a TargetUnion>) -> Self {
+    fn new(sent: Option<&'a TargetUnion>) -> Self {
         let mut operand = Self::default();
         match sent {
             Some(TargetUnion::Version(version)) => operand.version = *version,

@@ -45,12 +45,12 @@ impl Alarm {
 }
 
 /// The quota that is reserved for a write, until the store itself counts the write.
-pub(crate) struct Room<'a> {
+pub(crate) struct QuotaPermit<'a> {
     pending: &'a AtomicU64,
     cost: u64,
 }
 
-impl Drop for Room<'_> {
+impl Drop for QuotaPermit<'_> {
     fn drop(&mut self) {
         self.pending.fetch_sub(self.cost, Ordering::Relaxed);
     }
@@ -92,11 +92,11 @@ impl Quota {
 
     /// Reserves quota for a write, or refuses it. Pending writes are counted, so that concurrent
     /// ones cannot exceed the quota together.
-    pub(crate) fn reserve(&self, cost: u64) -> Result<Room<'_>, EtcdError> {
+    pub(crate) fn reserve(&self, cost: u64) -> Result<QuotaPermit<'_>, EtcdError> {
         let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
-        let room = Room { pending: &self.pending, cost };
+        let permit = QuotaPermit { pending: &self.pending, cost };
         if cost == 0 || self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max) {
-            return Ok(room);
+            return Ok(permit);
         }
         *self.alarm() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
         Err(EtcdError::NoSpace)
@@ -161,7 +161,7 @@ impl Quota {
                 }
             }
             was_full = is_full;
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -181,4 +181,4 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
 /// How long the alarm stays listed after the last refusal, even if the store has free space again.
 const ALARM_TIME: Duration = Duration::from_mins(1);
 /// Time between two checks of the store.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ pub struct Watchers {
     store: SharedStore,
     /// Whether there are watches: without any, commands have no extra cost.
     is_watched: AtomicBool,
-    news: Notify,
+    applied: Notify,
     progress: Mutex<Progress>,
     /// Events in the queues of all clients.
     pending: Arc<AtomicU64>,
@@ -81,8 +81,8 @@ pub(crate) struct QueuedEvent {
 impl Watchers {
     /// Creates an empty set of watches.
     pub fn new(store: SharedStore) -> Self {
-        let (is_watched, news) = (AtomicBool::new(false), Notify::new());
-        Self { store, is_watched, news, progress: Mutex::default(), pending: Arc::default() }
+        let (is_watched, applied) = (AtomicBool::new(false), Notify::new());
+        Self { store, is_watched, applied, progress: Mutex::default(), pending: Arc::default() }
     }
 
     /// A queue for the events of a client.
@@ -99,14 +99,14 @@ impl Watchers {
     /// Called after a command was applied.
     pub(crate) fn wake(&self) {
         if self.is_watched.load(Ordering::Relaxed) {
-            self.news.notify_one();
+            self.applied.notify_one();
         }
     }
 
     /// Distributes new events. Never returns.
     pub(crate) async fn serve(&self) {
         loop {
-            self.news.notified().await;
+            self.applied.notified().await;
             while self.distribute() {
                 yield_now().await;
             }
@@ -120,17 +120,17 @@ impl Watchers {
             return false;
         }
         let from = progress.until + 1;
-        let Ok(news) = self.store.events(EVERYTHING, from) else {
+        let Ok(batch) = self.store.events(EVERYTHING, from) else {
             // The events were compacted, for example in a snapshot from the leader. Each watch
             // falls behind, and finds out from the history whether it has lost events.
-            progress.watches.each(|watch| watch.queue.leave_out(from));
+            progress.watches.for_each(|watch| watch.queue.leave_out(from));
             progress.until = self.store.revision();
             return false;
         };
         let mut reached = Vec::new();
-        for event in news.events {
+        for event in batch.events {
             let event = Arc::new(event);
-            progress.watches.each_of(&event.kv.key, |watch| {
+            progress.watches.for_each_matching(&event.kv.key, |watch| {
                 if event.kv.mod_revision >= watch.from && watch.queue.put(watch.number, &event) {
                     reached.push(Arc::clone(&watch.queue));
                 }
@@ -139,9 +139,9 @@ impl Watchers {
         for queue in reached {
             queue.publish();
         }
-        progress.until = news.until;
+        progress.until = batch.until;
         drop(progress);
-        self.store.revision() > news.until
+        self.store.revision() > batch.until
     }
 
     /// Distributes all new events. Returns the revision up to which all events are in the queues.
@@ -201,7 +201,7 @@ impl Watchers {
         progress.watches.add(keys, Watch { from, ..watch });
         // Other watches may be behind, and there may be no further command that wakes them.
         if progress.until < self.store.revision() {
-            self.news.notify_one();
+            self.applied.notify_one();
         }
         Ok((missed, Some(from)))
     }

@@ -14,7 +14,7 @@ use crate::config::Ports;
 use crate::telemetry::metrics::Metrics;
 
 /// A file, the common name of a certificate in it, and its expiry as the time since 1970.
-type End = (PathBuf, String, Duration);
+type Expiry = (PathBuf, String, Duration);
 
 /// Updates the expiry metric of this member's own and trusted certificates every hour, and logs
 /// once a day which of them expire within 30 days. Never returns.
@@ -41,7 +41,7 @@ pub async fn watch_certificates(ports: Ports, metrics: Arc<Metrics>) {
 
 /// Reads the expiry of all certificates. An unreadable file is skipped, because loading it for TLS
 /// logs a warning.
-fn ends(ports: &Ports) -> BTreeSet<End> {
+fn ends(ports: &Ports) -> BTreeSet<Expiry> {
     let peers = if let Protection::Tls(tls) | Protection::TlsOrPlaintext(tls) = &ports.peers {
         Some(tls)
     } else {
@@ -51,17 +51,17 @@ fn ends(ports: &Ports) -> BTreeSet<End> {
     all.flat_map(|tls| tls.certificate_ends().unwrap_or_default()).collect()
 }
 
-fn warning(now: Duration, (file, name, end): &End) -> Option<String> {
+fn warning(now: Duration, (file, name, end): &Expiry) -> Option<String> {
     let what = format!("certificate {name:?} in {}", file.display());
     let Some(left) = end.checked_sub(now) else {
         return Some(format!("{what} has expired; replace it, connections with it are refused"));
     };
     let days = left.as_secs() / DAY.as_secs();
-    (left < EARLY).then(|| format!("{what} expires in {days} days; replace it before"))
+    (left < WARNING_TIME).then(|| format!("{what} expires in {days} days; replace it before"))
 }
 
 const DAY: Duration = Duration::from_hours(24);
-const EARLY: Duration = Duration::from_hours(30 * 24);
+const WARNING_TIME: Duration = Duration::from_hours(30 * 24);
 
 #[cfg(test)]
 mod tests {

@@ -107,24 +107,24 @@ impl Refusals {
     pub fn record(&self, reason: Refusal, from: Option<SocketAddr>, error: &dyn Display) {
         self.metrics.client_refusals.at(&[reason.name()]).inc();
         let (from, why) = (from.map(|from| from.to_string()).unwrap_or_default(), reason.name());
-        if reason.is_ordinary() || !self.is_time(reason, error) {
+        if reason.is_ordinary() || !self.should_log(reason, error) {
             tracing::debug!(from, why, %error, "client refused");
         } else {
             tracing::warn!(from, why, %error, "client refused");
         }
     }
 
-    fn is_time(&self, reason: Refusal, error: &dyn Display) -> bool {
+    fn should_log(&self, reason: Refusal, error: &dyn Display) -> bool {
         let (now, error) = (clock::now(), error.to_string());
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         logged.retain(|(_, _, at)| now - *at < INTERVAL);
         let same = logged.iter().filter(|(other, _, _)| *other == reason);
-        let is_time =
+        let should_log =
             same.clone().count() < ERRORS_MAX && !same.clone().any(|(_, other, _)| *other == error);
-        if is_time {
+        if should_log {
             logged.push((reason, error, now));
         }
-        is_time
+        should_log
     }
 }
 
@@ -145,12 +145,14 @@ mod tests {
         let metrics = Arc::new(Metrics::new());
         let refusals = Refusals::new(Arc::clone(&metrics));
         let error = &"too many requests";
-        assert!(refusals.is_time(Refusal::Busy, error) && refusals.is_time(Refusal::Late, error));
+        assert!(
+            refusals.should_log(Refusal::Busy, error) && refusals.should_log(Refusal::Late, error)
+        );
         for _ in 0..3 {
             refusals.record(Refusal::Busy, None, error);
-            assert!(!refusals.is_time(Refusal::Busy, error));
+            assert!(!refusals.should_log(Refusal::Busy, error));
         }
-        let logged = (0..100).filter(|number| refusals.is_time(Refusal::Busy, number)).count();
+        let logged = (0..100).filter(|number| refusals.should_log(Refusal::Busy, number)).count();
         assert_eq!(logged, ERRORS_MAX - 1);
         assert_eq!(metrics.client_refusals.at(&["busy"]).value(), 3);
     }

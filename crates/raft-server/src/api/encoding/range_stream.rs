@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn sorted_and_filtered_ranges_are_not_streamed() {
-        let said = |request: &pb::RangeRequest| check(request).map_err(|error| error.code());
+        let checked = |request: &pb::RangeRequest| check(request).map_err(|error| error.code());
         let (descend, ascend) = (SortOrder::Descend.into(), SortOrder::Ascend.into());
         let target = SortTarget::Version.into();
         for (request, is_streamed) in [
@@ -122,7 +122,7 @@ mod tests {
             (pb::RangeRequest { max_mod_revision: 7, ..Default::default() }, false),
         ] {
             let expected = if is_streamed { Ok(()) } else { Err(Code::Unimplemented) };
-            assert_eq!(said(&request), expected, "{request:?}");
+            assert_eq!(checked(&request), expected, "{request:?}");
         }
     }
 }

@@ -75,7 +75,7 @@ struct Open {
     next: i64,
     /// Whether new events arrive in the queue.
     is_live: bool,
-    told_at: Instant,
+    last_sent_at: Instant,
 }
 
 /// What a client asked for beside the keys.
@@ -108,7 +108,7 @@ type SendResult = Result<(), End>;
 
 impl WatchStream {
     /// Serves the stream until the client or the member ends it.
-    pub(crate) async fn hold(self, mut requests: Streaming<WatchRequest>) {
+    pub(crate) async fn serve(self, mut requests: Streaming<WatchRequest>) {
         self.member.metrics.watch_streams.add(1.0);
         let mut context = WatchStreamContext {
             queue: self.member.watchers.queue(),
@@ -133,11 +133,11 @@ impl WatchStreamContext {
         let mut stopping = self.with.member.stopping.subscribe();
         let member = Arc::clone(&self.with.member);
         let mut lost_leader = std::pin::pin!(member.lost_leader());
-        let (mut is_silent, mut rules) = (false, member.catch_up.changes());
+        let (mut is_half_closed, mut rules) = (false, member.catch_up.changes());
         loop {
             let is_behind = self.send_queued().await?;
             let due = self.progress_due;
-            let said = tokio::select! {
+            let result = tokio::select! {
                 biased;
                 () = asked_to_stop(&mut stopping) => {
                     return Err(End::Refused(EtcdError::Stopped.into()));
@@ -145,10 +145,10 @@ impl WatchStreamContext {
                 () = self.with.answers.closed() => return Ok(()),
                 status = lost_leader.as_mut(), if self.with.needs_leader => Err(status.into()),
                 Ok(()) = rules.changed() => self.check_all().await,
-                request = requests.message(), if !is_silent => {
+                request = requests.message(), if !is_half_closed => {
                     let request = request?;
                     // As in etcd, a client that closes its side still gets events.
-                    is_silent = request.is_none();
+                    is_half_closed = request.is_none();
                     self.handle_request(request.unwrap_or_default()).await
                 }
                 () = self.queue.changed.notified() => Ok(()),
@@ -158,7 +158,7 @@ impl WatchStreamContext {
                     self.schedule_progress().await
                 }
             };
-            said?;
+            result?;
         }
     }
 
@@ -193,7 +193,7 @@ impl WatchStreamContext {
             return Err(status.into());
         }
         self.forget(watch_id);
-        let cancel_reason = as_go_shows(&status);
+        let cancel_reason = format_like_go(&status);
         let ended = WatchResponse { watch_id, canceled: true, cancel_reason, ..Default::default() };
         self.answer(ended, self.revision()).await
     }
@@ -208,7 +208,8 @@ impl WatchStreamContext {
         request.key = Bytes::copy_from_slice(&request.key);
         request.range_end = Bytes::copy_from_slice(&request.range_end);
         let created = WatchResponse { created: true, ..WatchResponse::default() };
-        let allowed = self.check(&request).and_then(|keys| self.hold(&keys).map(|()| keys));
+        let allowed =
+            self.check(&request).and_then(|keys| self.reserve_memory(&keys).map(|()| keys));
         let keys = match allowed {
             Ok(keys) => keys,
             Err(cancel_reason) => {
@@ -221,12 +222,12 @@ impl WatchStreamContext {
         let revision = self.revision();
         let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
         let number = self.with.member.watchers.number();
-        let (is_live, told_at) = (false, Instant::now());
+        let (is_live, last_sent_at) = (false, Instant::now());
         self.ids.insert(number, id);
         self.behind.insert(id);
         if request.progress_notify {
             let interval = self.with.member.config.clients.progress_interval;
-            self.progress_due.get_or_insert(told_at + interval);
+            self.progress_due.get_or_insert(last_sent_at + interval);
         }
         let options = Options {
             no_put: request.filters.contains(&FilterType::Noput.into()),
@@ -235,7 +236,8 @@ impl WatchStreamContext {
             fragment: request.fragment,
             progress_notify: request.progress_notify,
         };
-        self.watches.insert(id, Box::new(Open { number, keys, options, next, is_live, told_at }));
+        self.watches
+            .insert(id, Box::new(Open { number, keys, options, next, is_live, last_sent_at }));
         self.with.member.metrics.watchers.add(1.0);
         self.with.member.metrics.slow_watchers.add(1.0);
         self.answer(WatchResponse { watch_id: id, ..created }, revision).await
@@ -244,12 +246,12 @@ impl WatchStreamContext {
     /// Validates a new watch. Returns its keys, or the reason for cancelling it.
     fn check(&self, request: &WatchCreateRequest) -> Result<Keys, String> {
         if let Some(Refused(status)) = &self.with.refused {
-            return Err(as_go_shows(status));
+            return Err(format_like_go(status));
         }
         let keys = Keys::new(request.key.clone(), request.range_end.clone());
         let keys = keys.ok_or("mvcc: watcher range is empty")?;
         let allowed = self.with.member.must_be_allowed_to_read(&self.with.opener, keys.range());
-        allowed.map_err(|status| as_go_shows(&status))?;
+        allowed.map_err(|status| format_like_go(&status))?;
         if request.start_revision < 0 {
             return Err(Status::from(EtcdError::Compacted).message().to_owned());
         }
@@ -260,7 +262,7 @@ impl WatchStreamContext {
     }
 
     /// Reserves the memory of a new watch, or returns the reason for cancelling it.
-    fn hold(&self, keys: &Keys) -> Result<(), String> {
+    fn reserve_memory(&self, keys: &Keys) -> Result<(), String> {
         let Some(reservation) = &self.with.reservation else { return Ok(()) };
         let busy = |_| Status::from(EtcdError::TooManyRequests).message().to_owned();
         reservation.grow(bytes_of(keys)).map_err(busy)
@@ -327,7 +329,7 @@ impl WatchStreamContext {
             for (number, events) in by_watch {
                 // A cancelled watch gets no more events.
                 let Some(id) = self.ids.get(&number).copied() else { continue };
-                self.tell(id, events.iter().map(|event| &**event)).await?;
+                self.send_events(id, events.iter().map(|event| &**event)).await?;
             }
             if let Some(revision) = left_out {
                 self.fall_behind(revision);
@@ -364,16 +366,16 @@ impl WatchStreamContext {
             member.watchers.join(&watch.keys, Watch { number, from, queue })
         };
         match read {
-            Ok((news, joined)) => {
+            Ok((missed, joined)) => {
                 if let Some(watch) = self.watches.get_mut(&id) {
-                    watch.next = watch.next.max(news.until + 1);
+                    watch.next = watch.next.max(missed.until + 1);
                     watch.is_live = joined.is_some();
                 }
                 if joined.is_some() {
                     self.behind.remove(&id);
                     member.metrics.slow_watchers.add(-1.0);
                 }
-                self.tell(id, news.events.iter()).await?;
+                self.send_events(id, missed.events.iter()).await?;
                 Ok(joined.is_none())
             }
             Err(error) => {
@@ -392,7 +394,7 @@ impl WatchStreamContext {
     }
 
     /// Sends the events that pass the filters of a watch.
-    async fn tell(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
+    async fn send_events(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
         self.cancel_if_forbidden(id).await?;
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
         let has_previous = watch.options.prev_kv;
@@ -400,19 +402,20 @@ impl WatchStreamContext {
         let events: Vec<_> = wanted.map(|event| protobuf::event(event, has_previous)).collect();
         let Some(last) = events.last().map(revision_of) else { return Ok(()) };
         watch.next = watch.next.max(last + 1);
-        watch.told_at = Instant::now();
+        watch.last_sent_at = Instant::now();
         self.with.member.metrics.events.add(events.len() as u64);
         // A revision is not split, whatever its size, unless the client accepts fragments.
         let bytes_max = self.with.member.config.message_bytes_max();
-        let tears = watch.options.fragment;
+        let allows_fragments = watch.options.fragment;
         for part in cut(events, |len, _, is_same| len > PART_BYTES && !is_same) {
             let revision = part.last().map_or(last, revision_of);
-            let pieces = cut(part, |len, more, _| tears && len + more > bytes_max);
+            let pieces = cut(part, |len, more, _| allows_fragments && len + more > bytes_max);
             let count = pieces.len();
             for (number, events) in (1..).zip(pieces) {
                 let fragment = number < count;
-                let told = WatchResponse { watch_id: id, events, fragment, ..Default::default() };
-                self.answer(told, revision).await?;
+                let response =
+                    WatchResponse { watch_id: id, events, fragment, ..Default::default() };
+                self.answer(response, revision).await?;
             }
         }
         Ok(())
@@ -424,9 +427,9 @@ impl WatchStreamContext {
         for _ in 0..PROGRESS_TRIES {
             let revision = self.with.member.watchers.catch_up();
             self.take_queued().await?;
-            let is_told = |watch: &Open| watch.is_live && watch.next <= revision + 1;
+            let is_up_to_date = |watch: &Open| watch.is_live && watch.next <= revision + 1;
             // `take_queued` may have sent newer events. Then the next try uses a newer revision.
-            if !self.watches.is_empty() && self.watches.values().all(|watch| is_told(watch)) {
+            if !self.watches.is_empty() && self.watches.values().all(|watch| is_up_to_date(watch)) {
                 self.watches.values_mut().for_each(|watch| watch.next = revision + 1);
                 let note = WatchResponse { watch_id: -1, ..Default::default() };
                 return self.answer(note, revision).await;
@@ -442,8 +445,8 @@ impl WatchStreamContext {
         let (now, interval) = (Instant::now(), self.with.member.config.clients.progress_interval);
         let mut quiet = Vec::new();
         for (id, watch) in &mut self.watches {
-            if watch.options.progress_notify && now >= watch.told_at + interval {
-                watch.told_at = now;
+            if watch.options.progress_notify && now >= watch.last_sent_at + interval {
+                watch.last_sent_at = now;
                 if watch.is_live && watch.next <= revision + 1 {
                     watch.next = revision + 1;
                     quiet.push(*id);
@@ -451,7 +454,7 @@ impl WatchStreamContext {
             }
         }
         let wanting = self.watches.values().filter(|watch| watch.options.progress_notify);
-        self.progress_due = wanting.map(|watch| watch.told_at + interval).min();
+        self.progress_due = wanting.map(|watch| watch.last_sent_at + interval).min();
         for watch_id in quiet {
             self.answer(WatchResponse { watch_id, ..Default::default() }, revision).await?;
         }
@@ -533,7 +536,7 @@ fn cut(
 }
 
 /// Formats a status as Go does, because clients compare the text.
-fn as_go_shows(status: &Status) -> String {
+fn format_like_go(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 

@@ -69,7 +69,7 @@ impl History {
             by_key.entry(&write.key).or_default().push(write);
         }
         for (key, writes) in by_key {
-            verdict.judge_key(key, &writes, found.remove(key.as_bytes()));
+            verdict.check_key(key, &writes, found.remove(key.as_bytes()));
         }
         let phantoms = found.keys().map(|key| String::from_utf8_lossy(key));
         verdict.phantom.extend(phantoms.map(|key| format!("{key} was never written")));
@@ -116,7 +116,7 @@ impl History {
 
 impl Verdict {
     /// Checks one key, given all writes to it and its stored value.
-    fn judge_key(&mut self, key: &str, writes: &[&Write], kv: Option<&KeyValue>) {
+    fn check_key(&mut self, key: &str, writes: &[&Write], kv: Option<&KeyValue>) {
         let is_there = |write: &Write| kv.is_some_and(|kv| kv.value == write.value.as_bytes());
         let (mut acknowledged, mut unknown) = (0, 0);
         for write in writes {
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     /// Puts with every outcome, and a key that was swapped twice while a third write lost the race.
-    fn story() -> (History, Vec<KeyValue>) {
+    fn valid_history() -> (History, Vec<KeyValue>) {
         let reset = || Outcome::Unknown(Failure::Connection("reset".to_owned()));
         let writes = vec![
             write("a", "a1", None, (0, 1), Outcome::Acknowledged(2)),
@@ -232,8 +232,8 @@ mod tests {
     }
 
     /// Checks a correct history after a change to it.
-    fn judged(change: impl FnOnce(&mut Vec<Write>, &mut Vec<KeyValue>)) -> Verdict {
-        let (mut history, mut found) = story();
+    fn checked(change: impl FnOnce(&mut Vec<Write>, &mut Vec<KeyValue>)) -> Verdict {
+        let (mut history, mut found) = valid_history();
         change(&mut history.writes, &mut found);
         history.judge(&found, 9)
     }
@@ -241,13 +241,13 @@ mod tests {
     /// What was acknowledged is there; what is unknown may be there or not.
     #[test]
     fn a_store_that_keeps_its_promises_is_believed() {
-        let good = judged(|_, _| {});
+        let good = checked(|_, _| {});
         assert_eq!(good.broken().count(), 0, "{good:?}");
         let counts = |it: &Verdict| [it.acknowledged, it.refused, it.executed, it.vanished];
         assert_eq!(counts(&good), [4, 2, 0, 1]);
-        let there = judged(|_, found| found.push(kv("c", "c1", 6, 1)));
+        let there = checked(|_, found| found.push(kv("c", "c1", 6, 1)));
         assert_eq!((there.broken().count(), counts(&there)), (0, [4, 2, 1, 0]), "{there:?}");
-        let replaced = judged(|writes, found| {
+        let replaced = checked(|writes, found| {
             writes[6].outcome = Outcome::Unknown(Failure::Connection("reset".to_owned()));
             found[2] = kv("r", "r3", 6, 3);
         });
@@ -257,7 +257,7 @@ mod tests {
     /// An acknowledged write is lost if its key is missing or has an older or unknown value.
     #[test]
     fn an_acknowledged_write_that_is_gone_is_lost() {
-        let lost = |change: fn(&mut Vec<KeyValue>)| judged(|_, found| change(found)).lost;
+        let lost = |change: fn(&mut Vec<KeyValue>)| checked(|_, found| change(found)).lost;
         let expected = ["a was acknowledged at 2 and is lost"];
         assert_eq!(lost(|found| drop(found.remove(0))), expected);
         assert_eq!(lost(|found| found[0] = kv("a", "a9", 9, 1)), expected);
@@ -269,13 +269,13 @@ mod tests {
     /// A value that was never written or was refused is a phantom.
     #[test]
     fn what_should_not_be_there_is_a_phantom() {
-        let phantom = |kv| judged(|_, found| found.push(kv)).phantom;
+        let phantom = |kv| checked(|_, found| found.push(kv)).phantom;
         assert_eq!(phantom(kv("x", "x1", 6, 1)), ["x was never written"]);
         let refused = &phantom(kv("d", "d1", 6, 1))[0];
         assert!(refused.starts_with("d is in the store, but its write was refused"), "{refused}");
-        let other = judged(|_, found| found[0] = kv("a", "a9", 9, 1));
+        let other = checked(|_, found| found[0] = kv("a", "a9", 9, 1));
         assert_eq!(other.phantom, ["a has a value that was never written"]);
-        let race = judged(|_, found| found[2] = kv("r", "r3", 6, 3));
+        let race = checked(|_, found| found[2] = kv("r", "r3", 6, 3));
         assert_eq!(
             race.phantom,
             ["r is in the store, but its write was refused: another write came first"]
@@ -286,11 +286,11 @@ mod tests {
     /// are duplicate, contradict the order of the writes, or exceed that of the store.
     #[test]
     fn revisions_that_cannot_be_are_disorder() {
-        let found = |new: KeyValue| judged(|_, found| found[0] = new).disorder;
+        let found = |new: KeyValue| checked(|_, found| found[0] = new).disorder;
         assert_eq!(found(kv("a", "a1", 2, 2)), ["a was written 2 times, expected 1 to 1 times"]);
         assert_eq!(found(kv("a", "a1", 6, 1)), ["a was acknowledged at 2, but was executed at 6"]);
         let told = |write: usize, revision| {
-            judged(|writes, _| writes[write].outcome = Outcome::Acknowledged(revision)).disorder
+            checked(|writes, _| writes[write].outcome = Outcome::Acknowledged(revision)).disorder
         };
         assert!(told(1, 2).contains(&"b and a were both acknowledged at revision 2".to_owned()));
         let late = "was sent after a later revision than its own";
@@ -298,7 +298,7 @@ mod tests {
         let beyond = "a client received revision 10, but the store is at 9";
         assert!(told(5, 10).contains(&beyond.to_owned()));
         // While both were under way, any order is right.
-        let both = judged(|writes, found| {
+        let both = checked(|writes, found| {
             writes[0].answered = Duration::from_secs(2);
             writes[0].outcome = Outcome::Acknowledged(3);
             writes[1].outcome = Outcome::Acknowledged(2);
@@ -310,9 +310,9 @@ mod tests {
     /// Two winners over the same value mean that one update was lost.
     #[test]
     fn two_winners_of_one_race_are_disorder() {
-        let two = judged(|writes, _| writes[6].outcome = Outcome::Acknowledged(6));
+        let two = checked(|writes, _| writes[6].outcome = Outcome::Acknowledged(6));
         assert!(two.disorder.contains(&"r = r3 and r = r2 both replaced revision 4".to_owned()));
-        let later = judged(|writes, _| writes[5].over = Some(8));
+        let later = checked(|writes, _| writes[5].over = Some(8));
         assert_eq!(later.disorder, ["r = r2 of revision 5 replaced the later 8"]);
     }
 
@@ -320,7 +320,7 @@ mod tests {
     #[test]
     fn a_strange_error_is_found() {
         let strange = Outcome::Unknown(Failure::Strange("oops".to_owned()));
-        let verdict = judged(|writes, _| writes[2].outcome = strange);
+        let verdict = checked(|writes, _| writes[2].outcome = strange);
         assert_eq!(verdict.strange, ["c: unexpected error oops"]);
     }
 }

@@ -37,18 +37,18 @@ pub(super) async fn drive(options: &DemoOptions, dir: &Path) -> Result<Report, C
             dir.display()
         )));
     }
-    let founders = if options.grow { grow::FOUNDERS } else { options.nodes };
-    layout.members[founders..].iter_mut().for_each(|member| member.is_founder = false);
+    let initial_members = if options.grow { grow::INITIAL_MEMBERS } else { options.nodes };
+    layout.members[initial_members..].iter_mut().for_each(|member| member.is_founder = false);
     let urls: Vec<String> = layout.members.iter().map(|it| it.client_url.clone()).collect();
     let names: Vec<String> = layout.members.iter().map(|member| member.name.clone()).collect();
     let mut display = Display::new(names.clone());
-    display.event(&format!("starting {founders} members in {}", dir.display()));
+    display.event(&format!("starting {initial_members} members in {}", dir.display()));
     let mut cluster = Cluster::new(layout, options.program.as_deref(), None);
-    (0..founders).try_for_each(|index| cluster.start(index))?;
+    (0..initial_members).try_for_each(|index| cluster.start(index))?;
     cluster.wait_ready(READY_LIMIT, |text| display.event(text)).await?;
 
     let observer = Observer::new(names, &urls);
-    let looking = Aborting(tokio::spawn(observer.clone().poll()));
+    let polling = Aborting(tokio::spawn(observer.clone().poll()));
     let plan = Plan {
         prefix: PREFIX.to_owned(),
         urls: urls.clone(),
@@ -69,9 +69,9 @@ pub(super) async fn drive(options: &DemoOptions, dir: &Path) -> Result<Report, C
     let history = driver.load.stop().await.map_err(|_| {
         ClusterError("a client task stopped early; please report this bug".to_owned())
     })?;
-    drop(looking);
-    let verdict = driver.read_and_judge(&history).await?;
-    driver.farewell().await?;
+    drop(polling);
+    let verdict = driver.read_and_check(&history).await?;
+    driver.wait_for_removed().await?;
     driver.cluster.stop(STOP_LIMIT).await;
     let events = (driver.failovers, driver.changes);
     Ok(Report::new(options, &history, verdict, took, events))
@@ -139,7 +139,7 @@ impl Driver<'_> {
         let back = loop {
             tokio::select! {
                 back = &mut service => break back,
-                looked = self.pause() => looked?,
+                paused = self.pause() => paused?,
             }
             if killed.elapsed() > SERVICE_LIMIT {
                 return Err(no_service(&format!("after the kill of {name}")));
@@ -178,7 +178,7 @@ impl Driver<'_> {
 
     /// Compares the answers of the clients with the keys of each member. A violation on several
     /// members counts once. Also returns the number of keys on each.
-    async fn read_and_judge(
+    async fn read_and_check(
         &mut self,
         history: &History,
     ) -> Result<(Verdict, Vec<usize>), ClusterError> {

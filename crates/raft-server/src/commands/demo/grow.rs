@@ -21,7 +21,7 @@ use crate::commands::local_cluster::ClusterError;
 use crate::commands::serve::REMOVED_STATUS;
 
 /// Members at the beginning and at the end.
-pub(super) const FOUNDERS: usize = 3;
+pub(super) const INITIAL_MEMBERS: usize = 3;
 
 /// The number of members in the layout: three initial ones, two that are added, and one
 /// replacement.
@@ -52,9 +52,9 @@ impl Driver<'_> {
         let goal = |step: u64| self.options.writes * step / steps;
         let goals: Vec<u64> = (1..=steps).map(goal).collect();
         self.written(goals[0]).await?;
-        self.join(FOUNDERS).await?;
+        self.join(INITIAL_MEMBERS).await?;
         self.written(goals[1]).await?;
-        self.join(FOUNDERS + 1).await?;
+        self.join(INITIAL_MEMBERS + 1).await?;
         self.written(goals[2]).await?;
         self.lose_and_replace().await?;
         self.written(goals[3]).await?;
@@ -116,7 +116,7 @@ impl Driver<'_> {
     }
 
     /// Waits until every removed member has exited, and checks that its status is 3.
-    pub(super) async fn farewell(&mut self) -> Result<(), ClusterError> {
+    pub(super) async fn wait_for_removed(&mut self) -> Result<(), ClusterError> {
         let began = clock::now();
         let dismissed = |it: &Self| {
             let mut running = it.cluster.running().into_iter();

@@ -68,7 +68,7 @@ impl Observer {
                 let view = self.ask(index).await;
                 self.views.lock().unwrap_or_else(PoisonError::into_inner)[index] = view;
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -142,7 +142,7 @@ impl Observer {
 }
 
 /// Time between two polls, short enough for a live display.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time limit of a status call, which is answered from memory.
 const STATUS_LIMIT: Duration = Duration::from_millis(300);

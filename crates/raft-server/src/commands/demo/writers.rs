@@ -373,7 +373,7 @@ mod tests {
 
     /// Only refusals that cannot have been executed count as such; all else stays unknown.
     #[test]
-    fn outcomes_are_judged_with_care() {
+    fn only_certain_refusals_count_as_not_executed() {
         let is_refusal = |status: &Status| Failure::of(status).is_refusal();
         assert!(!is_refusal(&Status::unknown("h2 protocol error")));
         assert!(!is_refusal(&EtcdError::Timeout.into()));

@@ -20,7 +20,7 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
     line(format!("cluster    {}", own.owner.cluster));
     line(format!("logs       {}  {}", "here", facts(own, log)));
     for ((file, report), shared) in brought.iter().zip(&found.shared) {
-        let told = match (&report.log, shared) {
+        let summary = match (&report.log, shared) {
             (Ok(theirs), Some(shared)) => {
                 format!("{}; {}", facts(report, theirs), difference(log.last, theirs.last, *shared))
             }
@@ -29,7 +29,7 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
                 format!("{}  unreadable: {damage}", MemberId::from(report.node().get()))
             }
         };
-        line(format!("           {file}  {told}"));
+        line(format!("           {file}  {summary}"));
     }
     line(match found.membership.id() {
         EntryId::ZERO => "members    as bootstrapped".to_owned(),

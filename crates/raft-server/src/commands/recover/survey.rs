@@ -191,14 +191,14 @@ impl Report {
         let no_report = |error| format!("not a report of raftd recover survey: {error}");
         let mut body: Value =
             serde_json::from_str(text).map_err(|error| no_report(error.to_string()))?;
-        let told = body.as_object_mut().and_then(|fields| fields.remove("checksum"));
-        let Some(told) = told else { return Err(no_report("it has no checksum".to_owned())) };
+        let stored = body.as_object_mut().and_then(|fields| fields.remove("checksum"));
+        let Some(stored) = stored else { return Err(no_report("it has no checksum".to_owned())) };
         let found = checksum(&body);
-        if told != found {
+        if stored != found {
             return Err(format!(
                 "the report was changed after it was written: its checksum is {}, its content has \
                  {found}; create it again, or copy it again",
-                told.as_str().unwrap_or("no text")
+                stored.as_str().unwrap_or("no text")
             ));
         }
         if body["version"] != VERSION {

@@ -46,8 +46,8 @@ pub fn fence_of(directory: &Path) -> io::Result<Option<Fence>> {
         Err(error) if is_absent(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let told: Value = serde_json::from_slice(&text).unwrap_or_default();
-    let word = |name: &str| told[name].as_str().unwrap_or("unknown").to_owned();
+    let document: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let word = |name: &str| document[name].as_str().unwrap_or("unknown").to_owned();
     Ok(Some(Fence { into: word("into").into(), cluster: word("cluster") }))
 }
 
@@ -67,8 +67,8 @@ pub fn history_of(directory: &Path) -> Result<Vec<Value>, RecoverError> {
         Err(error) if is_absent(&error) => return Ok(Vec::new()),
         Err(error) => return Err(RecoverError::Io { path, error }),
     };
-    let told = serde_json::from_slice::<Value>(&text).ok();
-    let recoveries = told.as_ref().and_then(|told| told["recoveries"].as_array());
+    let document = serde_json::from_slice::<Value>(&text).ok();
+    let recoveries = document.as_ref().and_then(|document| document["recoveries"].as_array());
     recoveries.cloned().ok_or(RecoverError::Audit { path })
 }
 
@@ -121,14 +121,13 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     let mut target = FileStorage::open(&part)
         .map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
     keep_etcd_out(&part).map_err(failed(&part))?;
-    let refounded =
-        force_new_cluster(source, &mut target, cluster, plan.term).map_err(unfinished)?;
+    let forced = force_new_cluster(source, &mut target, cluster, plan.term).map_err(unfinished)?;
     crate::member::marker::copy_alarm(plan.from, &part).map_err(failed(&part))?;
     let done = Recovered {
         cluster,
         number,
-        last: refounded.taken_over.to_string(),
-        entry: refounded.membership.id().to_string(),
+        last: forced.taken_over.to_string(),
+        entry: forced.membership.id().to_string(),
     };
     history.push(json!({
         "recovery": number,

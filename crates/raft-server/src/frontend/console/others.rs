@@ -33,14 +33,14 @@ impl Others {
         caller: Option<&Caller>,
     ) -> BTreeMap<String, View> {
         let mut channels = self.0.lock().await;
-        let mut asked = JoinSet::new();
+        let mut fetches = JoinSet::new();
         for other in members.iter().filter(|other| other.id != me.id()) {
             let (id, urls) = (other.id, other.client_urls.clone());
             // A client that is identified by its certificate has no token. The other member then
             // identifies this one by its certificate.
             let token = caller.and_then(Caller::token).cloned();
             let (known, tls) = (channels.remove(&id), me.config.ports.others.clone());
-            asked.spawn(async move {
+            fetches.spawn(async move {
                 let answer = async {
                     let channel = match known {
                         Some(channel) => channel,
@@ -49,12 +49,12 @@ impl Others {
                     let view = fetch(channel.clone(), token).await?;
                     Ok((channel, view))
                 };
-                let late = || Err(format!("no answer within {} ms", ASK_TIME_MAX.as_millis()));
-                (id, timeout(ASK_TIME_MAX, answer).await.unwrap_or_else(|_| late()))
+                let late = || Err(format!("no answer within {} ms", FETCH_TIME_MAX.as_millis()));
+                (id, timeout(FETCH_TIME_MAX, answer).await.unwrap_or_else(|_| late()))
             });
         }
         let mut views = BTreeMap::new();
-        while let Some(answered) = asked.join_next().await {
+        while let Some(answered) = fetches.join_next().await {
             // A task that panicked has printed its message, and its member is shown as not asked.
             let Ok((id, answer)) = answered else { continue };
             let view = match answer {
@@ -108,7 +108,7 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// A member that needs longer is shown as unreachable, so that it does not delay the others.
-const ASK_TIME_MAX: Duration = Duration::from_millis(700);
+const FETCH_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// The limit of a view, which usually has some kilobytes.
 const VIEW_BYTES_MAX: usize = 1 << 20;

@@ -21,7 +21,7 @@ use crate::config::PRODUCT_VERSION;
 use crate::member::Member;
 
 /// The state of a member.
-pub(super) async fn of(member: &Member) -> Result<View, Status> {
+pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
     let status = member.raft.status_now().await.ok_or(EtcdError::Stopped)?;
     let measured = member.raft.metrics();
     let (snapshots, network) = (measured.snapshots(), measured.network());
@@ -34,7 +34,7 @@ pub(super) async fn of(member: &Member) -> Result<View, Status> {
     });
     let connected = network.peers.iter().filter(|(_, peer)| peer.is_connected);
     let events = member.raft.recent_events();
-    let events = &events[events.len().saturating_sub(EVENTS_TOLD)..];
+    let events = &events[events.len().saturating_sub(EVENTS_MAX)..];
     Ok(json!({
         "now": clock::unix_millis(),
         "role": status.role.to_string(),
@@ -126,14 +126,14 @@ fn progress(status: &NodeStatus) -> Vec<Value> {
 }
 
 fn event(event: &EventRecord) -> Value {
-    let mut told = happening(&event.what);
+    let mut fields = event_fields(&event.what);
     let at = event.at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    told["number"] = event.number.into();
-    told["at"] = millis(at).into();
-    told
+    fields["number"] = event.number.into();
+    fields["at"] = millis(at).into();
+    fields
 }
 
-fn happening(what: &Event) -> Value {
+fn event_fields(what: &Event) -> Value {
     let snapshot = |kind: &str, last: &EntryId| json!({ "kind": kind, "index": last.index.get() });
     let peer = |kind: &str, peer: &NodeId| json!({ "kind": kind, "peer": id(*peer) });
     match what {
@@ -155,14 +155,14 @@ fn happening(what: &Event) -> Value {
         Event::SnapshotTaken { last_included } => snapshot("snapshot taken", last_included),
         Event::SnapshotFailed => json!({ "kind": "snapshot failed" }),
         Event::SnapshotOffered { to, last_included } => {
-            let mut told = snapshot("snapshot offered", last_included);
-            told["peer"] = id(*to).into();
-            told
+            let mut fields = snapshot("snapshot offered", last_included);
+            fields["peer"] = id(*to).into();
+            fields
         }
         Event::SnapshotFetched { from, last_included } => {
-            let mut told = snapshot("snapshot fetched", last_included);
-            told["peer"] = id(*from).into();
-            told
+            let mut fields = snapshot("snapshot fetched", last_included);
+            fields["peer"] = id(*from).into();
+            fields
         }
         Event::SnapshotInstalled { last_included } => snapshot("snapshot installed", last_included),
         Event::DiskStalled => json!({ "kind": "disk stalled" }),
@@ -193,4 +193,4 @@ fn millis(time: Duration) -> u64 {
 
 /// The number of recent events in a view. It is more than occur between two requests, and the page
 /// keeps earlier ones.
-const EVENTS_TOLD: usize = 48;
+const EVENTS_MAX: usize = 48;

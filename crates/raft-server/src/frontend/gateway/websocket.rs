@@ -107,7 +107,7 @@ async fn serve(
         .max_frame_size(Some(bytes_max));
     let (upgraded, count) = CountedSocket::new(TokioIo::new(upgraded), Arc::clone(&reservation));
     let socket = WebSocketStream::from_raw_socket(upgraded, Role::Server, Some(limits)).await;
-    let (answers, asked) = socket.split();
+    let (answers, incoming) = socket.split();
     let (messages, mut body) = mpsc::channel::<Result<Bytes, Status>>(1);
     request.extensions_mut().insert(Arc::clone(&reservation));
     let answering = async {
@@ -121,24 +121,24 @@ async fn serve(
                 Ok(None) | Err(_) => return,
             }
         };
-        send(Answers::of(answer, method.clone(), reservation), &method, answers).await;
+        send(Answers::new(answer, method.clone(), reservation), &method, answers).await;
     };
     let mut stopping = services.member.stopping.subscribe();
     tokio::select! {
         () = answering => {}
-        () = receive((asked, &count), (&method, message_bytes_max), messages) => {}
+        () = receive((incoming, &count), (&method, message_bytes_max), messages) => {}
         () = asked_to_stop(&mut stopping) => {}
     }
 }
 
 /// Passes the client's messages to the call, until the client closes the socket.
 async fn receive(
-    (mut asked, count): (SplitStream<Socket>, &Count),
+    (mut incoming, count): (SplitStream<Socket>, &Count),
     (method, bytes_max): (&MethodDescriptor, usize),
     messages: mpsc::Sender<Result<Bytes, Status>>,
 ) {
     let mut messages = Some(messages);
-    while let Some(Ok(message)) = asked.next().await {
+    while let Some(Ok(message)) = incoming.next().await {
         if !message.is_text() && !message.is_binary() {
             if message.is_ping() && !count.admits_ping() {
                 return;

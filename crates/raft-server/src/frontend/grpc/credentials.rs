@@ -34,9 +34,9 @@ pub(super) async fn check(
         request.extensions_mut().insert(Remote(from));
         return Ok(None);
     }
-    let shown = Shown::by(request.headers(), request.extensions());
-    wait_for_users(member, access, uri.path(), &shown).await?;
-    if member.store.is_auth_enabled() && shown.is_nothing() {
+    let credentials = Shown::by(request.headers(), request.extensions());
+    wait_for_users(member, access, uri.path(), &credentials).await?;
+    if member.store.is_auth_enabled() && credentials.is_nothing() {
         // Authentication may be off by now. A member that has restarted or is behind catches up
         // before it returns an error that clients do not retry.
         member.log.linearizable().await?;
@@ -44,7 +44,7 @@ pub(super) async fn check(
     if !member.store.is_auth_enabled() {
         return Ok(None);
     }
-    match member.users.admit(access, shown, uri.path(), from).await {
+    match member.users.admit(access, credentials, uri.path(), from).await {
         Ok(caller) => {
             request.extensions_mut().insert(caller.clone());
             Ok(Some(caller))
@@ -62,7 +62,7 @@ async fn wait_for_users(
     member: &Member,
     access: Access,
     path: &str,
-    shown: &Shown,
+    credentials: &Shown,
 ) -> Result<(), Status> {
     if path == STATUS {
         return Ok(());
@@ -70,7 +70,7 @@ async fn wait_for_users(
     if access == Access::Keys {
         // A member that is starting would drop the credentials if it took authentication for off.
         let is_starting = !member.catch_up.since_start.initialized();
-        return if is_starting && !shown.is_nothing() {
+        return if is_starting && !credentials.is_nothing() {
             member.must_have_caught_up().await
         } else {
             Ok(())

@@ -8,19 +8,19 @@ use raft_api::tonic::Status;
 const GRPC_MESSAGE: &str = "grpc-message";
 
 /// Translates a status of tonic into that of Go's gRPC.
-pub(super) fn speak_like_go(headers: &mut HeaderMap) {
+pub(super) fn translate_status(headers: &mut HeaderMap) {
     if !headers.contains_key(GRPC_MESSAGE) {
         return;
     }
-    let said = Status::from_header_map(headers).and_then(|status| in_words_of_go(&status));
-    if let Some(said) = said {
+    let translated = Status::from_header_map(headers).and_then(|status| go_equivalent(&status));
+    if let Some(translated) = translated {
         // This cannot fail, because the message is percent-encoded for the header.
-        let _ = said.add_header(headers);
+        let _ = translated.add_header(headers);
     }
 }
 
 /// The status of Go's gRPC for `status`, if it differs.
-fn in_words_of_go(status: &Status) -> Option<Status> {
+fn go_equivalent(status: &Status) -> Option<Status> {
     let fault = status.message().strip_prefix("failed to decode Protobuf message: ")?;
     Some(malformed_message(&fault))
 }
@@ -46,14 +46,14 @@ mod tests {
 
         let error = RangeRequest::decode(&b"\x08\x01"[..]).expect_err("no key is a number");
         let mut answer: Response<Body> = Status::internal(error.to_string()).into_http();
-        speak_like_go(answer.headers_mut());
+        translate_status(answer.headers_mut());
         let status = Status::from_header_map(answer.headers()).expect("it is an error");
         assert_eq!(status.code(), Code::Internal);
         assert!(status.message().starts_with("grpc: error unmarshalling request: "), "{status}");
 
         let mut other: Response<Body> = Status::not_found("requested lease not found").into_http();
         let before = other.headers().clone();
-        speak_like_go(other.headers_mut());
+        translate_status(other.headers_mut());
         assert_eq!(*other.headers(), before);
     }
 }

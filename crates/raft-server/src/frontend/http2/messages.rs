@@ -159,14 +159,14 @@ mod tests {
         let reservation = memory.open(Arc::default()).begin();
         let before = memory.used();
         let (mut source, mut body) = open(Arc::clone(&reservation), false);
-        let said = b"\0\0\0\0\x02ab\0\0\0\0\0\0\0\0";
-        for byte in said.chunks(1).flat_map(|byte| [byte, b""]) {
+        let sent = b"\0\0\0\0\x02ab\0\0\0\0\0\0\0\0";
+        for byte in sent.chunks(1).flat_map(|byte| [byte, b""]) {
             source.take(byte, 10).unwrap();
         }
         let overhead = 2 * MESSAGE_OVERHEAD_BYTES;
-        assert_eq!(memory.used(), before + said.len() as u64 + overhead);
-        assert_eq!(next(&mut body).await.unwrap().unwrap(), &said[..7]);
-        assert_eq!(next(&mut body).await.unwrap().unwrap(), &said[7..12]);
+        assert_eq!(memory.used(), before + sent.len() as u64 + overhead);
+        assert_eq!(next(&mut body).await.unwrap().unwrap(), &sent[..7]);
+        assert_eq!(next(&mut body).await.unwrap().unwrap(), &sent[7..12]);
         assert_eq!(memory.used(), before + 7 + 3, "the longest one, and the begin of another");
         assert!(matches!(source.take(&vec![0; 200 << 20], 10), Err(Refused::Busy)));
         source.fail(Status::resource_exhausted("busy"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_api::tonic::Status;
 use raft_http2::Head;
 
-use super::looks_in;
+use super::checks_in;
 use crate::api::encoding::framing::{PREFIX_BYTES, is_grpc, message_len, too_long};
 use crate::api::memory_budget::{Exhausted, Reservation};
 use crate::frontend::gateway::text_bytes_max;
@@ -21,7 +21,7 @@ pub(super) struct RequestBody {
     pub(super) is_text: bool,
     /// The bytes that arrived, and the checks that passed, since the time limit was last restarted.
     part_bytes: usize,
-    looks: u64,
+    checks: u64,
 }
 
 impl RequestBody {
@@ -42,7 +42,7 @@ impl RequestBody {
         self.body.extend_from_slice(data);
         self.part_bytes += data.len();
         if self.part_bytes >= PART_BYTES {
-            (self.part_bytes, self.looks) = (0, 0);
+            (self.part_bytes, self.checks) = (0, 0);
         }
         if self.is_text {
             let bytes_max = text_bytes_max(message_bytes_max);
@@ -60,8 +60,8 @@ impl RequestBody {
 
     /// Counts a periodic check. Returns whether too little has arrived for too long.
     pub(super) const fn is_late(&mut self) -> bool {
-        self.looks += 1;
-        self.looks > looks_in(ARRIVAL_TIME_MAX)
+        self.checks += 1;
+        self.checks > checks_in(ARRIVAL_TIME_MAX)
     }
 }
 
@@ -108,14 +108,14 @@ mod tests {
     #[test]
     fn time_begins_anew_when_much_came() {
         let (_, reservation) = reservation();
-        for (bytes_a_look, is_served) in [(PART_BYTES / 10, true), (PART_BYTES / 20, false)] {
+        for (bytes_per_check, is_served) in [(PART_BYTES / 10, true), (PART_BYTES / 20, false)] {
             let mut request = RequestBody::default();
             let mut is_late = false;
             for _ in 0..100 {
-                request.take(&vec![0; bytes_a_look], &reservation, 0).unwrap();
+                request.take(&vec![0; bytes_per_check], &reservation, 0).unwrap();
                 is_late |= request.is_late();
             }
-            assert_eq!(is_late, !is_served, "{bytes_a_look}");
+            assert_eq!(is_late, !is_served, "{bytes_per_check}");
         }
     }
 

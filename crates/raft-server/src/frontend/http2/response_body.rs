@@ -12,9 +12,9 @@ use raft_api::tonic::body::Body;
 use raft_http2::{Block, Connection};
 
 use super::stream::Progress;
-use super::{DATA_BYTES_MAX, TURN_BYTES, looks_in};
+use super::{DATA_BYTES_MAX, TURN_BYTES, checks_in};
 use crate::api::encoding::Reply;
-use crate::frontend::metered_io::TAKING_TIME_MAX;
+use crate::frontend::metered_io::UNREAD_TIME_MAX;
 
 /// An answer of which something was not sent yet.
 pub(super) struct ResponseBody {
@@ -24,7 +24,7 @@ pub(super) struct ResponseBody {
     body: Option<Body>,
     trailers: Option<Cow<'static, Block>>,
     /// The number of periodic checks since data was last sent.
-    looks: u64,
+    checks: u64,
 }
 
 impl ResponseBody {
@@ -34,13 +34,13 @@ impl ResponseBody {
             Reply::Message(rest) => {
                 connection.send_headers(stream, &MESSAGE, false);
                 let trailers = Some(Cow::Borrowed(&*SUCCESS));
-                Some(Self { rest, body: None, trailers, looks: 0 })
+                Some(Self { rest, body: None, trailers, checks: 0 })
             }
             Reply::Http(answer) => {
                 let is_end = answer.body().is_end_stream();
                 connection.send_headers(stream, &headers_of(&answer), is_end);
                 let body = Some(answer.into_body());
-                (!is_end).then_some(Self { rest: Bytes::new(), body, trailers: None, looks: 0 })
+                (!is_end).then_some(Self { rest: Bytes::new(), body, trailers: None, checks: 0 })
             }
         }
     }
@@ -58,15 +58,15 @@ impl ResponseBody {
                 if turn == 0 {
                     return Progress::HadTurn;
                 }
-                let room = DATA_BYTES_MAX.saturating_sub(connection.output().len()).min(turn);
-                let piece = &self.rest[..self.rest.len().min(room)];
+                let capacity = DATA_BYTES_MAX.saturating_sub(connection.output().len()).min(turn);
+                let piece = &self.rest[..self.rest.len().min(capacity)];
                 let sent = connection.send_data(stream, piece, false);
                 if sent == 0 {
                     return Progress::Blocked;
                 }
                 self.rest = self.rest.slice(sent..);
                 turn -= sent;
-                self.looks = 0;
+                self.checks = 0;
             }
             if let Some(trailers) = &self.trailers {
                 connection.send_headers(stream, trailers, true);
@@ -97,9 +97,9 @@ impl ResponseBody {
 
     /// Counts a periodic check. Returns whether the client has read none of the pending data for
     /// too long.
-    pub(super) fn is_untaken(&mut self) -> bool {
-        self.looks = if self.rest.is_empty() { 0 } else { self.looks + 1 };
-        self.looks > looks_in(TAKING_TIME_MAX)
+    pub(super) fn is_unread(&mut self) -> bool {
+        self.checks = if self.rest.is_empty() { 0 } else { self.checks + 1 };
+        self.checks > checks_in(UNREAD_TIME_MAX)
     }
 }
 
@@ -135,9 +135,9 @@ mod tests {
         let [a, b, c, d] = window.to_be_bytes();
         let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, a, b, c, d];
         let request = [0, 0, 3, 1, 5, 0, 0, 0, 1, 0x82, 0x86, 0x84];
-        let said = [&PREFACE[..], &settings, &request].concat();
+        let frames = [&PREFACE[..], &settings, &request].concat();
         let mut connection = Connection::new(Limits::default());
-        let asked = connection.next(&mut &said[..]).unwrap();
+        let asked = connection.next(&mut &frames[..]).unwrap();
         assert!(matches!(asked, Some(Event::Request { stream: 1, .. })));
         connection.output().clear();
         connection
@@ -150,22 +150,22 @@ mod tests {
     /// An answer waits while the client's window is small; a client that reads nothing for long is
     /// distinguished from a slow one.
     #[test]
-    fn an_answer_waits_for_room() {
+    fn a_response_waits_for_the_send_window() {
         let mut connection = asked(3);
         let message = Reply::Message(Bytes::from_static(b"message"));
         let mut response = ResponseBody::begin(message, 1, &mut connection).unwrap();
         assert_eq!(advance(&mut response, &mut connection), Progress::Blocked);
         assert!(connection.output().ends_with(b"mes"));
-        for _ in 0..looks_in(TAKING_TIME_MAX) {
-            assert!(!response.is_untaken());
+        for _ in 0..checks_in(UNREAD_TIME_MAX) {
+            assert!(!response.is_unread());
         }
-        assert!(response.is_untaken());
+        assert!(response.is_unread());
         let mut more = &[0, 0, 4, 8, 0, 0, 0, 0, 1, 0, 0, 0, 4][..];
         assert_eq!(connection.next(&mut more), Ok(Some(Event::Room)));
         connection.output().clear();
         assert_eq!(advance(&mut response, &mut connection), Progress::Done);
         assert!(connection.output().starts_with(b"\0\0\x04\0\0\0\0\0\x01sage"));
-        assert!(!response.is_untaken());
+        assert!(!response.is_unread());
     }
 
     /// A large answer does not fill the memory with what waits to be sent.

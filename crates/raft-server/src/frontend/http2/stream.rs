@@ -153,9 +153,9 @@ impl Stream {
     }
 
     /// Counts a periodic check. Returns whether the client has stopped reading the response.
-    pub(super) fn is_untaken(&mut self) -> bool {
+    pub(super) fn is_unread(&mut self) -> bool {
         let Stage::ResponseBody(response) = &mut self.stage else { return false };
         // A streaming call has no such limit: its service holds little memory while it waits.
-        response.is_untaken() && !self.is_streaming
+        response.is_unread() && !self.is_streaming
     }
 }

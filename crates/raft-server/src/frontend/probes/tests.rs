@@ -6,7 +6,7 @@ use super::*;
 
 /// A server whose health the test sets.
 #[derive(Default)]
-struct Patient {
+struct FakeHealth {
     has_no_leader: bool,
     is_learner: bool,
     alarms: Vec<Alarm>,
@@ -16,7 +16,7 @@ struct Patient {
     version: Option<&'static str>,
 }
 
-impl Health for Patient {
+impl Health for FakeHealth {
     async fn linearizable_read(&self) -> Result<(), String> {
         if self.hangs {
             std::future::pending::<()>().await;
@@ -63,10 +63,10 @@ impl Answer {
     }
 }
 
-fn ask(patient: Patient, method: &Method, path: &str) -> Answer {
+fn ask(health: FakeHealth, method: &Method, path: &str) -> Answer {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let metrics = Arc::new(Metrics::new());
-    let operations = Operations::new(patient, Arc::clone(&metrics), Duration::from_millis(1));
+    let operations = Operations::new(health, Arc::clone(&metrics), Duration::from_millis(1));
     runtime.block_on(async {
         let answer = operations.answer(method, &path.parse().unwrap()).await;
         let (head, body) = answer.into_parts();
@@ -76,23 +76,23 @@ fn ask(patient: Patient, method: &Method, path: &str) -> Answer {
     })
 }
 
-fn get(patient: Patient, path: &str) -> Answer {
-    ask(patient, &Method::GET, path)
+fn get(health: FakeHealth, path: &str) -> Answer {
+    ask(health, &Method::GET, path)
 }
 
-fn seen(patient: Patient, path: &str) -> (u16, String) {
-    let answer = get(patient, path);
+fn seen(health: FakeHealth, path: &str) -> (u16, String) {
+    let answer = get(health, path);
     (answer.code, answer.body)
 }
 
-fn well() -> Patient {
-    Patient::default()
+fn healthy() -> FakeHealth {
+    FakeHealth::default()
 }
 
 /// The answer of a healthy member has exactly the bytes of etcd's.
 #[test]
 fn health_of_a_healthy_member() {
-    let answer = get(well(), "/health");
+    let answer = get(healthy(), "/health");
     assert_eq!((answer.code, answer.body.as_str()), (200, r#"{"health":"true","reason":""}"#));
     assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
     assert_eq!(answer.metrics.health_success.value(), 1);
@@ -103,35 +103,35 @@ fn health_of_a_healthy_member() {
 /// leader.
 #[test]
 fn health_of_an_ill_member() {
-    let ill = || Patient {
+    let unhealthy = || FakeHealth {
         alarms: vec![Alarm::NoSpace],
         has_no_leader: true,
         linearizable_error: Some("etcdserver: request timed out"),
-        ..well()
+        ..healthy()
     };
     let reason = |text: &str| (503, format!("{{\"health\":\"false\",\"reason\":\"{text}\"}}\n"));
-    let answer = get(ill(), "/health");
+    let answer = get(unhealthy(), "/health");
     assert_eq!((answer.code, answer.body.clone()), reason("ALARM NOSPACE"));
     assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
     assert_eq!(answer.metrics.health_failures.value(), 1);
 
-    assert_eq!(seen(ill(), "/health?exclude=NOSPACE"), reason("RAFT NO LEADER"));
-    assert_eq!(seen(ill(), "/health?serializable=true&exclude=NOSPACE").0, 200);
+    assert_eq!(seen(unhealthy(), "/health?exclude=NOSPACE"), reason("RAFT NO LEADER"));
+    assert_eq!(seen(unhealthy(), "/health?serializable=true&exclude=NOSPACE").0, 200);
     assert_eq!(
-        seen(Patient { has_no_leader: false, alarms: vec![], ..ill() }, "/health"),
+        seen(FakeHealth { has_no_leader: false, alarms: vec![], ..unhealthy() }, "/health"),
         reason("RANGE ERROR:etcdserver: request timed out")
     );
-    let both = Patient { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..well() };
+    let both = FakeHealth { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..healthy() };
     assert_eq!(seen(both, "/health?exclude=NOSPACE"), reason("ALARM CORRUPT"));
-    let both = Patient { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..well() };
+    let both = FakeHealth { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..healthy() };
     assert_eq!(seen(both, "/health?exclude=NOSPACE&exclude=COR%52UPT").0, 200);
 }
 
 /// A reason with quotes stays valid JSON.
 #[test]
 fn reasons_are_escaped() {
-    let ill = Patient { linearizable_error: Some("a \"b\"\n"), ..well() };
-    let (_, body) = seen(ill, "/health");
+    let unhealthy = FakeHealth { linearizable_error: Some("a \"b\"\n"), ..healthy() };
+    let (_, body) = seen(unhealthy, "/health");
     let value: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!(value["reason"], "RANGE ERROR:a \"b\"\n");
 }
@@ -139,16 +139,16 @@ fn reasons_are_escaped() {
 /// Live means that the local state answers, whatever became of the cluster.
 #[test]
 fn livez_asks_the_local_state_only() {
-    let cut_off = || Patient {
+    let cut_off = || FakeHealth {
         has_no_leader: true,
         is_learner: true,
         linearizable_error: Some("no quorum"),
-        ..well()
+        ..healthy()
     };
     assert_eq!(seen(cut_off(), "/livez"), (200, "ok\n".into()));
     assert_eq!(seen(cut_off(), "/livez?verbose"), (200, "[+]serializable_read ok\nok\n".into()));
     assert_eq!(seen(cut_off(), "/livez/serializable_read"), (200, "ok\n".into()));
-    let dead = Patient { serializable_error: Some("stopped"), ..well() };
+    let dead = FakeHealth { serializable_error: Some("stopped"), ..healthy() };
     assert_eq!(seen(dead, "/livez"), (503, "[-]serializable_read failed: stopped\n\n".into()));
 }
 
@@ -156,7 +156,7 @@ fn livez_asks_the_local_state_only() {
 #[test]
 fn readyz_lists_every_check() {
     assert_eq!(
-        seen(well(), "/readyz?verbose"),
+        seen(healthy(), "/readyz?verbose"),
         (
             200,
             "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
@@ -164,13 +164,13 @@ fn readyz_lists_every_check() {
                 .into()
         )
     );
-    let ill = || Patient {
+    let unhealthy = || FakeHealth {
         alarms: vec![Alarm::NoSpace, Alarm::Corrupt],
         is_learner: true,
         linearizable_error: Some("etcdserver: no leader"),
-        ..well()
+        ..healthy()
     };
-    let answer = get(ill(), "/readyz");
+    let answer = get(unhealthy(), "/readyz");
     assert_eq!(answer.code, 503);
     assert_eq!(
         answer.body,
@@ -182,23 +182,23 @@ fn readyz_lists_every_check() {
     assert_eq!(failed.value(), 1);
 
     let excluded = "exclude=data_corruption&exclude=linearizable_read&exclude=non_learner";
-    assert_eq!(seen(ill(), &format!("/readyz?{excluded}&exclude=nonsense")).0, 200);
-    assert_eq!(seen(ill(), "/readyz/non_learner").0, 503);
-    assert_eq!(seen(well(), "/readyz/non_learner?verbose").1, "[+]non_learner ok\nok\n");
-    let full = Patient { alarms: vec![Alarm::NoSpace], ..well() };
+    assert_eq!(seen(unhealthy(), &format!("/readyz?{excluded}&exclude=nonsense")).0, 200);
+    assert_eq!(seen(unhealthy(), "/readyz/non_learner").0, 503);
+    assert_eq!(seen(healthy(), "/readyz/non_learner?verbose").1, "[+]non_learner ok\nok\n");
+    let full = FakeHealth { alarms: vec![Alarm::NoSpace], ..healthy() };
     assert_eq!(seen(full, "/readyz").0, 200, "a full store still answers reads");
 }
 
 /// A read that never answers fails the check instead of hanging the probe.
 #[test]
 fn a_hanging_read_is_a_failure() {
-    let hanging = Patient { hangs: true, ..well() };
+    let hanging = FakeHealth { hangs: true, ..healthy() };
     assert_eq!(
         seen(hanging, "/readyz/linearizable_read"),
         (503, "[-]linearizable_read failed: context deadline exceeded\n\n".into())
     );
     // Without a leader it is not tried.
-    let leaderless = Patient { hangs: true, has_no_leader: true, ..well() };
+    let leaderless = FakeHealth { hangs: true, has_no_leader: true, ..healthy() };
     assert_eq!(
         seen(leaderless, "/readyz/linearizable_read"),
         (503, "[-]linearizable_read failed: etcdserver: no leader\n\n".into())
@@ -208,13 +208,13 @@ fn a_hanging_read_is_a_failure() {
 /// The version is etcd's JSON; what is not decided yet is named so.
 #[test]
 fn the_version_is_json() {
-    let answer = get(Patient { version: Some("3.6.0"), ..well() }, "/version");
+    let answer = get(FakeHealth { version: Some("3.6.0"), ..healthy() }, "/version");
     let own = format!(r#","raftd":"{}"}}"#, env!("CARGO_PKG_VERSION"));
     let versions = r#"{"etcdserver":"3.6.14","etcdcluster":"3.6.0","storage":"3.6.0""#;
     assert_eq!(answer.body, format!("{versions}{own}"));
     assert_eq!(answer.header("content-type"), Some("application/json"));
     assert_eq!(
-        seen(well(), "/version").1,
+        seen(healthy(), "/version").1,
         format!(r#"{{"etcdserver":"3.6.14","etcdcluster":"not_decided","storage":"unknown"{own}"#)
     );
 }
@@ -222,7 +222,7 @@ fn the_version_is_json() {
 /// Metrics are text of the version that Prometheus negotiates.
 #[test]
 fn metrics_are_served() {
-    let answer = get(well(), "/metrics");
+    let answer = get(healthy(), "/metrics");
     assert_eq!(answer.code, 200);
     assert_eq!(answer.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
     assert!(answer.body.contains("\netcd_server_has_leader 0\n"));
@@ -232,11 +232,11 @@ fn metrics_are_served() {
 #[test]
 fn other_methods_and_paths_are_refused() {
     for path in ["/health", "/livez", "/readyz/non_learner", "/version", "/metrics"] {
-        let answer = ask(well(), &Method::POST, path);
+        let answer = ask(healthy(), &Method::POST, path);
         assert_eq!((answer.code, answer.body.as_str()), (405, "Method Not Allowed\n"), "{path}");
         assert_eq!(answer.header("allow"), Some("GET"));
     }
     for path in ["/", "/healthz", "/livezz", "/livez/", "/livez/linearizable_read", "/v3/kv/put"] {
-        assert_eq!(seen(well(), path), (404, "404 page not found\n".into()), "{path}");
+        assert_eq!(seen(healthy(), path), (404, "404 page not found\n".into()), "{path}");
     }
 }

@@ -89,13 +89,13 @@ impl Index {
 
     pub(super) fn add(&mut self, keys: &Keys, watch: Watch) {
         // Most keys have one watch, and an empty vector would grow to a capacity of four.
-        let room = || Vec::with_capacity(1);
+        let new_list = || Vec::with_capacity(1);
         match keys.kind {
-            Kind::One => insert(self.keys.entry(keys.key.clone()).or_insert_with(room), watch),
+            Kind::One => insert(self.keys.entry(keys.key.clone()).or_insert_with(new_list), watch),
             Kind::Prefix => {
                 let prefix = keys.prefix();
                 let len = prefix.len();
-                let watches = self.prefixes.entry(prefix).or_insert_with(room);
+                let watches = self.prefixes.entry(prefix).or_insert_with(new_list);
                 if watches.is_empty() {
                     *self.lens.entry(len).or_default() += 1;
                 }
@@ -124,18 +124,18 @@ impl Index {
     }
 
     /// Calls `visit` with each watch that matches a key.
-    pub(super) fn each_of(&self, key: &[u8], mut tell: impl FnMut(&Watch)) {
+    pub(super) fn for_each_matching(&self, key: &[u8], mut visit: impl FnMut(&Watch)) {
         let of_key = self.keys.get(key).into_iter();
         let begins = self.lens.keys().map_while(|len| key.get(..*len));
         let of_prefix = begins.filter_map(|begin| self.prefixes.get(begin));
-        of_key.chain(of_prefix).flatten().for_each(&mut tell);
-        self.others.iter().filter(|(keys, _)| keys.holds(key)).for_each(|(_, watch)| tell(watch));
+        of_key.chain(of_prefix).flatten().for_each(&mut visit);
+        self.others.iter().filter(|(keys, _)| keys.holds(key)).for_each(|(_, watch)| visit(watch));
     }
 
     /// Calls `visit` with each watch.
-    pub(super) fn each(&self, tell: impl FnMut(&Watch)) {
+    pub(super) fn for_each(&self, visit: impl FnMut(&Watch)) {
         let found = self.keys.values().chain(self.prefixes.values()).flatten();
-        found.chain(self.others.iter().map(|(_, watch)| watch)).for_each(tell);
+        found.chain(self.others.iter().map(|(_, watch)| watch)).for_each(visit);
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
             index.remove(&key, number);
         }
         let mut left = Vec::new();
-        index.each(|watch| left.push(watch.number));
+        index.for_each(|watch| left.push(watch.number));
         assert_eq!(left, [5, 6]);
     }
 
@@ -195,7 +195,7 @@ mod tests {
         }
         for key in ["a", "b", "ba", "bz", "c"] {
             let mut found = Vec::new();
-            index.each_of(key.as_bytes(), |watch| found.push(watch.number));
+            index.for_each_matching(key.as_bytes(), |watch| found.push(watch.number));
             found.sort_unstable();
             let expected = (0..).zip(ranges).filter(|(_, (.., holds))| holds.contains(&key));
             assert_eq!(found, expected.map(|(number, _)| number).collect::<Vec<_>>(), "{key}");

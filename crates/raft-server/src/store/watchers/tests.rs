@@ -47,12 +47,12 @@ impl Reader {
     }
 
     /// The events of its keys in the history, up to a revision.
-    fn truth(&self, store: &SharedStore, until: i64) -> Vec<(i64, Vec<u8>)> {
+    fn history(&self, store: &SharedStore, until: i64) -> Vec<(i64, Vec<u8>)> {
         let (mut all, mut next) = (Vec::new(), self.begin);
         while next <= until {
             let part = store.events(self.keys.range(), next).unwrap();
-            let heard = part.events.iter().filter(|event| event.kv.mod_revision <= until);
-            all.extend(heard.map(|event| (event.kv.mod_revision, event.kv.key.to_vec())));
+            let received = part.events.iter().filter(|event| event.kv.mod_revision <= until);
+            all.extend(received.map(|event| (event.kv.mod_revision, event.kv.key.to_vec())));
             next = part.until + 1;
         }
         all
@@ -99,8 +99,8 @@ fn every_watch_gets_all_events_once_and_in_order() {
                     let reader = random.below(readers.len());
                     let reader = &mut readers[reader];
                     reader.read(&watchers);
-                    let heard = reader.seen.last().map_or(0, |(revision, _)| *revision);
-                    assert_eq!(reader.seen, reader.truth(&store, heard), "seed {seed}");
+                    let received = reader.seen.last().map_or(0, |(revision, _)| *revision);
+                    assert_eq!(reader.seen, reader.history(&store, received), "seed {seed}");
                 }
             }
         }
@@ -113,7 +113,7 @@ fn every_watch_gets_all_events_once_and_in_order() {
                     break;
                 }
             }
-            assert_eq!(reader.seen, reader.truth(&store, store.revision()), "seed {seed}");
+            assert_eq!(reader.seen, reader.history(&store, store.revision()), "seed {seed}");
         }
     }
 }
@@ -139,7 +139,7 @@ fn a_watch_that_misses_compacted_events_gets_an_error() {
 
 /// The first watch of a long history gets all of it without a further command.
 #[tokio::test]
-async fn the_end_of_a_long_history_needs_no_further_news() {
+async fn the_end_of_a_long_history_needs_no_further_command() {
     let (store, watchers) = store();
     for _ in 0..600 {
         write(&store, &[b"b1", b"b2"]);

@@ -101,9 +101,9 @@ impl LogFile {
         let mut now = String::new();
         time::SystemTime.format_time(&mut Writer::new(&mut now)).map_err(io::Error::other)?;
         // A log collector may still read the old file.
-        fs::rename(&self.path, Backups::of(&self.path).path(&now))?;
+        fs::rename(&self.path, Backups::new(&self.path).path(&now))?;
         *self = Self::open(&self.path, self.rotation)?;
-        let backups = Backups::of(&self.path);
+        let backups = Backups::new(&self.path);
         // Compressing takes seconds, so another thread does it. If that thread cannot start, the
         // next rotation cleans up.
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(unix_seconds());
@@ -121,7 +121,7 @@ struct Backups {
 }
 
 impl Backups {
-    fn of(path: &Path) -> Self {
+    fn new(path: &Path) -> Self {
         let ending = path.extension().map(|ending| format!(".{}", ending.to_string_lossy()));
         Self {
             directory: path.parent().map(Path::to_owned).unwrap_or_default(),
@@ -205,7 +205,7 @@ mod tests {
             file.write(line.as_bytes()).unwrap();
         }
         assert_eq!(fs::read_to_string(&path).unwrap(), "3\n4\n");
-        let backups = Backups::of(&path).list().unwrap();
+        let backups = Backups::new(&path).list().unwrap();
         let texts = backups.iter().map(|path| fs::read_to_string(path).unwrap());
         assert_eq!(texts.collect::<Vec<_>>(), ["2 longer than a file\n", "1 short\n"]);
     }
@@ -215,7 +215,7 @@ mod tests {
     fn old_log_files_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("raftd.log");
-        let backups = Backups::of(&path);
+        let backups = Backups::new(&path);
         for second in 1..=4 {
             let time = format!("2026-01-31T12:00:0{second}.000000Z");
             fs::write(backups.path(&time), second.to_string()).unwrap();
