@@ -30,7 +30,7 @@ impl Election for Api {
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
         let (caller, pb::CampaignRequest { name, lease, value }) = Caller::take(request);
-        let waiter = Waiter::join(self, caller, (name.clone(), lease), value).await;
+        let waiter = Waiter::join(self, caller, name.clone(), lease, value).await;
         let first = waiter.map_err(refused)?.wait().await.map_err(refused)?;
         let first = first.ok_or_else(not_leader)?;
         let header = self.0.header(first.revision);
@@ -81,7 +81,7 @@ impl Election for Api {
         let (answers, waiting) = channel(1);
         let api = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = api.send_elected(&opener, (&name, reservation), &answers).await {
+            if let Err(status) = api.send_elected(&opener, &name, reservation, &answers).await {
                 _ = answers.send(Err(refused(status))).await;
             }
         });
@@ -130,7 +130,8 @@ impl Api {
     async fn send_elected(
         &self,
         opener: &Opener,
-        (name, reservation): (&[u8], Option<Arc<Reservation>>),
+        name: &[u8],
+        reservation: Option<Arc<Reservation>>,
         answers: &Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
         let mut stopping = self.0.stopping.subscribe();

@@ -18,7 +18,7 @@ impl Lock for Api {
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
         let (caller, pb::LockRequest { name, lease }) = Caller::take(request);
-        let waiter = Waiter::join(self, caller, (name, lease), Bytes::new()).await;
+        let waiter = Waiter::join(self, caller, name, lease, Bytes::new()).await;
         let first = waiter.map_err(refused)?.wait().await.map_err(refused)?;
         // The text of etcd, which clients compare.
         let first = first.ok_or_else(|| Status::unknown("mutex: session is expired"))?;

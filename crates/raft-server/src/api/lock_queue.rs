@@ -62,7 +62,8 @@ impl Waiter {
     pub(super) async fn join(
         api: &Api,
         caller: Option<Caller>,
-        (name, lease): (Bytes, i64),
+        name: Bytes,
+        lease: i64,
         value: Bytes,
     ) -> Result<Self, Status> {
         let joining = Self::join_now(api.clone(), caller, name, lease, value);

@@ -101,12 +101,8 @@ pub(crate) async fn accept(
             Ok((stream, from)) => match clients.limiter.take(from.ip()) {
                 Ok(permit) => {
                     let (thread, load) = clients.threads.least_loaded();
-                    let serving = clients.clone().serve(
-                        (stream, from),
-                        permit,
-                        port.clone(),
-                        stopped.clone(),
-                    );
+                    let serving =
+                        clients.clone().serve(stream, from, permit, port.clone(), stopped.clone());
                     connections.spawn_on(
                         async move {
                             serving.await;
@@ -155,7 +151,8 @@ impl ClientListener {
     /// Serves one connection until it ends or has to be closed.
     async fn serve(
         self,
-        (stream, from): (std::net::TcpStream, SocketAddr),
+        stream: std::net::TcpStream,
+        from: SocketAddr,
         permit: ConnectionPermit,
         port: ClientPort,
         mut stopped: watch::Receiver<bool>,

@@ -71,7 +71,9 @@ fn method_at(path: &str) -> Option<&'static str> {
 /// Answers a request for a method.
 pub(crate) async fn answer(
     services: &Services,
-    (parts, body, reservation): (&Parts, Bytes, Arc<Reservation>),
+    parts: &Parts,
+    body: Bytes,
+    reservation: Arc<Reservation>,
     client: &Client,
 ) -> Response<Body> {
     if parts.method != Method::POST {

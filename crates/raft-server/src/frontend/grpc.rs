@@ -155,7 +155,7 @@ impl Services {
             && let Some(call) = StoreCall::read(incoming.head.path(), body)
         {
             let gzip = is_gzip.then_some(incoming.reservation);
-            return self.call_store(call, (&incoming.head, gzip), client, Arc::clone(method));
+            return self.call_store(call, &incoming.head, gzip, client, Arc::clone(method));
         }
         let body = match incoming.body {
             IncomingBody::Complete(body) => Body::new(Full::from(body)),
@@ -217,7 +217,7 @@ impl Services {
         };
         let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };
         let _timer = method.answer_timer();
-        match call_store_as(Arc::clone(&self.api), call, (request, None), from, &method).await {
+        match call_store_as(Arc::clone(&self.api), call, request, None, from, &method).await {
             Reply::Message(message) => Response::new(Body::new(Full::from(message))),
             Reply::Http(answer) => answer,
         }
@@ -261,7 +261,8 @@ impl Services {
     fn call_store(
         &self,
         call: Result<StoreCall, Status>,
-        (head, gzip): (&Head, Option<Arc<Reservation>>),
+        head: &Head,
+        gzip: Option<Arc<Reservation>>,
         client: &Client,
         method: Arc<MethodMetrics>,
     ) -> PendingReply {
@@ -279,7 +280,7 @@ impl Services {
             return malformed(Some(&method));
         };
         let from = client.from;
-        Box::pin(async move { call_store_as(api, call, (request, gzip), from, &method).await })
+        Box::pin(async move { call_store_as(api, call, request, gzip, from, &method).await })
     }
 
     /// Passes a call to its service. `is_known` is whether the API has such a method.
@@ -319,7 +320,8 @@ impl Services {
 async fn call_store_as(
     api: Arc<Api>,
     call: StoreCall,
-    (mut request, gzip): (Request<Body>, Option<Arc<Reservation>>),
+    mut request: Request<Body>,
+    gzip: Option<Arc<Reservation>>,
     from: SocketAddr,
     method: &MethodMetrics,
 ) -> Reply {

@@ -215,14 +215,14 @@ impl Http2 {
     }
 
     fn handle_event(&mut self, event: Event<'_>) {
-        let sides = (&self.router, &self.client);
+        let (router, client) = (&self.router, &self.client);
         match event {
             Event::Request { stream, head, is_complete } => {
                 self.client.permit.mark_active();
                 let waker = self.ready.waker(stream);
-                let mut stream_state = Stream::begin(head, waker, sides);
-                if is_complete || !stream_state.waits_for_body(&self.router) {
-                    stream_state.answer(sides, is_complete);
+                let mut stream_state = Stream::begin(head, waker, router, client);
+                if is_complete || !stream_state.waits_for_body(router) {
+                    stream_state.answer(router, client, is_complete);
                     self.due.push_back(stream);
                 }
                 self.streams.insert(stream, stream_state);
@@ -230,8 +230,8 @@ impl Http2 {
             Event::Data { stream, data, is_complete } => {
                 // Data for a request that was already answered is ignored.
                 let Some(stream_state) = self.streams.get_mut(&stream) else { return };
-                if stream_state.take(data, is_complete, sides) {
-                    stream_state.answer(sides, true);
+                if stream_state.take(data, is_complete, router, client) {
+                    stream_state.answer(router, client, true);
                     self.due.push_back(stream);
                 }
             }
@@ -299,9 +299,9 @@ impl Http2 {
             return Ok(false);
         }
         for (stream, stream_state) in &mut self.streams {
-            let sides = (&self.router, &self.client);
-            if stream_state.is_late(sides) {
-                stream_state.answer(sides, true);
+            let (router, client) = (&self.router, &self.client);
+            if stream_state.is_late(router, client) {
+                stream_state.answer(router, client, true);
                 self.due.push_back(*stream);
             } else if stream_state.is_unread() {
                 return Err(io::ErrorKind::TimedOut.into());

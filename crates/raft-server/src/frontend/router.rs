@@ -134,7 +134,7 @@ impl Router {
             } else if let Some(status) = incoming.refusal {
                 gateway::refuse(&status)
             } else {
-                gateway::answer(&router.services, (&request, body, incoming.reservation), &client)
+                gateway::answer(&router.services, &request, body, incoming.reservation, &client)
                     .await
             };
             let (origins, path) = (&router.member.config.cors, request.uri.path());
@@ -187,8 +187,14 @@ impl Router {
             return match body {
                 // Keeps the reservation until the answer, even if the service drops it earlier.
                 Ok(body) => {
-                    let incoming = (&request, body, Arc::clone(&reservation));
-                    gateway::answer(&self.services, incoming, client).await
+                    gateway::answer(
+                        &self.services,
+                        &request,
+                        body,
+                        Arc::clone(&reservation),
+                        client,
+                    )
+                    .await
                 }
                 Err(Some(status)) => gateway::refuse(&status),
                 Err(None) => gateway::refuse(&self.refuse_busy(client)),

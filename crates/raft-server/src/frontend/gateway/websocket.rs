@@ -85,7 +85,7 @@ pub(crate) fn accept(
     tokio::spawn(async move {
         // The upgrade fails if the client disconnected before it got the response.
         if let Ok(upgraded) = upgrade.await {
-            serve(&services, upgraded, (request, method), (reservation, client)).await;
+            serve(&services, upgraded, request, method, reservation, client).await;
         }
     });
     answer
@@ -96,8 +96,10 @@ pub(crate) fn accept(
 async fn serve(
     services: &Services,
     upgraded: Upgraded,
-    (mut request, method): (Request<Body>, MethodDescriptor),
-    (reservation, client): (Arc<Reservation>, Client),
+    mut request: Request<Body>,
+    method: MethodDescriptor,
+    reservation: Arc<Reservation>,
+    client: Client,
 ) {
     let message_bytes_max = services.member.config.message_bytes_max();
     let bytes_max = text_bytes_max(message_bytes_max);
@@ -126,15 +128,17 @@ async fn serve(
     let mut stopping = services.member.stopping.subscribe();
     tokio::select! {
         () = answering => {}
-        () = receive((incoming, &count), (&method, message_bytes_max), messages) => {}
+        () = receive(incoming, &count, &method, message_bytes_max, messages) => {}
         () = asked_to_stop(&mut stopping) => {}
     }
 }
 
 /// Passes the client's messages to the call, until the client closes the socket.
 async fn receive(
-    (mut incoming, count): (SplitStream<Socket>, &Count),
-    (method, bytes_max): (&MethodDescriptor, usize),
+    mut incoming: SplitStream<Socket>,
+    count: &Count,
+    method: &MethodDescriptor,
+    bytes_max: usize,
     messages: mpsc::Sender<Result<Bytes, Status>>,
 ) {
     let mut messages = Some(messages);

@@ -51,18 +51,15 @@ pub(super) enum Progress {
     Done,
 }
 
-/// The router, and the client that it answers.
-pub(super) type Sides<'a> = (&'a Arc<Router>, &'a Client);
-
 impl Stream {
     /// Creates the stream for a request whose headers have arrived.
-    pub(super) fn begin(asked: Head, waker: Waker, (router, client): Sides<'_>) -> Self {
+    pub(super) fn begin(head: Head, waker: Waker, router: &Router, client: &Client) -> Self {
         let reservation = client.budget.begin();
         let refusal = reservation.is_refused().then(|| router.refuse_busy(client));
         Self {
             reservation,
             waker,
-            stage: Stage::RequestBody(RequestBody::new(asked, refusal)),
+            stage: Stage::RequestBody(RequestBody::new(head, refusal)),
             source: None,
             is_streaming: false,
             is_blocked: false,
@@ -83,7 +80,8 @@ impl Stream {
         &mut self,
         data: &[u8],
         is_complete: bool,
-        (router, client): Sides<'_>,
+        router: &Router,
+        client: &Client,
     ) -> bool {
         if let Some(source) = &mut self.source {
             let bytes_max = router.member.config.message_bytes_max();
@@ -106,7 +104,7 @@ impl Stream {
     }
 
     /// Passes the request to the router. `is_complete` is whether no more of its body is expected.
-    pub(super) fn answer(&mut self, (router, client): Sides<'_>, is_complete: bool) {
+    pub(super) fn answer(&mut self, router: &Arc<Router>, client: &Client, is_complete: bool) {
         let Stage::RequestBody(request) = &mut self.stage else { return };
         let RequestBody { head, body, refusal, .. } = std::mem::take(request);
         self.is_streaming = router.is_stream(&head);
@@ -119,9 +117,9 @@ impl Stream {
             self.source = Some(source);
             IncomingBody::Streaming(Body::new(inflow))
         };
-        let asked =
+        let incoming =
             IncomingRequest { head, body, refusal, reservation: Arc::clone(&self.reservation) };
-        self.stage = Stage::PendingReply(router.answer(asked, client));
+        self.stage = Stage::PendingReply(router.answer(incoming, client));
     }
 
     /// Polls the reply, and sends as much of it as possible.
@@ -142,7 +140,7 @@ impl Stream {
 
     /// Counts a periodic check. Returns whether the request has timed out, and has to be answered
     /// with that error.
-    pub(super) fn is_late(&mut self, (router, client): Sides<'_>) -> bool {
+    pub(super) fn is_late(&mut self, router: &Router, client: &Client) -> bool {
         let Stage::RequestBody(request) = &mut self.stage else { return false };
         let is_late = request.is_late();
         if is_late {
