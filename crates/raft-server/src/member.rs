@@ -5,6 +5,7 @@
 //! * A linearizable read waits for its read index and then reads the local store.
 
 pub(crate) mod alarms;
+mod cluster_flag;
 pub(crate) mod corruption_check;
 pub(crate) mod downgrade;
 pub(crate) mod freshness;
@@ -33,13 +34,14 @@ use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::cluster_flag::ClusterFlag;
 use self::freshness::CatchUp;
 use self::marker::Marker;
 use self::mirror::Mirror;
 use self::state_machine::{Announced, announcement};
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
-use crate::store::proposer::Proposer;
+use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
 use crate::store::watchers::Watchers;
@@ -280,6 +282,18 @@ impl Member {
                                                       member yet"),
             }
         }
+    }
+
+    /// Sets a flag on all members.
+    async fn set_flag(&self, flag: &ClusterFlag) -> Result<(), Status> {
+        let written = self.raft.propose(announcement(&flag.setting())).await;
+        written.map(drop).map_err(|error| write_refused(&error))
+    }
+
+    /// Clears a flag on all members.
+    async fn clear_flag(&self, flag: &ClusterFlag) -> Result<(), Status> {
+        let written = self.raft.propose(announcement(&flag.clearing())).await;
+        written.map(drop).map_err(|error| write_refused(&error))
     }
 
     /// The leader's member id; zero if none is known.

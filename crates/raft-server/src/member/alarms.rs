@@ -12,14 +12,18 @@ use raft_api::tonic::Status;
 
 use crate::auth::{Access, Caller};
 use crate::member::Member;
+use crate::member::cluster_flag::ClusterFlag;
 use crate::member::freshness::Freshness;
-use crate::member::state_machine::note;
-use crate::store::proposer::{partly_applied, read_refused, write_refused};
+use crate::store::proposer::{partly_applied, read_refused};
 
 impl Member {
     /// The alarms that clients raised, each with the member it was raised for; 0 for none.
     fn raised_alarms(&self) -> Vec<(u64, AlarmType)> {
-        self.announced.notes().iter().filter_map(|note| read(note)).collect()
+        let raised = self.announced.flags().into_iter().filter_map(|flag| match flag {
+            ClusterFlag::Alarm { member, alarm } => Some((member, alarm)),
+            ClusterFlag::Downgrade { .. } => None,
+        });
+        raised.collect()
     }
 
     /// Whether clients raised an alarm for any member.
@@ -70,7 +74,7 @@ impl Member {
                 if !has_quorum {
                     return Err(EtcdError::NoLeader.into());
                 }
-                self.write_note(&text(member_id, alarm), true).await?;
+                self.set_flag(&ClusterFlag::Alarm { member: member_id, alarm }).await?;
                 BTreeSet::from([(member_id, alarm)])
             }
             AlarmAction::Deactivate => {
@@ -80,8 +84,8 @@ impl Member {
                 if !has_quorum && !meant.is_empty() {
                     return Err(EtcdError::NoLeader.into());
                 }
-                for (done, (member, alarm)) in meant.iter().enumerate() {
-                    let written = self.write_note(&text(*member, *alarm), false).await;
+                for (done, (member, alarm)) in meant.into_iter().enumerate() {
+                    let written = self.clear_flag(&ClusterFlag::Alarm { member, alarm }).await;
                     written
                         .map_err(|error| if done > 0 { partly_applied(error) } else { error })?;
                 }
@@ -102,37 +106,7 @@ impl Member {
             .map(|(member_id, alarm)| AlarmMember { member_id, alarm: alarm.into() })
             .collect())
     }
-
-    /// Writes a note about the cluster into the log, or removes it.
-    pub(crate) async fn write_note(&self, text: &str, valid: bool) -> Result<(), Status> {
-        let written = self.raft.propose(note(text, valid)).await;
-        written.map(drop).map_err(|error| write_refused(&error))
-    }
 }
 
 /// The limit of alarms that clients may raise, because every write scans them.
 const ALARMS_MAX: usize = 100;
-
-/// An alarm as a note.
-fn text(member: u64, alarm: AlarmType) -> String {
-    format!("alarm {} {member:x}", alarm.as_str_name())
-}
-
-fn read(note: &str) -> Option<(u64, AlarmType)> {
-    let (alarm, member) = note.strip_prefix("alarm ")?.split_once(' ')?;
-    Some((u64::from_str_radix(member, 16).ok()?, AlarmType::from_str_name(alarm)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// An alarm is the same after its way through the log; other notes are no alarms.
-    #[test]
-    fn an_alarm_is_a_note() {
-        for alarm in [(0, AlarmType::Nospace), (u64::MAX, AlarmType::Corrupt)] {
-            assert_eq!(read(&text(alarm.0, alarm.1)), Some(alarm));
-        }
-        assert_eq!(read("downgrade 3.5.0"), None);
-    }
-}

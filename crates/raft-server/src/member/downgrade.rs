@@ -11,16 +11,16 @@ use raft_api::tonic::Status;
 use crate::auth::{Access, Caller};
 use crate::config::CLUSTER_VERSION;
 use crate::member::Member;
+use crate::member::cluster_flag::ClusterFlag;
 
 impl Member {
     /// Whether a downgrade is enabled, and to which version.
     pub(crate) fn downgrade_info(&self) -> DowngradeInfo {
-        let notes = self.announced.notes();
-        let target = notes.iter().find_map(|note| note.strip_prefix(NOTE));
-        DowngradeInfo {
-            enabled: target.is_some(),
-            target_version: target.unwrap_or_default().to_owned(),
-        }
+        let target = self.announced.flags().into_iter().find_map(|flag| match flag {
+            ClusterFlag::Downgrade { version } => Some(version),
+            ClusterFlag::Alarm { .. } => None,
+        });
+        DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() }
     }
 
     /// Validates, enables or cancels a downgrade. Cancelling is no error if none is enabled.
@@ -39,7 +39,7 @@ impl Member {
         let info = self.downgrade_info();
         let Some((major, minor)) = target else {
             if info.enabled {
-                self.write_note(&format!("{NOTE}{}", info.target_version), false).await?;
+                self.clear_flag(&ClusterFlag::Downgrade { version: info.target_version }).await?;
             }
             return Ok(());
         };
@@ -50,7 +50,8 @@ impl Member {
             return Err(EtcdError::DowngradeInProcess.into());
         }
         if action == DowngradeAction::Enable {
-            self.write_note(&format!("{NOTE}{major}.{minor}.0"), true).await?;
+            let version = format!("{major}.{minor}.0");
+            self.set_flag(&ClusterFlag::Downgrade { version }).await?;
             tracing::warn!(
                 "a downgrade to {major}.{minor} was enabled, which changes nothing: etcd cannot \
                  read the data of raftd"
@@ -59,9 +60,6 @@ impl Member {
         Ok(())
     }
 }
-
-/// The beginning of the note.
-const NOTE: &str = "downgrade ";
 
 /// Whether a version is one minor version below that of the cluster.
 fn is_previous((major, minor): (u64, u64)) -> bool {

@@ -22,7 +22,7 @@ use raft_runtime::{
 };
 
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
-use crate::config::ids::MemberId;
+use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
 use crate::store::watchers::Watchers;
 use crate::telemetry::logging::name_member;
@@ -42,7 +42,7 @@ pub struct Announced(Arc<Announcements>);
 struct Announcements {
     all: RwLock<BTreeMap<u64, Member>>,
     /// Lets every write check for alarms without taking the lock.
-    has_notes: AtomicBool,
+    has_flags: AtomicBool,
 }
 
 impl Announced {
@@ -52,11 +52,11 @@ impl Announced {
     }
 
     /// The cluster flags that are set, in no particular order.
-    pub(crate) fn notes(&self) -> Vec<String> {
-        if !self.0.has_notes.load(Ordering::Acquire) {
+    pub(crate) fn flags(&self) -> Vec<ClusterFlag> {
+        if !self.0.has_flags.load(Ordering::Acquire) {
             return Vec::new();
         }
-        self.read().values().filter_map(text_of_note).map(str::to_owned).collect()
+        self.read().values().filter_map(ClusterFlag::from_announcement).collect()
     }
 
     /// Removes all announcements.
@@ -67,7 +67,7 @@ impl Announced {
     pub(crate) fn insert(&self, member: Member) {
         name_member(member.id, &member.name);
         self.change(|all| {
-            if member.is_learner && member.peer_urls.is_empty() {
+            if ClusterFlag::is_cleared_by(&member) {
                 all.remove(&member.id);
             } else {
                 all.insert(member.id, member);
@@ -100,25 +100,13 @@ impl Announced {
         let mut all: RwLockWriteGuard<'_, _> =
             self.0.all.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut all);
-        let has_notes = all.values().any(|member| text_of_note(member).is_some());
-        self.0.has_notes.store(has_notes, Ordering::Release);
+        let has_flags = all.values().any(|member| ClusterFlag::from_announcement(member).is_some());
+        self.0.has_flags.store(has_flags, Ordering::Release);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, BTreeMap<u64, Member>> {
         self.0.all.read().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The text of an announcement that is a note. Members never announce themselves as learners.
-fn text_of_note(member: &Member) -> Option<&str> {
-    member.peer_urls.first().filter(|_| member.is_learner).map(String::as_str)
-}
-
-/// A note as a command for the log; or, if it is not `valid`, the command that removes it.
-pub(crate) fn note(text: &str, valid: bool) -> Bytes {
-    let peer_urls = valid.then(|| text.to_owned()).into_iter().collect();
-    let id = MemberId::of([text], "").get();
-    announcement(&Member { id, peer_urls, is_learner: true, ..Member::default() })
 }
 
 /// An announcement as a command for the log.
@@ -361,18 +349,20 @@ mod tests {
 
     /// A cluster flag stays set until it is cleared, also across a snapshot.
     #[test]
-    fn a_note_lasts_until_it_is_removed() {
+    fn a_flag_lasts_until_it_is_cleared() {
         let mut machine = Machine::default();
-        for (text, valid) in [("alarm", true), ("other", true), ("other", false)] {
-            machine.apply(EntryId::ZERO, &note(text, valid)).unwrap();
+        let downgrade = |version: &str| ClusterFlag::Downgrade { version: version.to_owned() };
+        let (kept, cleared) = (downgrade("3.5.0"), downgrade("3.4.0"));
+        for member in [kept.setting(), cleared.setting(), cleared.clearing()] {
+            machine.apply(EntryId::ZERO, &announcement(&member)).unwrap();
         }
-        assert_eq!(machine.announced.notes(), ["alarm"]);
+        assert_eq!(machine.announced.flags(), [downgrade("3.5.0")]);
         let whole: Bytes = machine.snapshot().unwrap().read_all().unwrap().into();
         let mut other = Machine::default();
         other.restore(&mut Cut { len: whole.len(), rest: whole }).unwrap();
-        assert_eq!(other.announced.notes(), ["alarm"]);
-        other.apply(EntryId::ZERO, &note("alarm", false)).unwrap();
-        assert_eq!(other.announced.notes(), [""; 0]);
+        assert_eq!(other.announced.flags(), [downgrade("3.5.0")]);
+        other.apply(EntryId::ZERO, &announcement(&kept.clearing())).unwrap();
+        assert!(other.announced.flags().is_empty());
     }
 
     /// A malformed announcement stops the node with an error that names the entry.
