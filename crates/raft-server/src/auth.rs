@@ -27,16 +27,16 @@ use raft_kv::{AuthChange, Command, Response, SharedStore};
 use raft_runtime::{EntryId, WriteError};
 
 use crate::config::ids::ClientName;
+use crate::config::jwt::{JwtKeys, TokenKind};
 use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 
 pub use self::method_permissions::{ACCESS, Access, access_of};
+pub(crate) use self::opener::Opener;
+pub use self::passwords::Passwords;
 pub(crate) use self::simple_tokens::TOKEN_COMMAND;
 pub use self::simple_tokens::Tokens;
 pub use crate::config::jwt;
-use crate::config::jwt::{JwtKeys, TokenKind};
-pub(crate) use opener::Opener;
-pub use passwords::Passwords;
 
 /// An identified user, as an extension of the request.
 #[derive(Clone)]

@@ -10,13 +10,12 @@ pub mod recover;
 pub mod restore;
 pub mod serve;
 
+use self::check_config::Findings;
 use self::demo::DemoOptions;
 use self::dev::DevOptions;
 use self::recover::RecoverOptions;
 use self::restore::RestoreOptions;
-use crate::config::go_flags;
-use crate::config::{Config, ConfigError, ETCD_VERSION, PRODUCT_VERSION};
-use check_config::Findings;
+use crate::config::{Config, ConfigError, ETCD_VERSION, PRODUCT_VERSION, go_flags};
 
 /// A command of `raftd`.
 #[derive(Clone, Debug, PartialEq, Eq)]

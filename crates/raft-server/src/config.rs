@@ -38,14 +38,14 @@ use self::go_flags::{Flag, Parsed};
 use self::ids::MemberId;
 
 pub use self::auth::UserConfig;
+pub use self::clients::ClientConfig;
 pub use self::flag_table::{Group, Row, Support, WORKING, rows};
+pub use self::help::help;
+pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
+pub use self::retention::Retention;
+pub use self::tls::Ports;
+pub use self::url::{Scheme, Url};
 pub use self::validate::DataChecks;
-pub use clients::ClientConfig;
-pub use help::help;
-pub use logs::{LogFormat, LogLevel, LogOutput, LogRotation};
-pub use retention::Retention;
-pub use tls::Ports;
-pub use url::{Scheme, Url};
 
 /// The version of etcd whose API this server speaks. Clients parse it and choose features by it.
 pub const ETCD_VERSION: &str = "3.6.14";

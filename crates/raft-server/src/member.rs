@@ -47,8 +47,8 @@ use crate::store::quota::{self, Quota};
 use crate::store::watchers::Watchers;
 use crate::telemetry::metrics::Metrics;
 
+pub(crate) use self::list::etcd;
 pub use self::reconfigure::RequestOrigin;
-pub(crate) use list::etcd;
 
 /// The metadata of a call that requires a leader, with the value `true`.
 pub(crate) const HAS_LEADER: &str = "hasleader";

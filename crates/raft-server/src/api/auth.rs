@@ -10,8 +10,7 @@ use raft_api::{EtcdError, authpb};
 use raft_kv::{AuthChange, AuthError, PasswordHash};
 
 use super::Api;
-use crate::auth::Remote;
-use crate::auth::{Access, Caller, audit};
+use crate::auth::{Access, Caller, Remote, audit};
 use crate::store::protobuf;
 
 impl Api {

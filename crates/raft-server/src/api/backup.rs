@@ -23,8 +23,9 @@ use raft_api::tonic::metadata::{MetadataMap, MetadataValue};
 use raft_api::tonic::{Response, Status};
 use raft_backup::{Encoder, Header};
 use raft_kv::Export;
-use raft_runtime::StateMachine as _;
-use raft_runtime::{ClusterId, Consistency, EntryId, FatalError, SnapshotError, SnapshotSource};
+use raft_runtime::{
+    ClusterId, Consistency, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine as _,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;

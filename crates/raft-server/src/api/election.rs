@@ -15,7 +15,7 @@ use tokio::sync::watch::Receiver;
 
 use super::Api;
 use super::lock_queue::{Done, Waiter, created_at, refused, waiting_keys};
-use crate::api::memory_budget::Reservation;
+use super::memory_budget::Reservation;
 use crate::auth::{Caller, Opener};
 use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;

@@ -13,7 +13,6 @@ use tokio::sync::mpsc;
 
 use super::Api;
 use crate::config::STORAGE_VERSION;
-
 use crate::shutdown::asked_to_stop;
 
 /// What the health checks need from the server.

@@ -11,8 +11,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::Api;
-use crate::api::encoding::range::RangeMessage;
-use crate::api::encoding::range_stream::{self, RangeParts};
+use super::encoding::range::RangeMessage;
+use super::encoding::range_stream::{self, RangeParts};
 use crate::auth::{Caller, Opener, known};
 use crate::store::protobuf;
 

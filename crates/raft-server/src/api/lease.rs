@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::Api;
-use crate::api::stream_metrics::{Streamed, needs_leader};
+use super::stream_metrics::{Streamed, needs_leader};
 use crate::auth::{Access, Caller, Opener, known};
 use crate::member::lease_ticker;
 use crate::shutdown::asked_to_stop;

@@ -9,7 +9,7 @@ use raft_kv::KeysHash;
 use raft_runtime::{RoleName, SyncMode};
 
 use super::Api;
-use crate::api::backup::{self, BackupFormat, BackupStream};
+use super::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::member::corruption_check::hash;

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 
 use self::stream::{ANSWERS_MAX, Refused, WatchStream};
 use super::Api;
-use crate::api::memory_budget::Reservation;
-use crate::api::stream_metrics::{Streamed, needs_leader};
+use super::memory_budget::Reservation;
+use super::stream_metrics::{Streamed, needs_leader};
 use crate::auth::Opener;
 
 #[async_trait]

@@ -20,13 +20,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use self::report::Report;
 use crate::commands::dev::{NODES, note, print};
 use crate::commands::local_cluster::ClusterError;
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
 use crate::shutdown::Shutdown;
-
-use report::Report;
 
 /// The help of `raftd demo`.
 pub const HELP: &str = "\

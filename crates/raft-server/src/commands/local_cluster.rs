@@ -23,13 +23,13 @@ use raft_supervisor::{Cluster as Supervisor, NotReady};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
+use self::layout::TOKEN;
+use self::table::table;
 use crate::clock;
 use crate::config::ids::MemberId;
 use crate::error_chain::chain;
 
-use layout::TOKEN;
-pub use layout::{Block, Layout, Wanted, is_port_free};
-use table::table;
+pub use self::layout::{Block, Layout, Wanted, is_port_free};
 
 /// Why a cluster did not start, or stopped, as a sentence for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]

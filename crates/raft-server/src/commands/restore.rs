@@ -17,11 +17,9 @@ use std::process::ExitCode;
 
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
 use raft_etcd::{DatabaseError, MemberError, check_path};
-use raft_runtime::StorageError;
 use raft_runtime::{
-    ClusterId, FileStorage, SnapshotError, StartError, StateMachine as _, bootstrap,
+    ClusterId, FileStorage, SnapshotError, StartError, StateMachine as _, StorageError, bootstrap,
 };
-
 use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;

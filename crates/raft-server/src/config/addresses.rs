@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::go_flags::Parsed;
 use super::tls::{self, Ports};
 use super::{Scheme, Url};
-use crate::config::go_flags::Parsed;
 
 /// The URLs of a member, each list sorted as etcd sorts it.
 pub(super) struct Addresses {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::duration::duration;
 use super::flag_table::flag;
-use crate::config::go_flags::Parsed;
-use crate::config::jwt::{JwtKeys, TokenKind};
+use super::go_flags::Parsed;
+use super::jwt::{JwtKeys, TokenKind};
 
 /// Settings of authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::duration::duration;
 use super::flag_table::flag;
-use crate::config::go_flags::{Parsed, switch};
+use super::go_flags::{Parsed, switch};
 
 /// Limits of client connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::io::{self, Read as _};
 use std::rc::Rc;
 
 use super::flag_table::{Group, Row, Support};
+use super::go_flags::{self, Kind, Parsed};
 use super::old_name;
 use super::yaml::{self, Entry, Node};
-use crate::config::go_flags::{self, Kind, Parsed};
 
 /// The flag that names the file.
 pub(super) const FLAG: &str = "config-file";

@@ -3,8 +3,8 @@
 //! `docs_tests.rs` generates `docs/server/CONFIGURATION.md` from this table. The flags without
 //! effect are listed in `ignored_flags.rs`.
 
+use super::go_flags::{Flag, Kind};
 use super::ignored_flags::{INEFFECTIVE, REFUSED};
-use crate::config::go_flags::{Flag, Kind};
 
 /// A flag of the server, with its place in the help.
 #[derive(Clone, Copy, Debug)]

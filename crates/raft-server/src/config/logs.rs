@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::addresses::words;
 use super::flag_table::flag;
-use crate::config::go_flags::{Flag, Parsed};
+use super::go_flags::{Flag, Parsed};
 
 /// The lowest level that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::duration::duration;
 use super::flag_table::flag;
-use crate::config::go_flags::{Parsed, integer};
+use super::go_flags::{Parsed, integer};
 
 /// The history to keep; the rest is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

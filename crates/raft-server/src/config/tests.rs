@@ -2,8 +2,8 @@
 
 use raft_runtime::{CertificateName, Protection, TlsVersion, Trust};
 
+use super::jwt::TokenKind;
 use super::*;
-use crate::config::jwt::TokenKind;
 
 fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
     let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();

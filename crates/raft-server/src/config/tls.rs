@@ -9,9 +9,9 @@ use std::path::Path;
 use raft_runtime::{CertificateName, Protection, Tls, TlsIdentity, TlsVersion, Trust};
 
 use super::flag_table::flag;
+use super::go_flags::Parsed;
+use super::self_signed::{CertificateError, SelfSigned};
 use super::{Scheme, Url};
-use crate::config::go_flags::Parsed;
-use crate::config::self_signed::{CertificateError, SelfSigned};
 
 /// The TLS settings of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]

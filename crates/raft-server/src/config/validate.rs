@@ -6,19 +6,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raft_runtime::{SnapshotCompression, SyncMode};
+
 use super::addresses::{Addresses, ports, words};
 use super::auth::{TOKEN_SECONDS_MAX, users};
 use super::clients::{clients, time};
 use super::flag_table::flag;
+use super::go_flags::{Parsed, integer, switch};
+use super::ids::MemberId;
 use super::logs::{log_format, log_level, log_outputs, log_rotation};
 use super::retention::{quota, retention};
-use super::tls;
 use super::url::Url;
-use super::{ClusterState, Config, ConfigError};
-use raft_runtime::{SnapshotCompression, SyncMode};
-
-use crate::config::go_flags::{Parsed, integer, switch};
-use crate::config::ids::MemberId;
+use super::{ClusterState, Config, ConfigError, tls};
 
 /// Fills in defaults, checks every rule, and gives the settings or all violations.
 pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {

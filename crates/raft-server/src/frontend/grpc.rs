@@ -40,10 +40,8 @@ use tower_service::Service as _;
 
 use self::go_status::translate_status;
 use self::kv_fast_path::StoreCall;
-use crate::api::encoding::GRPC_ENCODING;
-
 use crate::api::Api;
-use crate::api::encoding::{GRPC_STATUS, Reply};
+use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS, Reply};
 use crate::api::memory_budget::Reservation;
 use crate::auth::{ACCESS, audit};
 use crate::frontend::connection_info::Client;

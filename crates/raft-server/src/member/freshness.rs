@@ -13,9 +13,8 @@ use raft_runtime::{Consistency, ReadError, Trouble};
 use tokio::sync::{SetOnce, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::member::Member;
 use crate::member::marker::Marker;
-use crate::member::trouble;
+use crate::member::{Member, trouble};
 
 /// How the store of a member relates to the log of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

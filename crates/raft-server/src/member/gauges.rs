@@ -8,8 +8,7 @@ use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status
 
 use crate::config::CLUSTER_VERSION;
 use crate::member::Member;
-use crate::telemetry::metrics::Gauge;
-use crate::telemetry::metrics::Histogram;
+use crate::telemetry::metrics::{Gauge, Histogram};
 
 impl Member {
     /// Brings the gauges up to date, before they are shown.

@@ -23,9 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
-use crate::member::Member;
-use crate::member::transport;
-use crate::member::trouble;
+use crate::member::{Member, transport, trouble};
 use crate::telemetry::systemd::notify;
 
 /// The ids of a member, and how a disk without a log is initialized.

@@ -5,8 +5,8 @@ use raft_api::membership as own;
 use raft_runtime::{Membership, NodeId, Promotion};
 
 use super::Member;
+use super::state_machine::Announced;
 use crate::config::{Scheme, Url};
-use crate::member::state_machine::Announced;
 
 impl Member {
     /// The members as etcd's clients see them. A learner that will be a voter is a learner.

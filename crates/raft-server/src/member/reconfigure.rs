@@ -26,11 +26,11 @@ use raft_runtime::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
+use super::peer_client::connect_to_member;
+use super::state_machine::announcement;
 use crate::auth::{Caller, TOKEN};
 use crate::config::Url;
 use crate::config::ids::MemberId;
-use crate::member::peer_client::connect_to_member;
-use crate::member::state_machine::announcement;
 use crate::store::proposer::{partly_applied, write_refused};
 
 /// Whether a request came from a client or from another member.

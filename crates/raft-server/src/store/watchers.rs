@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 
 use self::index::Index;
+
 pub(crate) use self::index::Keys;
 
 /// All watches of a member.

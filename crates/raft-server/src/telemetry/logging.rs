@@ -19,7 +19,6 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
 use self::output::Output;
-
 use crate::config::{LogFormat, LogLevel, LogOutput, LogRotation};
 
 /// The target of the lines of the audit log.

@@ -20,15 +20,15 @@ use std::sync::{Mutex, PoisonError};
 
 use raft_runtime::{Index, RoundTrips};
 
+use self::leaders::SeenLeaders;
 use crate::config::{ETCD_VERSION, PRODUCT_VERSION};
 
+pub(crate) use self::applied::BatchClock;
+pub use self::applied::{ApplyTimes, BySuccess};
+pub use self::exposition::{Exposition, MetricKind};
 pub use self::instruments::{Counter, Family, Gauge, Histogram, Series};
-use self::leaders::SeenLeaders;
-pub(crate) use applied::BatchClock;
-pub use applied::{ApplyTimes, BySuccess};
-pub use exposition::{Exposition, MetricKind};
-pub use rpc::{CallTimer, MethodMetrics, RpcMetrics};
-pub use versions::ClientVersions;
+pub use self::rpc::{CallTimer, MethodMetrics, RpcMetrics};
+pub use self::versions::ClientVersions;
 
 /// The type of the text that [`Metrics::render`] gives.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

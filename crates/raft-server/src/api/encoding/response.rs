@@ -15,9 +15,8 @@ use http_body::{Body, Frame};
 use raft_api::tonic;
 use raft_kv::{RangeReader, SharedBytes};
 
-use super::GRPC_ENCODING;
 use super::range::{begin_key_value, end_key_value};
-use super::{GRPC_STATUS, Reply};
+use super::{GRPC_ENCODING, GRPC_STATUS, Reply};
 
 /// A message with its prefix.
 #[derive(Clone)]

@@ -30,8 +30,7 @@ use crate::auth::Opener;
 use crate::member::Member;
 use crate::shutdown::asked_to_stop;
 use crate::store::protobuf;
-use crate::store::watchers::Keys;
-use crate::store::watchers::{EventQueue, Watch};
+use crate::store::watchers::{EventQueue, Keys, Watch};
 
 /// A watch stream of a client.
 pub(crate) struct WatchStream {

@@ -13,13 +13,13 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::DemoOptions;
+use super::checker::Verdict;
 use super::display::{Display, Progress};
 use super::grow::{self, Changed};
 use super::observe::Observer;
 use super::report::Report;
+use super::writers::{History, Load, Plan};
 use crate::clock;
-use crate::commands::demo::checker::Verdict;
-use crate::commands::demo::writers::{History, Load, Plan};
 use crate::commands::local_cluster::{Cluster, ClusterError, Layout, Wanted, is_port_free};
 use crate::config::Scheme;
 

@@ -15,8 +15,8 @@ use raft_api::membership::{Add, Change, ChangeRequest, Promotion, ShowRequest, S
 use tokio::time::timeout;
 
 use super::driver::{Driver, READY_LIMIT, SERVICE_LIMIT};
+use super::writers::connect;
 use crate::clock;
-use crate::commands::demo::writers::connect;
 use crate::commands::local_cluster::ClusterError;
 use crate::commands::serve::REMOVED_STATUS;
 

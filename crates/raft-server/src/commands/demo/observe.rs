@@ -11,8 +11,8 @@ use raft_api::tonic::transport::Channel;
 use tokio::time::{sleep, timeout};
 
 use super::driver::{PREFIX, PREFIX_END};
+use super::writers::connect;
 use crate::clock;
-use crate::commands::demo::writers::connect;
 use crate::commands::local_cluster::ClusterError;
 
 /// The status of a member; `None` while it does not answer.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::DemoOptions;
+use super::checker::Verdict;
 use super::grow::Changed;
-use crate::commands::demo::checker::Verdict;
-use crate::commands::demo::writers::{History, Outcome};
+use super::writers::{History, Outcome};
 
 /// The result of the demo.
 #[derive(Debug)]

@@ -14,8 +14,7 @@ use raft_supervisor::Member;
 use serde_json::{Value, json};
 
 use super::ClusterError;
-use crate::config::Scheme;
-use crate::config::self_signed;
+use crate::config::{Scheme, self_signed};
 use crate::error_chain::chain;
 
 /// The members of a cluster and their directory, which is locked while this value exists.

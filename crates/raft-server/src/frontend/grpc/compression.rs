@@ -20,10 +20,9 @@ use raft_api::tonic::body::Body;
 use raft_http2::Head;
 use tokio::task::spawn_blocking;
 
-use crate::api::encoding::GRPC_ENCODING;
-use crate::api::encoding::GRPC_STATUS;
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len};
 use crate::api::encoding::response::Answer;
+use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS};
 use crate::api::memory_budget::Reservation;
 
 /// Whether the messages of a request may be compressed.

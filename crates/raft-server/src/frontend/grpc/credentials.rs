@@ -10,8 +10,7 @@ use raft_api::tonic::Status;
 use raft_api::tonic::body::Body;
 
 use crate::api::watch::stream::Refused;
-use crate::auth::Remote;
-use crate::auth::{Access, Caller, Shown, access_of};
+use crate::auth::{Access, Caller, Remote, Shown, access_of};
 use crate::member::Member;
 use crate::member::freshness::Freshness;
 
