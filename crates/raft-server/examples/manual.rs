@@ -7,8 +7,8 @@ use std::{env, fs};
 
 use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
+use raft_server::config::go_flags::Kind;
 use raft_server::config::{PRODUCT_VERSION, Row, WORKING};
-use raft_server::flags::Kind;
 
 /// Directories of completions, by shell.
 const COMPLETIONS: [(Shell, &str); 3] = [

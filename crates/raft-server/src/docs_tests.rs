@@ -19,7 +19,7 @@ use crate::telemetry::rejected_clients::Refusals;
 const MARK: &str = "<!-- Generated from here on: see crates/raft-server/src/docs_tests.rs -->\n";
 /// Set when the pages are to be written.
 const VARIABLE: &str = "WRITE_PAGES";
-const COMMAND: &str = "WRITE_PAGES=1 cargo test -p raftd --lib pages";
+const COMMAND: &str = "WRITE_PAGES=1 cargo test -p raftd --lib docs_tests";
 
 fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/server")

@@ -18,7 +18,7 @@ impl MemberId {
     /// peer URLs, sorted, one behind the other, and then the token of the cluster.
     ///
     /// ```
-    /// use raft_server::identity::MemberId;
+    /// use raft_server::config::ids::MemberId;
     /// let alone = MemberId::of(["http://localhost:2380"], "etcd-cluster");
     /// assert_eq!(alone.to_string(), "8e9e05c52164694d");
     /// ```

@@ -145,7 +145,8 @@ mod tests {
         let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
         let (first, second) = text.trim_end().split_once('\n').unwrap();
         assert!(first.starts_with(r#"{"level":"warn","ts":"2"#), "{first}");
-        let (_, rest) = first.split_once(r#"Z","caller":"raft-server/logging/json.rs:"#).unwrap();
+        let (_, rest) =
+            first.split_once(r#"Z","caller":"raft-server/telemetry/logging/json.rs:"#).unwrap();
         let (_, rest) = rest.split_once('"').unwrap();
         assert_eq!(rest, r#","msg":"say \n","count":2,"text":"a \"b\"","trace_id":"7f"}"#);
         assert!(second.ends_with(r#""msg":"refused","target":"audit"}"#), "{second}");
