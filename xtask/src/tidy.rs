@@ -1,10 +1,7 @@
-//! A test of the repository: the rules of docs/internals/STYLE.md that no compiler knows.
+//! Checks the repository against the rules of `docs/internals/STYLE.md` that no compiler checks.
 //!
 //! Each rule has a name and no exceptions. Dependencies between crates change in ARCHITECTURE.md
 //! first.
-//!
-//! Read next: `tidy/edges.rs` (which crate may import which), `tidy/source.rs` (reading Rust),
-//! `tidy/rules.rs` (the rules of one file), `tidy/documents.rs` (links, scripts, words).
 
 mod documents;
 mod edges;
@@ -28,7 +25,7 @@ pub(crate) enum Rule {
     Edges,
     /// A folder of a crate imports only those above it in ARCHITECTURE.md.
     Folders,
-    /// What a crate may draw in from outside.
+    /// Some crates may not depend on certain external crates.
     Outside,
     /// The first line of a Rust file says what it is.
     FirstLine,
@@ -38,23 +35,23 @@ pub(crate) enum Rule {
     FileBytes,
     /// A Rust file is at most 600 lines of code.
     FileLines,
-    /// What is left to do has an owner.
+    /// Each note about unfinished work names its owner.
     Todo,
     /// No test is switched off.
     Ignored,
-    /// No test waits for a while instead of an event.
+    /// No test sleeps instead of waiting for an event.
     Sleep,
     /// Lints are lifted with `expect`, and every crate obeys the workspace's.
     Lints,
-    /// One function of the house turns writes into receipts.
+    /// Only one function outside the core turns a write into a receipt.
     Receipts,
     /// A golden script begins with its title.
     Script,
-    /// Pages and messages name the subjects of their sentences.
+    /// Pages and comments name the subjects of their sentences.
     Words,
-    /// A relative link leads somewhere.
+    /// The target of each relative link exists.
     Link,
-    /// Paths of one machine have no place in the project.
+    /// No file has a path that exists on one machine only.
     Machine,
 }
 
@@ -118,12 +115,12 @@ pub(crate) struct Report {
     pub(crate) files: usize,
 }
 
-/// Why the repository could not be judged at all.
+/// The reason why the repository could not be checked.
 #[derive(Debug)]
 pub(crate) enum TidyError {
     /// A file or folder cannot be read.
     Read { path: PathBuf, source: io::Error },
-    /// `cargo metadata` cannot be run, or fails; its own words.
+    /// `cargo metadata` cannot be run, or fails with this message.
     Cargo(String),
     /// What `cargo metadata` prints lacks a field this tool relies on.
     Metadata { missing: &'static str },
@@ -143,11 +140,11 @@ impl fmt::Display for TidyError {
 pub(crate) struct File {
     /// Relative to the root, with `/`.
     pub(crate) path: String,
-    /// As text; bytes that are none are replaced.
+    /// The contents; invalid UTF-8 is replaced.
     pub(crate) text: String,
     /// Its size in bytes, on disk.
     pub(crate) bytes: usize,
-    /// Its code and comments apart, if it is Rust.
+    /// Its code and its comments, separated, if it is a Rust file.
     pub(crate) rust: Option<Source>,
 }
 
@@ -177,7 +174,7 @@ impl File {
 ///
 /// # Errors
 ///
-/// [`TidyError`] if files or crates cannot be read; nothing was judged then.
+/// [`TidyError`] if files or crates cannot be read; no rule was checked then.
 pub(crate) fn run(root: &Path) -> Result<Report, TidyError> {
     let files = read_all(root)?;
     let metadata = metadata(root)?;
@@ -195,8 +192,8 @@ pub(crate) fn run(root: &Path) -> Result<Report, TidyError> {
     Ok(Report { findings, files: files.len() })
 }
 
-/// Folders that hold no source: build output, the repository's own books, nodes' data, and what a
-/// fuzzer leaves behind. Its corpus is source.
+/// Whether a folder holds no sources: build output, git's data, data directories of nodes, and the
+/// output of a fuzzer. The corpus of a fuzzer is checked.
 fn is_skipped(name: &str) -> bool {
     matches!(name, "target" | ".git" | "raftd-dev-data" | "artifacts" | "coverage")
         || Path::new(name).extension().is_some_and(|extension| extension == "etcd")
@@ -243,7 +240,7 @@ fn metadata(root: &Path) -> Result<serde_json::Value, TidyError> {
     serde_json::from_slice(&output.stdout).map_err(|error| TidyError::Cargo(error.to_string()))
 }
 
-/// Names in a sentence: `a, b, c`.
+/// Joins names as `a, b, c`, sorted and without duplicates.
 fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: BTreeSet<&str> = names.into_iter().collect();
     let names: Vec<&str> = names.into_iter().collect();

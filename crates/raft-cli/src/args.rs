@@ -1,7 +1,7 @@
-//! The command line: commands, and the environment behind their options.
+//! The command line: the commands, and the environment variables that stand in for options.
 //!
-//! The arguments of each command are in the file of its family. Wrong use ends here, with exit code
-//! 2, before anything is sent. Read next: `global.rs`, `kv.rs`.
+//! The arguments of each command are in its file in `commands/`. An invalid command line ends the
+//! program here, with exit code 2, before anything is sent.
 
 use std::env;
 use std::ffi::OsString;
@@ -122,7 +122,8 @@ pub(crate) enum Command {
 }
 
 impl Cli {
-    /// Parses the arguments of this process, with its environment behind them.
+    /// Parses the arguments of this process; environment variables supply options that are not
+    /// given.
     pub(crate) fn load() -> Result<Self, clap::Error> {
         Self::parse_words(env::args_os().collect())
     }
@@ -174,7 +175,7 @@ macro_rules! variables {
     };
 }
 
-/// Options and the variables behind them, ours before etcd's.
+/// Each option with its two variables; that of raftctl has priority over that of etcdctl.
 const VARIABLES: &[(&str, [&str; 2])] = variables![
     "endpoints": "ENDPOINTS",
     "discovery_srv": "DISCOVERY_SRV",
@@ -228,7 +229,7 @@ mod tests {
         Cli::parse_words(words.iter().map(OsString::from).collect())
     }
 
-    /// Scripts that put their options behind those of a caller rely on it.
+    /// Scripts rely on this when they append their options to those of their caller.
     #[test]
     fn of_an_option_given_twice_the_last_one_counts() {
         let cli = parse(&["raftctl", "get", "k", "-w", "table", "-w", "json"]).unwrap();

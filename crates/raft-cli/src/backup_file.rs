@@ -1,4 +1,4 @@
-//! What a backup file says of itself, in either format: the one of raftd or a database of etcd.
+//! Reads the summary of a backup file, in raftd's format or as a database of etcd.
 
 use std::fmt;
 use std::fs::File;
@@ -10,15 +10,15 @@ use raft_core::{ClusterId, EntryId, Index, Term};
 use raft_etcd::{Contents, Database, DatabaseError, bucket, check_path, status, verify_hash};
 use serde_json::Value;
 
-/// The facts about a backup.
+/// The header, the hashes and the size of a backup.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) header: Header,
     /// The SHA-256 at the end of the file; `None` for a copy of etcd's database, which has none.
     pub(crate) hash: Option<Hash>,
-    /// The hash that `etcdutl snapshot status` shows; for raftd's format, the begin of the SHA-256.
+    /// The hash that `etcdutl snapshot status` shows; for raftd's format, the start of the SHA-256.
     pub(crate) short_hash: u32,
-    /// The length of the file, without the hash of a database: as etcdutl counts.
+    /// The length of the file. For a database it excludes the hash, as in etcdutl.
     pub(crate) bytes: u64,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Unusable {
 }
 
 impl Unusable {
-    /// Whether the file is damaged; otherwise it is another one, or cannot be read.
+    /// Whether the file is a damaged backup, and not an unreadable file or one of another kind.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Self::Raftd(fault) => matches!(fault, Fault::Damaged { .. }),
@@ -68,16 +68,19 @@ impl From<DatabaseError> for Unusable {
 pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
     match verify(open(path)?) {
         Ok((header, hash)) => Ok(Facts::of_raftd(header, hash)),
-        // A database whose first page is damaged does not begin like one.
+        // A database whose first page is damaged is not recognized by its first bytes, so every
+        // foreign file is tried as one.
         Err(Fault::Foreign { .. }) => {
             check_path(path)?;
-            // The hash says nothing of a file that is no database, or is cut off.
+            // The database is opened first, because a wrong hash would not reveal that the file is
+            // truncated or no database.
             let database = Database::open(open(path)?)?;
             let hash = verify_hash(open(path)?)?;
             Ok(Facts { hash: Some(Hash(hash)), ..read_database(database)? })
         }
         Err(fault) => {
-            // This format is verified from a pipe as well, but not from a directory.
+            // raftd's format can be verified from a pipe, so the path is checked only if it is a
+            // directory.
             if path.is_dir() {
                 check_path(path)?;
             }
@@ -86,7 +89,8 @@ pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
     }
 }
 
-/// Reads the two ends of a backup of raftd, or a whole database, which has no header.
+/// Reads the header and the hash of a backup of raftd. A database has no header and is read
+/// completely.
 pub(crate) fn inspect(path: &Path) -> Result<Facts, Unusable> {
     check_path(path)?;
     let mut input = open(path)?;
@@ -150,7 +154,7 @@ fn read_database(mut database: Database<File>) -> Result<Facts, Unusable> {
     Ok(Facts { header, hash: None, short_hash: status.hash, bytes: status.bytes })
 }
 
-/// A member as etcd stores it.
+/// Decodes a member from the JSON that etcd stores.
 fn member(json: &Value) -> Member {
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
     let urls = |name: &str| {

@@ -2,13 +2,14 @@
 //!
 //! * A read tries the next endpoint if this one cannot be reached, does not answer or is
 //!   `Unavailable`.
-//! * A write tries the next endpoint only if this one said nothing yet. Once a request may have
-//!   left this machine, it is not repeated: the user decides whether repeating a write is safe.
-//! * With a user name, a token is requested first, and a second one if the server answers that the
-//!   first has expired or users have changed. Then the call was not executed.
+//! * A write tries the next endpoint only if no connection to this one was established. Once a
+//!   request may have left this machine, it is not repeated: the user decides whether repeating a
+//!   write is safe.
+//! * With a user name, the client first requests a token. If the server answers that the token has
+//!   expired or that users have changed, the call was not executed, and is repeated with a new
+//!   token.
 //!
-//! Connections are made anew per command; there is nothing to keep. Read next: `dial.rs`,
-//! `error.rs`.
+//! Each call opens its own connection.
 
 pub(crate) mod dial;
 pub(crate) mod discovery;
@@ -47,7 +48,7 @@ use self::tls::TlsArgs;
 use crate::endpoint::Endpoint;
 use crate::error::{CallError, Effect, Failure};
 
-/// The endpoints of a cluster and how patient to be with them.
+/// The endpoints of a cluster, with the time limits and the credentials for calls to them.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     endpoints: Vec<Endpoint>,
@@ -57,7 +58,7 @@ pub(crate) struct Client {
     user: Option<User>,
 }
 
-/// The user.
+/// The credentials of a user.
 #[derive(Clone)]
 pub(crate) struct User {
     pub(crate) name: String,
@@ -82,7 +83,7 @@ impl Client {
         }
     }
 
-    /// A client of another cluster that is equally patient.
+    /// A client of another cluster, with the same time limits.
     pub(crate) fn of_another(
         &self,
         endpoints: Vec<Endpoint>,
@@ -98,12 +99,12 @@ impl Client {
         &self.endpoints
     }
 
-    /// The same client with other endpoints.
+    /// Returns a copy of this client with other endpoints.
     pub(crate) fn with_endpoints(&self, endpoints: Vec<Endpoint>) -> Self {
         Self { endpoints, ..self.clone() }
     }
 
-    /// How long a command may take that has no limit of its own.
+    /// The time limit of a command that has none by default; `None` without `--command-timeout`.
     pub(crate) fn time_limit(&self) -> Option<Duration> {
         self.is_timeout_given.then_some(self.command_timeout)
     }
@@ -120,7 +121,7 @@ impl Client {
         Ok(self.read_from(call).await?.1)
     }
 
-    /// Calls one endpoint after the other until one answers; gives that one, too.
+    /// Calls one endpoint after the other until one answers; also returns that endpoint.
     ///
     /// An endpoint gets an equal share of the time that is left, so that one that hangs leaves time
     /// for the others; the last one gets all of the rest.
@@ -201,7 +202,7 @@ impl Client {
         Ok(self.reach(&Patience::new(self), Effect::Read).await?.connection)
     }
 
-    /// Connects to one endpoint after the other until one speaks.
+    /// Connects to one endpoint after the other until a connection is established.
     async fn reach(&self, patience: &Patience, effect: Effect) -> Result<Reached, CallError> {
         let mut attempts = Vec::new();
         for (number, endpoint) in self.endpoints.iter().enumerate() {
@@ -221,8 +222,8 @@ impl Client {
         Err(CallError { effect, attempts })
     }
 
-    /// Calls every endpoint, all at once, each with the whole time. Answers come in the order of
-    /// the endpoints, with the time each took.
+    /// Calls all endpoints concurrently, each with the full time limit. Returns the results in the
+    /// order of the endpoints.
     pub(crate) async fn each<T, C, F>(&self, call: C) -> Vec<Asked<T>>
     where
         T: Send + 'static,
@@ -244,7 +245,7 @@ impl Client {
                 Asked { endpoint, result, took: start.elapsed() }
             })
         };
-        // First all begin, then each is waited for.
+        // Collecting starts all tasks before the first one is awaited.
         let tasks: Vec<_> = self.endpoints.iter().map(ask).collect();
         let mut answers = Vec::with_capacity(tasks.len());
         for task in tasks {
@@ -264,7 +265,7 @@ impl Client {
         self.ask(connection, share.saturating_sub(start.elapsed()), call).await
     }
 
-    /// Calls, and once more if nothing was done because of the token.
+    /// Makes a call, and repeats it once with a new token if the server rejected the old one.
     async fn ask<T>(
         &self,
         connection: Connection,
@@ -284,7 +285,7 @@ impl Client {
         answer(left(), call(connection)).await
     }
 
-    /// Connects now and not with the first request: only so it is known that nothing was sent.
+    /// Connects before the first request, because only then a failure proves that nothing was sent.
     async fn connect(&self, endpoint: &Endpoint, all: Duration) -> Result<Connection, Failure> {
         let start = Instant::now();
         let channel = self.dialer.dial(endpoint, all).await?;
@@ -303,7 +304,7 @@ struct Reached {
     attempts: Vec<(Endpoint, Failure)>,
 }
 
-/// What one endpoint said, of several that were asked.
+/// The result of a call to one of several endpoints.
 pub(crate) struct Asked<T> {
     pub(crate) endpoint: Endpoint,
     pub(crate) result: Result<T, Failure>,
@@ -317,7 +318,7 @@ pub(crate) struct Connection {
     limits: Limits,
 }
 
-/// A connection that shows a token with each call.
+/// A channel that sends the token with each call.
 type Known = InterceptedService<Channel, Token>;
 
 /// The token, as metadata of each call.
@@ -334,7 +335,7 @@ impl Interceptor for Token {
 }
 
 impl Connection {
-    /// The same connection with a new token. Without authentication, no token is needed.
+    /// Returns this connection with a new token, or without one if authentication is disabled.
     async fn known_as(self, user: &User, most: Duration) -> Result<Self, Failure> {
         let User { name, password } = user.clone();
         let mut service = AuthClient::new(self.channel.clone());
@@ -346,7 +347,7 @@ impl Connection {
             {
                 return Ok(Self { token: Token(None), ..self });
             }
-            // The call itself was not sent.
+            // The call itself was not sent, so this counts as a failure to connect.
             Err(Failure::Timeout(most)) => return Err(Failure::DialTimeout(most)),
             Err(failure) => return Err(failure),
         };
@@ -427,7 +428,7 @@ impl Connection {
     }
 }
 
-/// The time of one command and how it is shared.
+/// The time limit of one command, which is divided among the endpoints.
 struct Patience {
     deadline: Instant,
     endpoints: usize,
@@ -445,7 +446,7 @@ impl Patience {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// What endpoint `number`, counted from 0, may take if those after it shall get as much.
+    /// The time for endpoint `number`, counted from 0, which leaves as much for each later one.
     fn share(&self, number: usize) -> Duration {
         let left = u32::try_from(self.endpoints - number).unwrap_or(u32::MAX);
         self.left() / left

@@ -1,6 +1,6 @@
-//! Where a server is: `host:port`, with or without `http://` or `https://`, or a unix socket.
+//! The address of a server: `host:port`, with or without `http://` or `https://`, or a unix socket.
 //!
-//! An endpoint is printed as the user wrote it. Read next: `client.rs`.
+//! An endpoint is printed as the user wrote it.
 
 use core::error::Error;
 use core::fmt;
@@ -14,7 +14,7 @@ pub(crate) struct Endpoint {
     authority: String,
 }
 
-/// What is spoken there.
+/// The protocol of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheme {
     /// Plaintext.
@@ -26,17 +26,17 @@ pub(crate) enum Scheme {
 }
 
 impl Endpoint {
-    /// What is spoken there, if it is said.
+    /// The scheme, if the user wrote one.
     pub(crate) fn scheme(&self) -> Option<Scheme> {
         self.scheme
     }
 
-    /// Stands for the nothing behind the last comma of a list.
+    /// The placeholder for an empty item of a comma-separated list.
     fn blank() -> Self {
         Self { text: String::new(), scheme: None, authority: String::new() }
     }
 
-    /// Whether there is something between two commas of a list.
+    /// Whether this is an endpoint, and not the placeholder for an empty item of a list.
     pub(crate) fn is_given(&self) -> bool {
         !self.text.is_empty()
     }
@@ -49,7 +49,7 @@ impl Endpoint {
     /// The address as a URI.
     pub(crate) fn uri(&self, scheme: Scheme) -> String {
         match scheme {
-            // Requests need an authority, and the name of a file is none.
+            // Requests need an authority, and the path of a socket is not a valid one.
             Scheme::Unix => "http://localhost".to_owned(),
             Scheme::Http => format!("http://{}", self.authority),
             Scheme::Https => format!("https://{}", self.authority),
@@ -90,7 +90,8 @@ impl FromStr for Endpoint {
             return Err(EndpointError::NoPort);
         }
         let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        // Scripts of kubeadm write [127.0.0.1]; a resolver takes only IPv6 addresses so.
+        // Scripts of kubeadm write `[127.0.0.1]`, but a resolver accepts brackets only around IPv6
+        // addresses.
         let host = inner.filter(|inner| !inner.contains(':')).unwrap_or(host);
         if host.is_empty() {
             return Err(EndpointError::NoHost);
@@ -102,7 +103,7 @@ impl FromStr for Endpoint {
         if let Some(strange) = host.chars().find(|&c| is_strange(c)) {
             return Err(EndpointError::Host(strange));
         }
-        // Digits only: the parser of numbers would also take a sign.
+        // Only digits are allowed, because `parse` would also accept a sign.
         let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
         match port.parse::<u16>() {
             Ok(1..) if is_number => {
@@ -116,15 +117,15 @@ impl FromStr for Endpoint {
 /// Why a text is not an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EndpointError {
-    /// It begins with a scheme other than these two.
+    /// The scheme is not `http`, `https` or `unix`.
     Scheme(String),
-    /// No file stands behind `unix://`.
+    /// The path after `unix://` is missing.
     NoSocket,
-    /// Nothing stands before the port.
+    /// The host is missing.
     NoHost,
-    /// A host cannot contain this.
+    /// The host contains this invalid character.
     Host(char),
-    /// An IPv6 address stands without brackets.
+    /// An IPv6 address lacks its brackets.
     Brackets,
     /// The port is missing.
     NoPort,

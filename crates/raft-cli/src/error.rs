@@ -2,8 +2,6 @@
 //!
 //! * Every failure of a call names its endpoint.
 //! * The error of a failed write has its outcome: `not applied` only if that is certain.
-//!
-//! Read next: `client.rs`.
 
 use core::error::Error;
 use core::fmt;
@@ -23,38 +21,38 @@ use crate::input::InputError;
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum CliError {
-    /// What came from standard input is wrong. Nothing was sent.
+    /// Standard input is invalid. Nothing was sent.
     Input(InputError),
-    /// No endpoint gave the answer.
+    /// A call failed at every endpoint that was tried.
     Call(CallError),
     /// No member, or more than one, has the name.
     Member {
         /// The name, or what was meant as an id.
         word: String,
-        /// Whether several have it.
+        /// Whether several members have this name.
         is_ambiguous: bool,
-        /// The members there are.
+        /// The ids and names of all members.
         listed: Vec<String>,
     },
     /// The endpoints were not found.
     Discovery(DiscoveryError),
-    /// The command line asks for something that cannot be.
+    /// The command cannot be run with these arguments.
     Usage(String),
-    /// A lease ended that had to be kept.
+    /// A lease that the command was keeping alive has expired or was revoked.
     Expired {
         /// The lease.
         lease: i64,
     },
     /// A signal came before there was a result.
     Interrupted {
-        /// What did not happen.
+        /// The consequence of the interruption, for the message.
         what: &'static str,
     },
     /// A program could not be run, or failed.
     Program {
         /// The program.
         name: OsString,
-        /// What the system said, or how it ended.
+        /// The error of the operating system, or the exit status.
         error: String,
     },
     /// The server ended a watch.
@@ -68,25 +66,25 @@ pub(crate) enum CliError {
     NoLeaderAmongEndpoints,
     /// The answer came but could not be printed.
     Output(io::Error),
-    /// There is a file where one was to be saved.
+    /// The target of a backup exists and is not a backup.
     Exists {
         /// The file.
         file: PathBuf,
     },
     /// A file cannot be written.
     File {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which file.
+        /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
-    /// A backup did not come to its end.
+    /// The stream of a backup broke.
     Broken {
         /// The endpoint that sent it.
         endpoint: Endpoint,
-        /// Bytes until then.
+        /// The number of bytes received until then.
         received: u64,
         /// What went wrong.
         failure: Failure,
@@ -107,14 +105,14 @@ pub(crate) enum CliError {
     },
     /// The other cluster is not a copy of this one.
     Differs(String),
-    /// A data directory is not what it should be, or none.
+    /// A data directory is damaged or unreadable, or the directory is none.
     Log {
         /// The directory.
         directory: PathBuf,
         /// What is wrong with it.
         error: Box<StorageError>,
     },
-    /// A backup is not what it should be.
+    /// A backup is damaged or unreadable, or the file is none.
     Backup {
         /// The backup.
         file: PathBuf,
@@ -223,17 +221,18 @@ impl From<InputError> for CliError {
 /// Whether a call may change the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// It may be repeated at will.
+    /// The call changes nothing and may be repeated.
     Read,
-    /// It must not be sent twice.
+    /// The call changes keys or leases, and must not be sent twice.
     Write,
-    /// The same, for what changes the cluster and not the store.
+    /// The call changes the cluster, and must not be sent twice.
     Change,
-    /// The same, for users and roles.
+    /// The call changes users or roles, and must not be sent twice.
     Users,
 }
 
-/// A call that no endpoint answered as wanted: what was tried, in order. Never empty.
+/// A failed call, with the failure at each endpoint that was tried, in order. There is at least
+/// one.
 #[derive(Debug)]
 pub(crate) struct CallError {
     pub(crate) effect: Effect,
@@ -255,7 +254,8 @@ impl CallError {
         self.attempts.last().expect("a call tries at least one endpoint")
     }
 
-    /// What became of the write: the endpoints before the last were never sent anything.
+    /// The end of the message, which says whether a write was applied. Only the last attempt
+    /// matters, because nothing was sent to the endpoints before it.
     fn remark(&self) -> &'static str {
         match (self.effect, self.last().1.outcome()) {
             (Effect::Read, _) => "",
@@ -279,7 +279,7 @@ impl CallError {
 impl fmt::Display for CallError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (endpoint, failure) = self.last();
-        // An answer that no other endpoint would change stands for itself.
+        // An error that no other endpoint would change is printed without the earlier attempts.
         if self.attempts.len() == 1 || !failure.is_worth_another_endpoint() {
             return write!(formatter, "{endpoint}: {failure}{}", self.remark());
         }
@@ -296,17 +296,17 @@ impl Error for CallError {}
 /// How one endpoint failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// No connection came about.
+    /// No connection was established.
     Dial(String),
-    /// No connection came about in time.
+    /// No connection was established in time.
     DialTimeout(Duration),
-    /// The connection was there, the answer did not come in time.
+    /// The connection was established, but the response did not arrive in time.
     Timeout(Duration),
     /// The server answered with an error, or the connection broke.
     Status(Box<Status>),
 }
 
-/// What a failed write left behind.
+/// Whether a failed write was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     NotApplied,
@@ -314,11 +314,12 @@ enum Outcome {
 }
 
 impl Failure {
-    /// Whether a read may have better luck elsewhere.
+    /// Whether a read may succeed at another endpoint.
     pub(crate) fn is_worth_another_endpoint(&self) -> bool {
         match self {
             Self::Dial(_) | Self::DialTimeout(_) | Self::Timeout(_) => true,
-            // A status with a source was made here, from a broken connection, not by the server.
+            // A status with a source was created locally from a broken connection, not sent by the
+            // server.
             Self::Status(status) => {
                 let is_corrupt = EtcdError::from_status(status) == Some(EtcdError::Corrupt);
                 status.code() == Code::Unavailable || status.source().is_some() || is_corrupt
@@ -344,7 +345,8 @@ impl Failure {
     }
 }
 
-/// How a server, and gRPC in this program, begin to say that the request itself is too large.
+/// The prefixes with which a server, and gRPC in this program, report that the request itself is
+/// too large.
 const REQUEST_TOO_LARGE: [&str; 2] =
     ["grpc: received message", "Error, encoded message length too large"];
 
@@ -355,13 +357,14 @@ fn status_outcome(status: &Status) -> Outcome {
     if let Some(error) = EtcdError::from_status(status) {
         return if error.is_ambiguous() { Outcome::Unknown } else { Outcome::NotApplied };
     }
-    // A proxy or gRPC itself may refuse an answer for its size, with the codes for a request.
+    // A proxy or gRPC itself may reject a response for its size, with the same codes as for a
+    // request.
     let is_about_size = matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange);
     if is_about_size && !REQUEST_TOO_LARGE.iter().any(|text| status.message().starts_with(text)) {
         return Outcome::Unknown;
     }
     match status.code() {
-        // These judge the request or the caller, which happens before anything is done.
+        // These codes reject the request or the caller before anything is applied.
         Code::InvalidArgument
         | Code::NotFound
         | Code::AlreadyExists
@@ -405,7 +408,7 @@ pub(crate) fn innermost(error: &dyn Error) -> Option<&dyn Error> {
     core::iter::successors(first, |&error| error.source()).last()
 }
 
-/// A domain does not say where its cluster is.
+/// No endpoints were found in the SRV records of a domain.
 #[derive(Debug)]
 pub(crate) struct DiscoveryError {
     pub(crate) domain: String,

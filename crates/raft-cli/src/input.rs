@@ -1,6 +1,4 @@
-//! Standard input: bounded, and wrong lines named by their number.
-//!
-//! Read next: `txn/grammar.rs`.
+//! Reads standard input up to a limit, and defines the errors of invalid input.
 
 use core::error::Error;
 use core::fmt;
@@ -13,7 +11,7 @@ pub(crate) fn read_all(input: &mut dyn Read) -> Result<Vec<u8>, InputError> {
     if bytes.len() as u64 > INPUT_BYTES_MAX { Err(InputError::TooLong) } else { Ok(bytes) }
 }
 
-/// Text without the byte-order mark that Windows puts before it.
+/// Strips the UTF-8 byte-order mark that Windows programs write, and rejects UTF-16.
 pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], InputError> {
     match text {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(InputError::Utf16),
@@ -28,12 +26,12 @@ pub(crate) enum InputError {
     Read(io::Error),
     /// It is longer than [`INPUT_BYTES_MAX`].
     TooLong,
-    /// There is nothing, as from a command that failed or a file that is not there yet.
+    /// The input is empty, as from a command that failed or a file that does not exist yet.
     Empty {
         /// What was expected.
         expected: &'static str,
     },
-    /// It ended while something was to go on.
+    /// The input of `watch -i` has ended.
     Ended,
     /// It is text in another encoding than UTF-8.
     Utf16,
@@ -69,7 +67,7 @@ impl Error for InputError {}
 pub(crate) enum LineError {
     /// A quote opens and does not close.
     Unclosed(char),
-    /// A word begins with a quote that is a letter here.
+    /// A word begins with a typographic quote, which does not quote here.
     Typographic(char),
     /// A backslash is followed by something unknown or incomplete.
     Escape(String),
@@ -85,9 +83,9 @@ pub(crate) enum LineError {
     NoValue,
     /// There is text after the value of a comparison.
     Extra(String),
-    /// A number is none.
+    /// A value is not a decimal number.
     Decimal(String),
-    /// A lease is none.
+    /// A lease id is not a hexadecimal number.
     Hexadecimal(String),
     /// An operation is wrong, with the reason.
     Operation(String),

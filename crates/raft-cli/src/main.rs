@@ -1,7 +1,7 @@
 //! `raftctl`: reads and writes the store of a cluster and looks after its nodes.
 //!
 //! It speaks the etcd v3 protocol and prints like etcd's own command line, so scripts move over
-//! unchanged. Three promises it keeps:
+//! unchanged. It keeps three promises:
 //! * a write is sent at most once: another endpoint is tried only if nothing was sent;
 //! * an error names its endpoint and, after a write, whether the write may have been applied;
 //! * the exit code distinguishes a refusal by the cluster (1) from an invalid command (2).
@@ -103,7 +103,7 @@ fn user_of(cli: &Cli) -> Result<Option<User>, CliError> {
     Ok(Some(password::user(user, password, "Password: ", input)?))
 }
 
-/// Writes the answer, then what went wrong beside it.
+/// Prints the output of a command, then its problems, and returns the exit code.
 fn print(report: &Report) -> Result<ExitCode, CliError> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(&report.output).and_then(|()| stdout.flush()) {
@@ -117,7 +117,8 @@ fn print(report: &Report) -> Result<ExitCode, CliError> {
     Ok(ExitCode::from(report.exit_code.max(u8::from(!report.problems.is_empty()))))
 }
 
-/// Help and version come as errors from the parser, too; they go to standard output, with 0.
+/// Prints an error of the parser. Help and version also come as errors; they go to standard output,
+/// with exit code 0.
 fn refuse(error: &clap::Error) -> ExitCode {
     // If standard error is closed, the exit code still reports the error.
     let _ = error.print();

@@ -1,11 +1,10 @@
-//! The formats an answer can be printed in, and what all answers need for them.
+//! The output formats, and the helpers that all responses use for them.
 //!
 //! * `simple` and `json` are byte for byte what etcd's command line prints, so scripts can rely on
 //!   them. Where it prints nothing or refuses, such as a count, they print more. `fields` follows
 //!   it too; `table` is for people.
-//! * Text of users never breaks a line of `fields` or `table`; `simple` prints it as it is.
-//!
-//! Read next: `answers.rs`, the formats of every answer.
+//! * Keys, values and names never break a line of `fields` or `table`; `simple` prints them as they
+//!   are.
 
 pub(crate) mod json;
 pub(crate) mod quote;
@@ -50,7 +49,7 @@ impl From<WriteOut> for Format {
     }
 }
 
-/// Something to print.
+/// A response that can be printed in every format.
 pub(crate) trait Answer {
     /// Lines for scripts.
     fn simple(&self, out: &mut Lines);
@@ -73,16 +72,16 @@ pub(crate) trait Answer {
 /// What a command prints at its end.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// For standard output.
+    /// The bytes for standard output.
     pub(crate) output: Vec<u8>,
-    /// For standard error, one line each; not empty makes the exit code at least 1.
+    /// The lines for standard error. If there are any, the exit code is at least 1.
     pub(crate) problems: Vec<String>,
-    /// The exit code, if it is above that.
+    /// The exit code, unless the problems make it higher.
     pub(crate) exit_code: u8,
 }
 
 impl Report {
-    /// The answer in a format. Not every answer has a protobuf form.
+    /// Renders a response. The report has a problem if the response has no form in this format.
     pub(crate) fn of(answer: &dyn Answer, format: Format) -> Self {
         let (output, problems) = match render(answer, format) {
             Some(output) => (output, Vec::new()),
@@ -92,7 +91,7 @@ impl Report {
         Self { output, problems, exit_code }
     }
 
-    /// The answer in a format, beside what went wrong.
+    /// Renders a response, and adds these problems.
     pub(crate) fn with_problems(
         answer: &dyn Answer,
         format: Format,
@@ -136,7 +135,7 @@ fn write(bytes: &[u8]) -> Result<bool, CliError> {
     }
 }
 
-/// The answer in a format, if it has this form.
+/// Renders a response; `None` if it has no form in this format.
 pub(crate) fn render(answer: &dyn Answer, format: impl Into<Format>) -> Option<Vec<u8>> {
     let Format { write_out, is_hex } = format.into();
     Some(match write_out {
@@ -237,14 +236,14 @@ impl Fields {
         self.plain("RaftTerm", header.raft_term);
     }
 
-    /// An empty line, between things of a list.
+    /// Adds an empty line between the items of a list.
     pub(crate) fn gap(&mut self) {
         self.bytes.push(b'\n');
     }
 }
 
-/// A table with a frame: titles centred, text to the left, numbers to the right. In tables that
-/// etcdctl has, too, everything is to the right, as there.
+/// A table with a frame: titles are centred, text is aligned left and numbers right. Tables that
+/// etcdctl also has align everything right, as etcdctl does.
 ///
 /// Cells hold text that is safe to print on one line.
 #[derive(Debug)]
@@ -350,7 +349,8 @@ pub(crate) fn human_bytes(bytes: i64) -> String {
         power *= 1000;
         unit += 1;
     }
-    // Rounded to tenths first. Two digits need no tenths; halves then go to the even number.
+    // The size is rounded to tenths first. A size with two digits is printed without tenths, and a
+    // half then rounds to the even number.
     let tenths = (u128::from(bytes) * 20 + power) / (power * 2);
     if tenths < 100 {
         format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])

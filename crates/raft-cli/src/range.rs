@@ -1,10 +1,8 @@
 //! Ranges of keys: a key, a prefix, everything from a key on, or everything between two keys.
-//!
-//! Read next: `kv.rs`.
 
 use raft_api::bytes::Bytes;
 
-/// What a range request carries: the key and the end, in the language of the protocol.
+/// The key and the end of a range, as the protocol encodes them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     pub(crate) key: Bytes,
@@ -25,7 +23,7 @@ pub(crate) enum Extent<'a> {
 }
 
 impl KeyRange {
-    /// The range that a key, an end and two switches name; at most one of the last three is given.
+    /// The range that the arguments of a command name; at most one of the last three is given.
     pub(crate) fn named(
         key: &[u8],
         end: Option<&[u8]>,
@@ -41,10 +39,10 @@ impl KeyRange {
         Self::new(key, extent)
     }
 
-    /// Puts key and extent into the language of the protocol.
+    /// Encodes a key and an extent for the protocol.
     ///
-    /// A prefix of nothing and everything from nothing on are all keys. The protocol has no empty
-    /// keys; the smallest one is a zero byte.
+    /// An empty key with `Prefix` or `FromKey` means all keys. The protocol has no empty keys; the
+    /// smallest key is a zero byte.
     pub(crate) fn new(key: &[u8], extent: Extent<'_>) -> Self {
         let (key, range_end) = match extent {
             Extent::Key => (key, Bytes::new()),
@@ -61,8 +59,8 @@ impl KeyRange {
 
 /// The smallest key above all keys with this prefix.
 ///
-/// The last byte that can grow does, what follows it falls away. A prefix of 0xff bytes only has
-/// nothing above it but the end of all keys.
+/// The last byte below 0xff is incremented, and the bytes after it are dropped. A prefix that
+/// consists of 0xff bytes only has no upper bound.
 fn prefix_end(prefix: &[u8]) -> Bytes {
     let Some(last) = prefix.iter().rposition(|&byte| byte < 0xff) else {
         return Bytes::from_static(NO_END);
@@ -72,7 +70,7 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
     end.into()
 }
 
-/// As an end: no end. As a key: the smallest one.
+/// As the end of a range it means no upper bound; as a key it is the smallest one.
 const NO_END: &[u8] = b"\0";
 
 #[cfg(test)]

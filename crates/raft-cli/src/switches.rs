@@ -1,7 +1,7 @@
 //! Switches with a value, as etcdctl takes them: `--prefix=true`, `--prefix=0`.
 //!
 //! They are rewritten before the command line is parsed, so that `--prefix=false` is the same as no
-//! `--prefix`, also where another option excludes it. Read next: `args.rs`.
+//! `--prefix`, also where another option excludes it.
 
 use core::error::Error;
 use core::fmt;
@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 
-/// The words with `--switch` for `--switch=true`, and nothing for `--switch=false`.
+/// Replaces `--switch=true` by `--switch`, and removes `--switch=false`.
 pub(crate) fn normalized(
     command: &mut Command,
     words: Vec<OsString>,
@@ -41,7 +41,7 @@ pub(crate) fn normalized(
                 };
                 match (option.get_action(), is_on) {
                     (ArgAction::SetTrue, true) => kept.push(name.into()),
-                    // The last one counts.
+                    // The last occurrence counts, so earlier ones are removed.
                     (ArgAction::SetTrue, false) => kept.retain(|word| word != name),
                     _ => kept.push(format!("{name}={is_on}").into()),
                 }
@@ -68,7 +68,7 @@ fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     })
 }
 
-/// The command that a word leads to: by its name, or the beginning of one name only.
+/// The subcommand that a word names, in full or by an unambiguous prefix.
 fn entered<'a>(command: &'a Command, word: &str) -> Option<&'a Command> {
     command.find_subcommand(word).or_else(|| {
         let begins = |command: &&Command| {
@@ -80,7 +80,7 @@ fn entered<'a>(command: &'a Command, word: &str) -> Option<&'a Command> {
     })
 }
 
-/// Whether an option is on or off.
+/// Whether an option is a boolean switch.
 pub(crate) fn is_switch(option: &Arg) -> bool {
     let has_optional_value = option.get_num_args().is_some_and(|range| range.min_values() == 0);
     matches!(option.get_action(), ArgAction::SetTrue)
@@ -133,10 +133,10 @@ mod tests {
             ("raftctl get a --prefix --keys-only=1 --prefix=F", "raftctl get a --keys-only"),
             ("raftctl --hex=t -w json get a", "raftctl --hex -w json get a"),
             ("raftctl user add a --interactive=0", "raftctl user add a --interactive=false"),
-            // Values, and what stands behind `--`, are not options.
+            // Values of options, and words after `--`, are not options.
             ("raftctl put --lease --prev-kv=true a", "raftctl put --lease --prev-kv=true a"),
             ("raftctl put -- a --prev-kv=true", "raftctl put -- a --prev-kv=true"),
-            // Here, a prefix is a text.
+            // In this command, `--prefix` takes a text.
             ("raftctl make-mirror --prefix=true h:1", "raftctl make-mirror --prefix=true h:1"),
             ("raftctl mem add n --learner=true", "raftctl mem add n --learner"),
         ] {

@@ -32,7 +32,7 @@ struct Ended {
 struct Raftctl(Command);
 
 impl Raftctl {
-    /// The program with an empty environment, so that the one of the tester plays no part.
+    /// The program with an empty environment, so that variables of the test process have no effect.
     fn new(arguments: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
         command.env_clear().args(arguments).stdin(Stdio::piped());
@@ -64,7 +64,7 @@ impl Raftctl {
     }
 }
 
-/// Runs a command against a healthy server: what it asked, and what it printed.
+/// Runs a command against a healthy server; returns its requests and its output.
 async fn run(arguments: &[&str]) -> (Vec<Asked>, String) {
     run_with_input(arguments, b"").await
 }
@@ -187,7 +187,7 @@ async fn get_sorts_by_its_options() {
     check(&["--sort-by=CREATE", "--order=ASCEND"], SortOrder::Ascend, SortTarget::Create).await;
     check(&["--sort-by=VALUE"], SortOrder::Ascend, SortTarget::Value).await;
     check(&["--order=descend"], SortOrder::Descend, SortTarget::Key).await;
-    // That is how keys are held; nothing has to be sorted.
+    // The store holds its keys in this order, so nothing has to be sorted.
     check(&["--sort-by=KEY", "--order=ASCEND"], SortOrder::None, SortTarget::Key).await;
 }
 
@@ -387,7 +387,7 @@ async fn a_write_that_may_have_been_sent_is_never_sent_again() {
     check_sent_once(&["put", "k", "v", "--command-timeout", "4s"], Trouble::Hang).await;
 }
 
-/// Of two endpoints the first is asked and in trouble; the second must not hear of it.
+/// Checks that a write which meets a fault at the first endpoint never reaches the second.
 async fn check_sent_once(command: &[&str], trouble: Trouble) {
     let text = format!("{command:?} {trouble:?}");
     let first = Server::start().await.with_trouble(trouble);
@@ -513,8 +513,8 @@ fn certify(directory: &Path) -> Result<[String; 3], Box<dyn std::error::Error>> 
     Ok(files.map(|file| file.display().to_string()))
 }
 
-/// A server with TLS is believed if its authority is given, by option or by variable, or if any
-/// server is; and it is shown the certificate that it asks for.
+/// A TLS server is trusted if its CA is given by option or by variable, or if verification is off.
+/// It gets the client certificate that it requires.
 #[tokio::test]
 async fn servers_with_tls_are_verified_and_shown_a_certificate() {
     let dir = tempfile::tempdir().unwrap();

@@ -32,7 +32,7 @@ async fn run(mut command: Command) -> (i32, String, String) {
     (status.code().expect("it ended by itself"), text(stdout), text(stderr))
 }
 
-/// Runs a command that goes well; gives what was asked and printed.
+/// Runs a command that succeeds; returns its requests and its output.
 async fn ask(words: &[&str]) -> (Vec<Asked>, String) {
     let server = Server::start().await;
     let (code, stdout, stderr) = run(raftctl(&server.endpoint(), words)).await;
@@ -133,7 +133,7 @@ async fn a_downgrade_is_asked_step_by_step() {
     }
 }
 
-/// The lease of the lock is revoked, so that the next one need not wait for its end.
+/// The lease of the lock is revoked, so that the next holder need not wait for its expiry.
 #[tokio::test]
 async fn a_lock_is_held_while_a_command_runs_and_ends_with_its_exit_code() {
     let server = Server::start().await;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// The log of every kind of record that `raft-storage` keeps as its format.
+/// Copies the golden log of `raft-storage`, which has every kind of record.
 fn golden(directory: &Path) -> PathBuf {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../raft-storage/tests/golden/v2");
     let to = directory.join("n1");
@@ -45,7 +45,7 @@ fn segment(root: &Path) -> PathBuf {
     files.pop().expect("there is a log")
 }
 
-/// A sound log is called clean, in words and as JSON, and each record of it is shown.
+/// An intact log is reported as clean, in text and as JSON, and each of its records is printed.
 #[test]
 fn a_sound_log_is_shown() {
     let directory = tempfile::tempdir().expect("a directory");

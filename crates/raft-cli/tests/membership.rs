@@ -1,5 +1,5 @@
-//! The commands about members and leaders, against a server in this process: what each asks, what
-//! it prints, how it ends.
+//! The commands about members and leaders, against a server in this process: their requests, output
+//! and exit codes.
 
 use std::process::Output;
 
@@ -26,7 +26,7 @@ fn members() -> Vec<Member> {
     vec![member(1, "n1"), member(2, "n2"), member(0xf, "n2")]
 }
 
-/// Runs a command; gives what was asked, and its status, output and errors.
+/// Runs a command; returns its requests, exit code, output and errors.
 async fn run_at(server: &Server, arguments: &[&str]) -> (Vec<Asked>, i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
     command.env_clear().args(["--endpoints", &server.endpoint()]).args(arguments);
@@ -35,7 +35,7 @@ async fn run_at(server: &Server, arguments: &[&str]) -> (Vec<Asked>, i32, String
     (server.asked(), status.code().expect("it ended by itself"), text(stdout), text(stderr))
 }
 
-/// Runs a command that goes well; gives what was asked and printed.
+/// Runs a command that succeeds; returns its requests and its output.
 async fn run(arguments: &[&str]) -> (Vec<Asked>, String) {
     let server = Server::start().await.with_members(members());
     let (asked, code, stdout, stderr) = run_at(&server, arguments).await;
@@ -72,7 +72,7 @@ async fn add_prints_what_to_start_the_member_with() {
     assert!(printed.contains("\"member\":{\"ID\":2748,\"peerURLs\":[\"http://a:1\""), "{printed}");
 }
 
-/// Members are named by id or by name; what etcd can do is asked in its words.
+/// Members are named by id or by name; commands that etcd also has use etcd's API.
 #[tokio::test]
 async fn what_etcd_can_do_is_asked_in_its_words() {
     for (arguments, expected, said) in [
@@ -97,7 +97,7 @@ async fn what_etcd_can_do_is_asked_in_its_words() {
     }
 }
 
-/// What etcd cannot do is asked of raftd's own service.
+/// Commands that etcd does not have use raftd's own service.
 #[tokio::test]
 async fn what_etcd_cannot_do_is_asked_of_raftd() {
     let readmit = |incarnation: &str| {

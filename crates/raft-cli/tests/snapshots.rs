@@ -1,4 +1,4 @@
-//! The commands about backups: what is saved, what is refused, what is said of a file.
+//! The commands about backups: what is saved, what is refused, and what is printed about a file.
 
 use std::fs;
 use std::io::Read as _;
@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use crate::server::{Asked, Server, Trouble};
 
-/// A sound backup, of two keys at revision 5.
+/// An intact backup with two keys at revision 5.
 const SOUND: &[u8] = include_bytes!("../../raft-backup/tests/golden/backup-v1");
 
 const HASH: &str = "8cd7dd583faecb177da1fcf36321ec58f05848dbaeb3e985ec03b1da42065b17";
@@ -145,7 +145,7 @@ async fn a_server_in_trouble_is_passed_over() {
     assert_eq!((code, &stderr[..]), (0, ""));
 }
 
-/// Good, damaged, of another version, something else, not there: each has a status and a sentence.
+/// A good, a damaged, a foreign and a missing file each get their exit code and message.
 #[tokio::test]
 async fn verify_tells_good_from_damaged_and_from_unreadable() {
     let directory = tempfile::tempdir().expect("a directory");

@@ -45,7 +45,7 @@ pub enum WriteError {
     /// [`Raft::readmit_member`](crate::Raft::readmit_member) at another node admits it. The outcome
     /// is unknown.
     NotAdmitted {
-        /// The sentence of the member that refused last.
+        /// The message of the member that refused last.
         reason: String,
     },
     /// The node stopped.
@@ -317,7 +317,8 @@ pub enum StartError {
     },
 }
 
-/// The same text as [`Display`](fmt::Display): a `main` that returns an error prints it like this.
+/// Prints the text of [`Display`](fmt::Display), because a `main` that returns an error uses
+/// `Debug`.
 impl fmt::Debug for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -385,7 +386,7 @@ impl fmt::Display for StartError {
     }
 }
 
-/// An error with everything that caused it, except for causes that its text has already.
+/// Formats an error with all its causes, except for those that its text already contains.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |error| error.source()) {
@@ -397,7 +398,7 @@ fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The text includes all causes. Those of another type are also there as the source.
+/// The text includes all causes. `source` also returns a cause that is an error of its own type.
 impl std::error::Error for StartError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -429,7 +430,8 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// `panic`: the message of the panic that stopped the node.
+    /// Builds the reason from the outcome and the message of the panic that stopped the node, if
+    /// any.
     pub(crate) fn new(outcome: Result<(), Halted>, panic: Option<&str>) -> Self {
         let reason = match &outcome {
             Ok(()) => "it was asked to stop".to_owned(),

@@ -6,8 +6,8 @@
 //! * [`RpcTransport`] is a [`Transport`] of which the application writes only *send these bytes to
 //!   that node*, over HTTP, gRPC or any other channel (`examples/own_transport.rs`).
 //! * [`LogState`] has the rules of the log for a [`Storage`] (`examples/own_storage.rs`).
-//! * [`State`](crate::State) stands on a [`StateMachine`]; one with a database is in
-//!   `examples/on_disk.rs`.
+//! * [`State`](crate::State) is built on [`StateMachine`]; `examples/on_disk.rs` has a state
+//!   machine with a database.
 //!
 //! # Conformance kits
 //!

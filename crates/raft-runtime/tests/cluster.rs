@@ -161,8 +161,8 @@ async fn an_applied_entry_wakes_who_waits_for_it() {
     assert_eq!(never.await.unwrap(), Err(ReadError::Stopped));
 }
 
-/// Waits until what disk and state machine did is told: the host hears of it with whatever wakes it
-/// next.
+/// Waits until the stages include the last entry: the main loop takes the receipts of the disk and
+/// the state machine only when another input wakes it.
 async fn measured(node: &Raft) -> ([DurationStats; Stage::ALL.len()], u64) {
     loop {
         node.read(Consistency::Linearizable, "key").await.expect("there is a leader");
@@ -174,9 +174,9 @@ async fn measured(node: &Raft) -> ([DurationStats; Stage::ALL.len()], u64) {
     }
 }
 
-/// Every node counts each entry of its log once in each stage, and the proposals of its callers
-/// from their call to the answer, also if it forwards them; what follows each other is no longer
-/// than they waited.
+/// Every node counts each entry of its log once in each stage. It measures the proposals of its
+/// callers from the call to the answer, also if it forwards them. The sum of the consecutive stages
+/// is at most the time that the callers waited.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_stage_of_a_proposal_is_measured() {
     let network = Loopback::network();
@@ -193,8 +193,8 @@ async fn each_stage_of_a_proposal_is_measured() {
             let waited = began.elapsed();
             let (after, entries) = measured(node).await;
             if node.term() != term || entries != entries_before + 20 {
-                // An election makes callers ask twice. An entry of the leader itself, such as the
-                // incarnation of a member, waits beside the proposals.
+                // An election makes callers retry, and an entry of the leader itself, such as the
+                // incarnation of a member, changes the counts.
                 continue;
             }
             let mut whole = Duration::ZERO;

@@ -9,7 +9,7 @@ use raft_runtime::{
     StartError,
 };
 
-/// Settings under which nearly everything must come back from the disk.
+/// Limits that are small enough for nearly every entry to be loaded from the disk.
 fn config(id: u64, nodes: u64) -> RaftConfig {
     let limits = Limits {
         log_cache_bytes_max: 4 << 10,
@@ -111,7 +111,7 @@ async fn a_member_that_was_down_is_fed_from_the_disk_of_the_leader() {
     }
 }
 
-/// A disk is refused by any node but its own, in a sentence that names both.
+/// Only its own node accepts a disk; the error names both identities.
 #[tokio::test]
 async fn a_disk_of_another_node_or_cluster_is_refused() {
     let directory = tempfile::tempdir().unwrap();

@@ -54,7 +54,7 @@ async fn a_reader_learns_why_a_leader_came_to_be() {
     assert_eq!(next, nodes[0].id());
     let mut theirs = nodes[0].events();
     let mut cause = cause_of(&mut theirs, RoleName::Candidate).await;
-    // It may have competed in the first election.
+    // The node may also have been a candidate in the first election.
     while cause == RoleCause::PreVotesWon {
         cause = cause_of(&mut theirs, RoleName::Candidate).await;
     }

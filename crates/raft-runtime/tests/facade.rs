@@ -11,7 +11,7 @@ use metrics::{
 };
 use raft_runtime::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};
 
-/// Keeps the number behind each series: counts as they are, levels as the bits of a float.
+/// Keeps the value of each series: counters as integers, gauges as the bits of a float.
 #[derive(Default)]
 struct Kept(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 

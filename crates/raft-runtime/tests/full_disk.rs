@@ -106,7 +106,7 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
     node.propose("key\0before").await.expect("there is room");
 
     free.store(1 << 20, Ordering::Relaxed);
-    // The disk is looked at after each write: at most a few more are taken.
+    // The free space is checked after each write, so at most a few more proposals are accepted.
     let mut taken = 0;
     let error = loop {
         match node.propose("key\0meanwhile").await {
@@ -127,8 +127,8 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
     node.shutdown().await;
 }
 
-/// Another program takes all the space at once, so that the next write of the log has none. It
-/// waits, further proposals are refused, and everything goes on when there is space again.
+/// Another program takes all the space at once, so the next write of the log has none. The write
+/// waits, further proposals are refused, and the node continues when there is space again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_is_suddenly_full_does_not_stop_the_node() {
     let directory = tempfile::tempdir().unwrap();
@@ -182,7 +182,7 @@ async fn a_full_leader_makes_way_and_writes_go_on() {
     let other = &nodes[place(full % 3 + 1)];
 
     rooms[place(full)].store(1 << 20, Ordering::Relaxed);
-    // The disk is looked at after each write; some may be refused meanwhile.
+    // The free space is checked after each write; some proposals may be refused meanwhile.
     let mut status = other.status();
     while status.borrow_and_update().leader.is_none_or(|leader| leader.get() == full) {
         let _ = other.propose("key\0meanwhile").await;
@@ -193,8 +193,8 @@ async fn a_full_leader_makes_way_and_writes_go_on() {
     }
 }
 
-/// The leader accepts the selected commands without room, also from followers, until little of the
-/// reserve is left.
+/// The leader of a full disk accepts the selected commands, also from followers, until little of
+/// the reserve is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn selected_commands_use_the_reserve_but_not_its_last_part() {
     let (directory, network) = (tempfile::tempdir().unwrap(), Loopback::network());

@@ -96,8 +96,8 @@ async fn each_group_has_members_of_its_own() {
     }
 }
 
-/// A node that is told to remove a group leaves it and keeps nothing of it. It can be added again,
-/// and the last member ends the group.
+/// A node that removes a group leaves it and deletes its data. The node can be added again, and the
+/// last member ends the group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_group_leaves_nothing_on_the_disk() {
     let directory = tempfile::tempdir().unwrap();
@@ -128,7 +128,7 @@ async fn a_removed_group_leaves_nothing_on_the_disk() {
     members[0].remove_member(NodeId::new(2).unwrap()).await.unwrap();
     assert!(matches!(back.stopped().await, Err(Halted::Removed)));
     while !hosts[1].groups().unwrap().is_empty() {
-        // Its data goes after it has stopped.
+        // The data is deleted after the group has stopped.
         tokio::task::yield_now().await;
     }
     for host in hosts.iter().rev() {
@@ -194,7 +194,7 @@ async fn a_group_that_needs_a_member_does_not_lose_its_data() {
     host.shutdown().await;
 }
 
-/// Groups that are not written to give way when the log that they share with a busy one is long.
+/// Idle groups compact their logs when the log that they share with a busy group gets long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_groups_do_not_keep_the_log() {
     const SEGMENT_BYTES: u64 = 1 << 20;
@@ -301,8 +301,8 @@ impl State for Word {
     }
 }
 
-/// At `wait`, meets the test once and then waits until the sender is dropped. Panics at `panic`,
-/// and when it is asked for a snapshot.
+/// A state machine that blocks at the command `wait` until the test drops the sender. It panics at
+/// the command `panic` and when it is asked for a snapshot.
 struct Moody(mpsc::Receiver<()>);
 
 impl StateMachine for Moody {
@@ -327,8 +327,8 @@ impl StateMachine for Moody {
     }
 }
 
-/// When the state machine of a leader panics, another member leads at once, though the connections
-/// between the nodes live on and idle followers would wait for long.
+/// When the state machine of a leader panics, another member leads at once, although the
+/// connections stay open and idle followers would wait for a long time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_whose_leader_panics_gets_another() {
     let network = Loopback::network();

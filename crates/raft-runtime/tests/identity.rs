@@ -130,7 +130,7 @@ async fn stop(hosts: impl IntoIterator<Item = GroupHost>) {
     }
 }
 
-/// The beginning of the log names this very disk as the only voter.
+/// The first entries of the log name the returning node, with its present disk, as the only voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_that_left_and_returns_does_not_lead_beside_the_group() {
     let machines = Machines::new();
@@ -180,7 +180,7 @@ async fn a_replica_that_was_removed_while_its_host_was_down_is_deleted() {
     third.shutdown().await;
     put(&one, "second").await;
     one.remove_member(node(3)).await.unwrap();
-    // A leader that starts anew knows nothing of the node, so the replica has to ask.
+    // A restarted leader does not know the removed node, so the replica has to ask.
     stop([first, second]).await;
     let hosts = [1, 2, 3].map(|id| machines.host(id));
     let [_one, _two, three] = hosts.each_ref().map(start);

@@ -161,7 +161,7 @@ async fn members_can_be_changed_at_any_node() {
     let left: Vec<u64> = (1..=5).filter(|id| *id != gone).collect();
     group.settles(5, &left).await;
 
-    // The node that went may have led.
+    // The replaced node may have been the leader.
     let mut status = group.nodes[&5].status();
     let is_led = |status: &raft_runtime::Status| status.leader.is_some_and(|led| led != n(gone));
     let leader = status.wait_for(is_led).await.expect("the node runs").leader;
@@ -230,7 +230,7 @@ async fn a_new_version_is_awaited_on_all_members() {
 
     let third = &group.nodes[&3];
     third.shutdown().await;
-    // Another disk: the group forgets the old one first.
+    // The node returns with a new disk, so the group has to remove it first.
     group.nodes[&1].remove_member(n(3)).await.unwrap();
     group.start_version(RaftConfig::join(3), 2);
     group.nodes[&2].add_member(n(3), "").await.unwrap();
@@ -248,7 +248,7 @@ async fn a_leader_that_is_removed_hands_over_and_stops() {
     let left: Vec<u64> = (1..=3).filter(|id| *id != gone.get()).collect();
     group.settles(left[0], &left).await;
     group.nodes[&left[0]].propose("key\0after").await.expect("two are enough for two");
-    // It ends by itself.
+    // The removed node stops by itself.
     let mut status = leader.status();
     while leader.status_now().await.is_some() {
         let _ = tokio::time::timeout(Duration::from_millis(50), status.changed()).await;
@@ -256,7 +256,7 @@ async fn a_leader_that_is_removed_hands_over_and_stops() {
     group.stop().await;
 }
 
-/// Leadership goes where it is sent, while callers at every node are served.
+/// Leadership moves to the chosen node, while callers at every node are served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_under_load() {
     let group = Group::new(3);
@@ -298,7 +298,7 @@ async fn a_preferred_leader_comes_to_lead() {
     group.stop().await;
 }
 
-/// What is refused comes back at once with its reason, and nothing happened.
+/// A refused change returns at once with its reason, and has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_changes_say_why() {
     let group = Group::new(3);
@@ -310,7 +310,7 @@ async fn refused_changes_say_why() {
     };
     status.wait_for(|status| in_contact(status) == 2).await.expect("the node runs");
     gone.shutdown().await;
-    // Two of three work: without another one of them, one of two would.
+    // Two of three nodes run. After the removal of one of those, only one of two would.
     status.wait_for(|status| in_contact(status) == 1).await.expect("the node runs");
     let alive = group
         .nodes

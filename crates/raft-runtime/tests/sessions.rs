@@ -1,4 +1,4 @@
-//! Client sessions through the handle: a command takes effect once, whatever happens on the way.
+//! Client sessions through the handle: a command takes effect once, despite retries and elections.
 
 use std::time::Duration;
 
@@ -78,8 +78,8 @@ async fn every_command_counts_once_while_leaders_change() {
     }
 }
 
-/// Requests may be sent again as long as they are kept, and end with their session; then it is said
-/// whether they were applied.
+/// A request can be sent again as long as it is kept. When its session has ended, the error says
+/// whether it was applied.
 #[tokio::test]
 async fn a_request_says_what_became_of_it() {
     let network = Loopback::network();

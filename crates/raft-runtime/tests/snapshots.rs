@@ -1,4 +1,4 @@
-//! Snapshots in whole nodes: they shorten the log, bring back a restarted node and make a new one.
+//! Snapshots in complete nodes: they shorten the log, and restore restarted and new nodes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ async fn fill(node: &Raft, range: std::ops::Range<u32>) {
     }
 }
 
-/// A node of one writes a thousand entries, starts again, and has them all, most of them from its
-/// snapshot: the log begins shortly before it.
+/// A single node writes a thousand entries and restarts. It has all of them, most from its
+/// snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_goes_on_from_its_snapshot() {
     let (network, root) = (Loopback::network(), tempfile::tempdir().unwrap());
@@ -61,8 +61,8 @@ async fn a_restarted_node_goes_on_from_its_snapshot() {
     node.shutdown().await;
 }
 
-/// A new member of a group whose log begins late gets a snapshot from the leader, packed as the
-/// leader stores it, then the rest, and then votes. Both tell how long their part took.
+/// A new member of a group with a compacted log gets a snapshot, compressed as the leader stores
+/// it, then the remaining entries, and becomes a voter. Both nodes report how long their part took.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_member_is_made_from_a_snapshot() {
     let network = Loopback::network();
@@ -125,7 +125,7 @@ impl StateMachine for Counted {
     }
 }
 
-/// Shared state that is looked at while entries are applied is of the entry that was told.
+/// `inspect` sees the shared state exactly as it is after the entry that it reports.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_state_is_seen_between_two_entries() {
     let count = Arc::new(AtomicU64::new(0));

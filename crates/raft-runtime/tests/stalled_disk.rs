@@ -1,4 +1,4 @@
-//! A disk that hangs without an error: its node does not go on leading.
+//! A disk that hangs without an error: its node gives up leadership.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -85,7 +85,7 @@ impl DiskFile for HangingFile {
     }
 }
 
-/// Three nodes that have committed a write; the place of their leader.
+/// Starts three nodes and commits a write. Also returns the position of the leader.
 async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<TempDir>) {
     let network = Loopback::network();
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -141,7 +141,7 @@ async fn leadership_leaves_a_node_whose_disk_hangs() {
     let (nodes, gates, at, _directories) = start(Duration::from_millis(300)).await;
     let old = nodes[at].id();
     gates[at].close();
-    // Something for the disk to hang on. It commits on the others, or its outcome is unknown.
+    // This write makes the disk hang. The other nodes commit it, or its outcome is unknown.
     let (hung, other) = (nodes[at].clone(), nodes[(at + 1) % 3].clone());
     let caller = tokio::spawn(async move { hung.propose("key\0meanwhile").await });
     let mut status = other.status();

@@ -1,7 +1,7 @@
-//! Proposals that are followed through three nodes of one process.
+//! Traces of proposals across three nodes of one process.
 //!
-//! The spans come from threads of the nodes, so what collects them is the subscriber of the whole
-//! process, and this test has a process of its own.
+//! The spans come from threads of the nodes, so the global subscriber has to collect them. This
+//! test therefore has a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -25,8 +25,8 @@ impl Visit for Reader {
     }
 }
 
-/// Every span with the target of proposals, numbered from one, and every event with what its span
-/// says.
+/// Collects every span with the target of proposals, numbered from one, and every event with the
+/// fields of its span.
 #[derive(Clone, Default)]
 struct Collected(Arc<Mutex<(Vec<Fields>, Vec<Fields>)>>);
 
@@ -67,7 +67,7 @@ impl Subscriber for Collected {
 }
 
 impl Collected {
-    /// By trace id and node, the stages that were told.
+    /// The stages that were logged, by trace id and node.
     fn stages(&self) -> BTreeMap<String, BTreeMap<String, BTreeSet<String>>> {
         let mut traces: BTreeMap<_, BTreeMap<_, BTreeSet<_>>> = BTreeMap::new();
         for event in &self.lock().1 {

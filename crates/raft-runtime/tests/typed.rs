@@ -1,5 +1,4 @@
-//! States in types of the application's own: programs that change, nodes that stop, reads that
-//! wait.
+//! The typed API: programs whose types change, nodes that stop, and reads that wait.
 
 #![cfg(feature = "serde")]
 
@@ -78,8 +77,8 @@ fn in_memory<S: State + Default>() -> Replicated<S> {
         .expect("all parts are given")
 }
 
-/// A variant at the end goes there and back. A program that would read `Sell` as `Lose` is refused,
-/// is told so, and leaves everything as it was; so does data from before there were notes of types.
+/// A variant at the end is compatible in both directions. A program that would read `Sell` as
+/// `Lose` is refused and changes nothing. Data without a description of its types is accepted.
 #[tokio::test]
 async fn a_program_that_would_misread_the_log_is_refused() {
     let dir = tempfile::tempdir().expect("there is room");
@@ -123,8 +122,8 @@ async fn a_node_that_stops_says_why() {
     assert_eq!((last.role, last.leader), (RoleName::Follower, None));
 }
 
-/// On a runtime of one thread a command takes long. A read keeps its time limit, and other tasks go
-/// on.
+/// During a long command, a read on a single-threaded runtime keeps its time limit and does not
+/// block other tasks.
 #[tokio::test(flavor = "current_thread")]
 async fn a_read_keeps_its_time_limit_and_no_thread() {
     let shop = in_memory::<slow::Shop>();
@@ -145,7 +144,7 @@ async fn a_read_keeps_its_time_limit_and_no_thread() {
     assert_eq!(working.await.expect("it does not panic"), Ok(1));
 }
 
-/// A snapshot that is asked for before anything was applied comes all the same.
+/// A snapshot that is requested before any entry was applied is taken all the same.
 #[tokio::test]
 async fn a_snapshot_right_after_the_start_is_taken() {
     let shop = in_memory::<first::Shop>();
@@ -182,7 +181,7 @@ impl State for Lines {
     }
 }
 
-/// The test of an application notices what a start would refuse, and records what is new.
+/// `check_types` reports what a start would refuse, and records new parts in its file.
 #[test]
 fn a_file_in_the_repository_guards_the_types() {
     let directory = tempfile::tempdir().unwrap();
@@ -199,7 +198,7 @@ fn a_file_in_the_repository_guards_the_types() {
     assert!(error.contains("types.txt: this is no description of types"), "{error}");
 }
 
-/// More proposals than there is room for wait for each other; `try_propose` refuses at once.
+/// Proposals beyond the admission limit wait for earlier ones; `try_propose` refuses at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_wait_for_room() {
     let lines = Raft::builder(RaftConfig::new(1, vec![]))

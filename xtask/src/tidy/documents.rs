@@ -1,12 +1,10 @@
-//! The rules of files that are read by people: scripts, links, words.
-//!
-//! Read next: `docs/internals/STYLE.md`, which explains them.
+//! The rules for text that people read: titles of scripts, links, paths and words.
 
 use std::path::Path;
 
 use super::{File, Finding, Rule};
 
-/// Subjects that name no actor: the leader, the client or the operator does something.
+/// Words that hide the actor of a sentence, such as the leader, the client or the operator.
 const NAMELESS: [&str; 9] = [
     "whoever",
     "whomever",
@@ -29,7 +27,7 @@ const MACHINE: [&str; 6] = [
     concat!("/Us", "ers/"),
 ];
 
-/// Checks one file; `root` is where its links begin.
+/// Checks one file; `root` is the root of the repository.
 pub(super) fn check(file: &File, root: &Path) -> Vec<Finding> {
     let mut findings = machine(file);
     findings.extend(script(file));
@@ -52,7 +50,7 @@ fn machine(file: &File) -> Vec<Finding> {
     findings
 }
 
-/// Golden scripts stand in a folder `scripts` of a crate.
+/// Checks the title of a golden script, which is a file in a folder `scripts` of a crate.
 fn script(file: &File) -> Option<Finding> {
     let is_script = file.rust.is_none()
         && file.path.starts_with("crates/")
@@ -62,7 +60,7 @@ fn script(file: &File) -> Option<Finding> {
         .then(|| Finding::of_line(Rule::Script, &file.path, 1, message))
 }
 
-/// Relative links and named paths that lead nowhere, if `exists` answers for paths from the root.
+/// Finds relative links and named paths without a target. `exists` takes a path from the root.
 fn links(file: &File, exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut findings = Vec::new();
@@ -88,7 +86,7 @@ fn links(file: &File, exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     findings
 }
 
-/// The target in the parentheses of `[words](target)`.
+/// The targets of the Markdown links in a line.
 fn targets(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split(')').next())
 }

@@ -3,8 +3,6 @@
 //! The table must equal the dependencies, in both directions: an edge that is in a `Cargo.toml` and
 //! not in the table is forbidden, and so is one that is only in the table. Build and
 //! dev-dependencies follow the same rule as normal ones.
-//!
-//! Read next: `outside.rs`, for what crates draw in from outside the house.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,9 +13,9 @@ use super::{File, Finding, Rule, TidyError, listed};
 
 const DOCUMENT: &str = "ARCHITECTURE.md";
 const HEADER: [&str; 3] = ["crate", "depends on", "outside dependencies"];
-/// A cell for "no crate of the house".
+/// The cell of a crate that depends on no other crate of the workspace.
 const NONE: &str = "–";
-/// A cell for crates that may enter every room, today or tomorrow.
+/// The cell of a crate that may depend on every crate of the workspace.
 const ANY: &str = "any";
 
 /// What a row of the table lets a crate import.
@@ -29,7 +27,7 @@ pub(super) enum Allowed {
 
 type Table = BTreeMap<String, Allowed>;
 
-/// A dependency of one crate of the house on another.
+/// A dependency of one crate of the workspace on another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Edge {
     pub(super) from: String,
@@ -46,7 +44,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The word of `cargo metadata` for a kind; none for a normal dependency.
+    /// Parses a kind of `cargo metadata`, which has `None` for a normal dependency.
     pub(super) fn parse(word: Option<&str>) -> Self {
         match word {
             Some("dev") => Self::Dev,
@@ -130,7 +128,7 @@ fn full_name(cell: &str) -> String {
     if is_full { name.into() } else { format!("raft-{name}") }
 }
 
-/// The crates of the house and the dependencies among them.
+/// The crates of the workspace and the dependencies among them.
 fn manifests(metadata: &Value) -> Result<(BTreeSet<String>, BTreeSet<Edge>), TidyError> {
     let packages = members(metadata)?;
     let crates: BTreeSet<String> = packages.iter().map(|(name, _)| (*name).to_owned()).collect();
@@ -158,7 +156,7 @@ pub(super) fn members(metadata: &Value) -> Result<Vec<(&str, &Value)>, TidyError
     packages.map(|package| Ok((package["name"].as_str().ok_or_else(missing)?, package))).collect()
 }
 
-/// What the table and the manifests do not agree on.
+/// Finds the differences between the table and the manifests.
 fn compare(table: &Table, crates: &BTreeSet<String>, edges: &BTreeSet<Edge>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for name in crates.iter().filter(|name| !table.contains_key(*name)) {

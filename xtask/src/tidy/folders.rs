@@ -78,7 +78,8 @@ impl Layers<'_> {
     }
 }
 
-/// The line and the name of all that a file takes from the root of its crate, `depth` modules up.
+/// The line and the name of each item that a file imports from the root of its crate, which is
+/// `depth` modules up.
 fn imports(file: &File, depth: usize) -> Vec<(usize, String)> {
     let Some(source) = &file.rust else { return Vec::new() };
     let (words, end) = (source.words(), source.test_module().unwrap_or(usize::MAX));

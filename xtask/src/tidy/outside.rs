@@ -1,8 +1,8 @@
-//! What the crates of the house may draw in from outside, directly or through others.
+//! Which external crates the crates of the workspace may depend on, directly or indirectly.
 //!
-//! * `raft-core` stands on `bytes` and nothing else.
-//! * `raft-storage`, `raft-kv` and `raft-sim` know no async runtime, so the same code runs under
-//!   a simulated clock; `raft-kv` knows no protobuf either.
+//! * `raft-core` depends on `bytes` alone.
+//! * `raft-storage`, `raft-kv` and `raft-sim` depend on no async runtime, so the same code runs
+//!   under a simulated clock; `raft-kv` does not depend on protobuf either.
 //!
 //! Only what is linked into the crate counts: its normal and build dependencies and theirs.
 
@@ -15,9 +15,9 @@ use super::{Finding, Rule, TidyError};
 
 /// The allowed dependencies of a crate.
 enum Law {
-    /// Nothing but these.
+    /// The crate may depend only on these crates.
     Only(&'static [&'static str]),
-    /// None of these.
+    /// The crate may depend on none of these crates.
     Never(&'static [&'static str]),
 }
 
@@ -28,7 +28,7 @@ const LAWS: &[(&str, Law)] = &[
     ("raft-sim", Law::Never(&["async-std", "hyper", "smol", "tokio"])),
 ];
 
-/// Checks every crate that has a law of its own.
+/// Checks every crate that has a requirement.
 ///
 /// # Errors
 ///
@@ -51,8 +51,7 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, TidyError> {
 }
 
 impl Law {
-    /// Whether the crate at the end of `path` may not be there. Crates of the house are judged by
-    /// the table of edges.
+    /// Whether the crate at the end of `path` is a forbidden dependency.
     fn forbids(&self, path: &[&str]) -> bool {
         let [.., last] = path else { return false };
         match self {
@@ -100,7 +99,8 @@ impl<'a> Graph<'a> {
         Ok(Self { names, links })
     }
 
-    /// Everything below `id`, each with the shortest way there, as names from `id` on.
+    /// All direct and indirect dependencies of `id`, each with the names on the shortest path to
+    /// it.
     fn reached(&self, id: &'a str) -> BTreeMap<&'a str, Vec<&'a str>> {
         let name = |id: &'a str| self.names.get(id).copied().unwrap_or(id);
         let mut paths: BTreeMap<&str, Vec<&str>> = BTreeMap::from([(id, vec![name(id)])]);

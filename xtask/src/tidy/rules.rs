@@ -1,22 +1,20 @@
 //! The rules of one file: its first line, its size, what its tests may not do.
-//!
-//! Read next: `documents.rs` for files that are not Rust.
 
 use super::source::Source;
 use super::{File, Finding, Rule};
 
-/// A line fits beside another on one screen.
+/// With this width, two files fit side by side on a screen.
 const LINE_COLUMNS_MAX: usize = 100;
-/// Larger files are data, and data has no place in the history.
+/// Larger files are data, which does not belong in the history of the repository.
 const FILE_BYTES_MAX: usize = 256 * 1024;
-/// A file holds one idea.
+/// A longer file probably has more than one job.
 const FILE_LINES_MAX: usize = 600;
-/// The examples that show how little it takes.
+/// The examples that show how short a program can be.
 const EXAMPLES: [&str; 2] = ["examples/kv.rs", "examples/your_state_machine_in_the_simulator.rs"];
 const EXAMPLE_LINES_MAX: usize = 60;
-/// Every other example, which is to be read at once.
+/// The limit of all other examples, so that each can be read at once.
 const OTHER_EXAMPLE_LINES_MAX: usize = 100;
-/// Where receipts are made: `raft_storage::write`.
+/// The file of `raft_storage::write`, which makes the receipts.
 const RECEIPTS: &str = "crates/raft-storage/src/storage.rs";
 
 /// Checks one file.
@@ -82,7 +80,7 @@ fn file_lines(file: &File, source: &Source) -> Option<Finding> {
     })
 }
 
-/// `TODO(owner): what` is allowed; without an owner it is never done.
+/// Finds notes about unfinished work that name no owner; `TODO(owner): what` is allowed.
 fn todo(file: &File, source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in source.comments().lines().enumerate() {
@@ -120,7 +118,7 @@ fn attributes(file: &File, source: &Source) -> Vec<Finding> {
     findings
 }
 
-/// Calls of a sleep in test code, spelled with its path or imported.
+/// Finds calls of `sleep` in test code, with or without a path.
 fn sleeps(file: &File, source: &Source) -> Vec<Finding> {
     let from = if file.is_test() { Some(1) } else { source.test_module() };
     let Some(from) = from else { return Vec::new() };
@@ -137,7 +135,7 @@ fn sleeps(file: &File, source: &Source) -> Vec<Finding> {
     findings
 }
 
-/// Exactly one function of the house consumes a `Persist` and so makes a receipt.
+/// Checks that exactly one function outside the core turns a `Persist` into a receipt.
 pub(super) fn one_maker_of_receipts(files: &[File]) -> Vec<Finding> {
     let outside = files.iter().filter(|file| !file.path.starts_with("crates/raft-core/"));
     let mut findings = Vec::new();

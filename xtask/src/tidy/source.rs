@@ -1,12 +1,10 @@
-//! Reads Rust just well enough to count: what is code and what is comment.
+//! Separates the code of a Rust file from its comments and literals.
 //!
 //! This is a scanner, not a parser. It knows comments (nested ones too), strings in all their
 //! spellings, characters and lifetimes; so a brace in a string is not a brace and a word in a
 //! comment is not a call.
-//!
-//! Read next: `rules.rs`, which asks the questions.
 
-/// A Rust file, taken apart. Every part has the lines and columns of the file.
+/// A Rust file, split into code and comments. Both keep the lines and columns of the file.
 #[derive(Default)]
 pub(crate) struct Source {
     /// The code. Comments are blank, and the contents of literals are `"`.
@@ -31,7 +29,7 @@ enum Kind {
 }
 
 impl Source {
-    /// Tells code, comments and literals of `text` apart.
+    /// Separates the code, the comments and the literals of `text`.
     pub(crate) fn split(text: &str) -> Self {
         let mut scanner = Scanner { text: text.chars().collect(), at: 0, source: Self::default() };
         scanner.run();
@@ -165,7 +163,7 @@ impl Scanner {
         self.text.get(self.at + ahead).copied()
     }
 
-    /// Files the next character under `kind`; at the end of the text there is nothing to file.
+    /// Adds the next character, if there is one, to the part for `kind`.
     fn take(&mut self, kind: Kind) {
         let Some(c) = self.peek(0) else { return };
         self.at += 1;
@@ -174,7 +172,7 @@ impl Scanner {
             _ if c.is_whitespace() => (blank, blank),
             Kind::Code => (c, blank),
             Kind::Comment => (blank, c),
-            // Not blank: a line inside a string is a line of code.
+            // A literal is not left blank, because a line inside a string counts as a line of code.
             Kind::Literal => ('"', blank),
         };
         self.source.code.push(code);

@@ -1,7 +1,8 @@
 //! Connections to one endpoint, over TCP, TLS or a unix socket.
 //!
-//! A connection counts once the server has spoken. The system accepts connections for a process
-//! that hangs, and a request that was sent into one could not be sent elsewhere.
+//! A connection counts as established only when the server has sent its first bytes. The operating
+//! system accepts connections for a process that hangs, and a write that was sent into such a
+//! connection could not be repeated elsewhere.
 
 use core::time::Duration;
 
@@ -20,20 +21,20 @@ use crate::endpoint::{Endpoint, Scheme};
 use crate::error::{Failure, innermost};
 use crate::output::remark;
 
-/// How to connect.
+/// The settings for opening connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     tls: TlsArgs,
     dial_timeout: Duration,
     /// Time without data until a ping asks whether the server is there; zero for never.
     keepalive_time: Duration,
-    /// Time for its answer.
+    /// Time limit for the answer to a ping.
     keepalive_timeout: Duration,
     pub(crate) limits: Limits,
     is_debug: bool,
 }
 
-/// Sizes of messages.
+/// Maximum sizes of messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) request_bytes_max: usize,
@@ -65,12 +66,12 @@ impl Dialer {
         }
     }
 
-    /// The same with other certificates.
+    /// Returns a copy of this dialer with other TLS options.
     pub(crate) fn with_tls(&self, tls: TlsArgs) -> Self {
         Self { tls, ..self.clone() }
     }
 
-    /// Connects, and waits until the server speaks.
+    /// Connects, and waits for the first bytes of the server.
     pub(crate) async fn dial(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
         let connected = self.resolve_and_connect(to, most).await;
         if self.is_debug {
@@ -140,10 +141,10 @@ async fn over_socket(target: Target, path: &str) -> Result<Channel, String> {
     speaking(target.connect_with_connector(connector).await, speech).await
 }
 
-/// The length of what the server said first; 0 if it closed the connection instead.
+/// The length of the first read: 0 if the server closed the connection, `None` before the read.
 type Spoken = Option<usize>;
 
-/// A stream that reports what the server says first.
+/// Wraps a stream so that it reports the length of its first read.
 fn heard<S: AsyncRead + AsyncWrite>(
     stream: S,
     spoken: watch::Sender<Spoken>,
@@ -169,5 +170,5 @@ fn reason(error: &transport::Error) -> String {
     innermost(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// Servers of gRPC end connections with more frequent pings; etcdctl has the same limit.
+/// gRPC servers close connections that ping more often; etcdctl has the same limit.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);

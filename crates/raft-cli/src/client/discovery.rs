@@ -36,7 +36,7 @@ pub(crate) async fn endpoints(global: &Global) -> Result<Option<Vec<Endpoint>>, 
         if url.starts_with("http:") && !global.insecure_discovery {
             remark(format_args!("warning: endpoint {url} ignored: --insecure-discovery=false"));
         } else {
-            // A target that is no host name has no endpoint.
+            // A target that is not a valid host name is skipped.
             found.extend(url.parse::<Endpoint>());
         }
     }
@@ -55,10 +55,10 @@ struct Resolver {
     servers: Vec<SocketAddr>,
     /// The domains that complete a name.
     search: Vec<String>,
-    /// A name with at least so many dots is first asked for as it is.
+    /// A name with at least this many dots is first looked up without a search domain.
     dots_min: usize,
     answer_time_max: Duration,
-    /// How often the list of servers is gone through.
+    /// How many times each server is tried.
     attempts: usize,
 }
 

@@ -101,13 +101,13 @@ impl Global {
     }
 }
 
-/// Parses a duration that may be nothing.
+/// Parses a duration that may be zero.
 fn parse_pause(text: &str) -> Result<Duration, DurationError> {
     if matches!(text.trim(), "0" | "0s") { Ok(Duration::ZERO) } else { parse_duration(text) }
 }
 
-/// Parses durations the way Go writes them, since that is what users of etcd have in their scripts:
-/// numbers with units, largest first by habit only.
+/// Parses a duration in Go's notation, which users of etcd have in their scripts: numbers with
+/// units, in any order.
 fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let mut rest = text.trim();
     let mut total = Duration::ZERO;
@@ -132,7 +132,7 @@ fn parse_duration(text: &str) -> Result<Duration, DurationError> {
         total = total.checked_add(part).ok_or(DurationError::Number)?;
         rest = after;
     }
-    // Also stops sums that a clock could not add to "now".
+    // The upper limit also rejects durations that would overflow when added to the current time.
     if total.is_zero() || total > DURATION_MAX { Err(DurationError::Range) } else { Ok(total) }
 }
 
@@ -159,12 +159,12 @@ impl Error for DurationError {}
 /// Upper limit of all durations; larger values are taken for typing errors.
 const DURATION_MAX: Duration = Duration::from_hours(24);
 
-/// The first variable that is set to something; an empty one counts as unset.
+/// The first of these variables that is set and not empty.
 pub(crate) fn first_set(names: [&'static str; 2]) -> Option<&'static str> {
     names.into_iter().find(|name| env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
-/// The value of the first variable of a pair that is set to something.
+/// The value of the first of these variables that is set and not empty.
 pub(crate) fn variable(names: [&'static str; 2]) -> Option<OsString> {
     first_set(names).and_then(env::var_os)
 }

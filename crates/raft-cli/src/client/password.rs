@@ -1,6 +1,4 @@
 //! Passwords, asked for at a terminal without showing them, or read from a pipe.
-//!
-//! Read next: `users.rs`, `client.rs`, which need them.
 
 use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 
@@ -18,7 +16,7 @@ pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, Input
     }
     let line = read(input);
     if quiet.is_some() {
-        // The end of line that the terminal did not show.
+        // The terminal did not echo the user's newline.
         tell("\n");
     }
     line
@@ -50,7 +48,7 @@ fn read(input: &mut dyn BufRead) -> Result<String, InputError> {
 
 /// Asks for a new password; at a terminal twice, because typing errors are invisible.
 ///
-/// An empty one is refused: it comes from a secret that is not there yet.
+/// An empty password is refused, because it usually comes from a secret that does not exist yet.
 pub(crate) fn ask_new(
     user: &str,
     is_interactive: bool,
@@ -94,7 +92,7 @@ fn tell(text: &str) {
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
-/// A terminal that shows nothing of what is typed, until this is dropped.
+/// Turns off the echo of the terminal until it is dropped.
 struct Quiet(Termios);
 
 impl Quiet {
@@ -109,12 +107,12 @@ impl Quiet {
 
 impl Drop for Quiet {
     fn drop(&mut self) {
-        // A terminal that is gone shows nothing anyway.
+        // An error is ignored, because a terminal that is gone needs no echo.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }
 }
 
-/// Far more than the 72 bytes that a server takes.
+/// The limit of a line with a password: far more than the 72 bytes that a server accepts.
 const PASSWORD_BYTES_MAX: u64 = 4096;
 
 #[cfg(test)]
@@ -129,7 +127,7 @@ mod tests {
         assert_eq!(ask("?", &mut input).unwrap(), "");
     }
 
-    /// As in etcdctl, whose scripts pass empty variables.
+    /// An empty password counts as missing, as in etcdctl, because scripts pass empty variables.
     #[test]
     fn an_empty_password_is_none() {
         let user = |name, password| {

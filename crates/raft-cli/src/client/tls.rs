@@ -2,8 +2,6 @@
 //!
 //! An endpoint with `https://` speaks TLS, one with `http://` does not. An endpoint without a
 //! scheme uses TLS if a certificate or CA is given, or `--insecure-transport=false`.
-//!
-//! Read next: `client.rs`.
 
 use std::fmt;
 use std::io;
@@ -88,12 +86,12 @@ pub(crate) async fn connect(
     target.connect_with_connector(connector).await.map_err(ConnectError::Transport)
 }
 
-/// Why no connection came about.
+/// The reason why no TLS connection was established.
 #[derive(Debug)]
 pub(crate) enum ConnectError {
-    /// The files that the options name.
+    /// The files that the options name cannot be used.
     Keyring(KeyringError),
-    /// The connection.
+    /// The connection or its handshake failed.
     Transport(transport::Error),
 }
 

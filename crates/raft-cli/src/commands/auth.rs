@@ -1,6 +1,6 @@
 //! `auth`, `user` and `role`: authentication, users and permissions.
 //!
-//! Arguments and output are those of etcd's command line. Read next: `answers/users.rs`.
+//! Arguments and output are those of etcd's command line.
 
 use std::io::BufRead;
 

@@ -1,4 +1,4 @@
-//! `check`: loads that tell whether a cluster is fast enough, and how much memory its data needs.
+//! `check`: workloads that show whether a cluster is fast enough, and how much memory it needs.
 //!
 //! Loads and limits are those of etcdctl, so that results can be compared. The keys are deleted
 //! afterwards, also after an interruption.
@@ -41,7 +41,7 @@ pub(crate) struct PerfArgs {
     common: CommonArgs,
     /// The keys begin with this; no other key may
     #[arg(long, default_value = "/etcdctl-check-perf/")]
-    // With an empty one, every key would be deleted afterwards.
+    // The prefix must not be empty, because every key would be deleted afterwards.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     prefix: String,
 }
@@ -54,7 +54,7 @@ pub(crate) struct DatascaleArgs {
     common: CommonArgs,
     /// The keys begin with this; no other key may
     #[arg(long, default_value = "/etcdctl-check-datascale/")]
-    // With an empty one, every key would be deleted afterwards.
+    // The prefix must not be empty, because every key would be deleted afterwards.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     prefix: String,
 }
@@ -175,7 +175,7 @@ async fn memory(client: &Client) -> Result<f64, CliError> {
     })
 }
 
-/// What is written, by several clients at once.
+/// A workload that several clients write concurrently.
 #[derive(Clone, Debug)]
 struct Plan {
     prefix: String,
@@ -188,7 +188,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// Does the work and deletes all keys with the prefix; so there may be none before it.
+    /// Runs `work`, then deletes all keys with the prefix. Fails if such keys exist beforehand.
     async fn clean_after<T>(
         &self,
         client: &Client,
@@ -236,7 +236,7 @@ impl Plan {
         stats
     }
 
-    /// The writes of one client.
+    /// Sends the writes of one client.
     async fn write(self, client: &Client, number: u32) -> Stats {
         let mut stats = Stats::default();
         let connection = match client.connection().await {
@@ -273,7 +273,7 @@ impl Plan {
         stats
     }
 
-    /// Deletes the keys, and what is left of them if that is wanted.
+    /// Deletes the keys, then compacts and defragments if the options ask for it.
     async fn clean(&self, client: &Client, args: CommonArgs) -> Result<(), CliError> {
         let KeyRange { key, range_end } = self.range();
         let request = DeleteRangeRequest { key, range_end, prev_kv: false };
@@ -303,14 +303,14 @@ async fn compact(client: &Client, header: Option<ResponseHeader>) -> Result<(), 
     Ok(())
 }
 
-/// How the writes went.
+/// The results of the writes.
 #[derive(Debug, Default)]
 struct Stats {
-    /// Of each write, in seconds.
+    /// The latency of each successful write, in seconds.
     delays: Vec<f64>,
-    /// How often each happened.
+    /// The count of each error message.
     errors: BTreeMap<String, u64>,
-    /// From the first to the last write.
+    /// The time from the first to the last write.
     seconds: f64,
 }
 
@@ -346,7 +346,7 @@ impl Stats {
     }
 }
 
-/// The verdict, in the words of etcdctl.
+/// Compares the results with the limits, and reports them in the words of etcdctl.
 fn judge(stats: &Stats, rate: f64) -> Report {
     let mut output = String::new();
     let mut is_good = !stats.tell_errors(&mut output);

@@ -1,6 +1,4 @@
-//! `elect`: candidates of which one leads at a time.
-//!
-//! Read next: `session.rs`, `lock.rs`.
+//! `elect`: takes part in an election among clients, or prints its leaders.
 
 use core::cell::Cell;
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 //! `endpoint`: status, health and hash of all endpoints, asked concurrently.
 //!
-//! Each answer is about its own endpoint, so there is no failover. Read next: `client.rs`.
+//! Each answer is about its own endpoint, so there is no failover.
 
 use clap::{Args, Subcommand};
 use raft_api::bytes::Bytes;
@@ -88,7 +88,7 @@ pub(crate) async fn status(
     Ok(Report::with_problems(&Statuses(statuses), format, problems))
 }
 
-/// The answers with their endpoints; failures become problems.
+/// Returns the responses with their endpoints, and adds the failures to `problems`.
 fn answered<T>(asked: Vec<Asked<T>>, problems: &mut Vec<String>) -> Vec<(Endpoint, T)> {
     let mut answers = Vec::with_capacity(asked.len());
     for Asked { endpoint, result, .. } in asked {
@@ -137,7 +137,7 @@ async fn health(client: &Client, format: Format, is_for_all: bool) -> Result<Rep
 }
 
 /// A linearizable read shows that the node reaches a leader and the leader a quorum. The key need
-/// not exist, and being forbidden to read it is an answer, too.
+/// not exist, and a denied permission also counts as healthy.
 async fn ask_health(to: Connection) -> Result<Vec<AlarmMember>, Status> {
     let key = Bytes::from_static(b"health");
     let read = to.again().kv().range(RangeRequest { key, ..RangeRequest::default() }).await;
@@ -155,7 +155,7 @@ fn alarm_names(alarms: &[AlarmMember]) -> String {
     alarms.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// The endpoints to ask, and the members without one.
+/// The endpoints to call, and a problem for each member that has no usable endpoint.
 pub(crate) struct Targets {
     pub(crate) client: Client,
     pub(crate) problems: Vec<String>,

@@ -1,6 +1,6 @@
 //! `put`, `get`, `del` and `compact`: one request each.
 //!
-//! The arguments also serve the lines of a transaction. Read next: `range.rs`, `txn.rs`.
+//! The lines of a transaction are parsed with the same arguments.
 
 use core::num::ParseIntError;
 use std::ffi::OsString;
@@ -309,7 +309,8 @@ impl RangeArgs {
         }
     }
 
-    /// Ascending by key is how the store holds its keys; asking for it would make it sort again.
+    /// The store holds its keys in ascending order, and a request for that order would make it sort
+    /// again.
     fn sort_order(&self) -> SortOrder {
         match (self.order, self.sort_by) {
             (Some(Order::Descend), _) => SortOrder::Descend,
@@ -356,7 +357,7 @@ impl From<SortBy> for SortTarget {
     }
 }
 
-/// Lease ids are written in hexadecimal, everywhere.
+/// Parses a lease id, which all commands write in hexadecimal.
 pub(crate) fn parse_lease(text: &str) -> Result<i64, ParseIntError> {
     u64::from_str_radix(text, 16).map(u64::cast_signed)
 }

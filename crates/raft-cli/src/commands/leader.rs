@@ -1,7 +1,7 @@
 //! `transfer-leader` and `move-leader`: transfer leadership.
 //!
-//! The first may be asked of any member of raftd; the second is etcd's, which only the leader
-//! obeys, so it is looked for among the endpoints. Read next: `member.rs`.
+//! Any member of raftd accepts `transfer-leader`. `move-leader` is etcd's command, which only the
+//! leader accepts, so raftctl looks for the leader among the endpoints.
 
 use clap::Args;
 use raft_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};

@@ -139,7 +139,8 @@ async fn keep_alive(client: &Client, format: Format, args: &KeepArgs) -> Result<
     Ok(report)
 }
 
-/// Renews a lease, and again when a third of its time is over, until `told` returns false.
+/// Renews a lease each time a third of its time to live has passed, until `on_renewal` returns
+/// `false`.
 pub(crate) async fn keep(
     client: &Client,
     id: i64,
@@ -147,10 +148,10 @@ pub(crate) async fn keep(
 ) -> Result<(), CliError> {
     let mut until = Instant::now();
     loop {
-        // To renew it twice does no harm, so another endpoint may be asked.
+        // A repeated renewal is harmless, so it may fail over like a read.
         let renewed = match client.read(async |to: Connection| renew(to, id).await).await {
             Ok(renewed) => renewed,
-            // There is time left to find another endpoint.
+            // The lease has not expired yet, so there is time to find another endpoint.
             Err(error) if error.is_passing() && Instant::now() < until => {
                 sleep(PAUSE).await;
                 continue;

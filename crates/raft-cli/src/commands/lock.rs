@@ -1,7 +1,6 @@
-//! `lock`: one holder at a time, across all machines that ask the cluster.
+//! `lock`: takes a distributed lock, which has one holder at a time.
 //!
-//! The lock lasts as long as a lease, which is renewed until the command ends. Read next:
-//! `session.rs`.
+//! The lock lasts as long as a lease, which is renewed until the command ends.
 
 use core::cell::Cell;
 use std::ffi::{OsStr, OsString};
@@ -51,7 +50,7 @@ pub(crate) async fn run(
 ) -> Result<Report, CliError> {
     let LockArgs { name, command, ttl } = args;
     let mut stop = Stop::new()?;
-    // The command would go on without raftctl, so it is waited for.
+    // A running command would outlive raftctl, so raftctl waits for it even if the lease is lost.
     let is_running = Cell::new(false);
     with_lease(client, ttl, &is_running, async |lease| {
         let request = LockRequest { name: Bytes::copy_from_slice(name.as_bytes()), lease };
@@ -102,7 +101,7 @@ async fn execute(
         name: program.to_owned(),
         error: error.to_string(),
     })?;
-    // As shells report a command that a signal ended.
+    // A command that a signal ended gets the exit code that shells report for it.
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
     let exit_code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
     Ok(Report { exit_code, ..Report::default() })

@@ -1,6 +1,4 @@
-//! `alarm`, `defrag` and `downgrade`: what etcd's operators do to a running cluster.
-//!
-//! Read next: `status.rs`, `answers/maintenance.rs`.
+//! `alarm`, `defrag` and `downgrade`: etcd's commands for the maintenance of a running cluster.
 
 use clap::{Args, Subcommand};
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
@@ -88,7 +86,8 @@ async fn disarm(to: Connection, alarm: AlarmMember) -> Result<AlarmResponse, Sta
 pub(crate) async fn defrag(client: &Client, args: &DefragArgs) -> Result<Report, CliError> {
     let Targets { client, mut problems } = targets(client, args.cluster).await?;
     let mut lines = Vec::new();
-    // One after the other: a member of etcd does not answer while it works.
+    // The endpoints are defragmented one at a time, because a member of etcd does not answer
+    // meanwhile.
     for endpoint in client.endpoints() {
         let one = client.with_endpoints(vec![endpoint.clone()]);
         for Asked { endpoint, result, took } in one.each(defragment).await {

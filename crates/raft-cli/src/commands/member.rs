@@ -1,7 +1,7 @@
 //! `member`: list and change the members.
 //!
-//! A member is named by its id or by its name. What etcd knows too is asked in etcd's words, so it
-//! works with etcd; `show`, `demote`, `replace` and `readmit` need raftd. Read next: `leader.rs`.
+//! A member is named by its id or by its name. Commands that etcd also has use etcd's API, so they
+//! work with etcd; `show`, `demote`, `replace` and `readmit` need raftd.
 
 use clap::{Args, Subcommand};
 use raft_api::etcdserverpb::{
@@ -178,7 +178,7 @@ pub(crate) async fn members(
     Ok(client.read(call).await?)
 }
 
-/// The member that is meant by an id in hexadecimal or by a name.
+/// Finds a member by its id in hexadecimal or by its name.
 pub(crate) async fn find(client: &Client, word: &str) -> Result<Member, CliError> {
     let listed = members(client, Consistency::Linearizable).await?.members;
     let id = u64::from_str_radix(word, 16).ok();
@@ -283,7 +283,7 @@ async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<R
     Ok(Report::of(&Changed { id, what, header, members, start }, format))
 }
 
-/// Makes a change that etcd does not have.
+/// Makes a change that etcd does not have, through raftd's own service.
 async fn own(
     client: &Client,
     format: Format,

@@ -1,7 +1,7 @@
 //! `make-mirror`: copies the keys of one cluster into another one, then every change.
 //!
 //! Keys and values are copied; leases, revisions and users are not, unless the other cluster was
-//! restored from a snapshot of this one (`mirror/revisions.rs`). Read next: `watch/follow.rs`.
+//! restored from a snapshot of this one (`mirror/revisions.rs`).
 
 mod leases;
 mod link;
@@ -115,7 +115,8 @@ pub(crate) async fn run(
     }
     let destination = client.of_another(destination, tls, user.transpose()?);
     if args.same_revisions {
-        // Boxed, because commands share one future, which is as large as the largest.
+        // The future is boxed, because all commands share one future, which is as large as the
+        // largest of them.
         Box::pin(revisions::run(client, &destination)).await?;
         return Ok(Report::default());
     }
@@ -174,7 +175,7 @@ impl Mirror<'_> {
             let mut revision = 0;
             for event in &response.events {
                 let Some(kv) = &event.kv else { continue };
-                // What was one transaction stays one, if it is not too large.
+                // The changes of one revision stay in one transaction, if it is not too large.
                 if kv.mod_revision != revision {
                     self.send().await?;
                 }
@@ -208,7 +209,7 @@ impl Mirror<'_> {
                 self.add(EventType::Put, kv).await?;
             }
             match page.kvs.last().filter(|_| page.more) {
-                // The key after this one.
+                // The next page begins with the smallest key after this one.
                 Some(last) => request.key = [&last.key[..], b"\0"].concat().into(),
                 None => break,
             }
@@ -241,7 +242,8 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Writes what is waiting. To write it twice does no harm, so another endpoint may be asked.
+    /// Sends the waiting operations. Repeating them is harmless, so the call may fail over like a
+    /// read.
     async fn send(&mut self) -> Result<(), CallError> {
         if self.waiting.is_empty() {
             return Ok(());
@@ -258,10 +260,11 @@ impl Mirror<'_> {
     }
 }
 
-/// Keys that are read at once.
+/// The number of keys in one page of a range.
 const PAGE_KEYS: i64 = 1000;
 
-/// Well below the 1.5 MiB that a server takes in one request; one larger operation goes alone.
+/// Maximum size of a transaction, well below the 1.5 MiB that a server accepts in one request. A
+/// larger operation is sent alone.
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
 
 /// Time between two reports of the number of copied keys.

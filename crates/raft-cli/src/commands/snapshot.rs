@@ -1,13 +1,12 @@
-//! `snapshot`: backups of a cluster, saved, verified and looked at.
+//! `snapshot`: saves, verifies, inspects and restores backups of a cluster.
 //!
-//! * A file has its name when it is whole, durable and verified; until then it is `FILE.part`.
-//! * A true copy of a store that has lost records is kept as `FILE.damaged`: it may be all there
-//!   is, but must not replace a good backup.
+//! * A file gets its name when it is complete, durable and verified; until then it is `FILE.part`.
+//! * An intact copy of a store that has lost records is kept as `FILE.damaged`: it may be the only
+//!   copy, but must not replace a good backup.
 //! * Only an earlier backup is replaced, never another file.
 //! * `verify` and `inspect` only read a file.
 //!
-//! Read next: `snapshot/draft.rs`, the file that is being saved; the `raft-backup` crate, which is
-//! the format.
+//! The crates `raft-backup` and `raft-etcd` define the two formats.
 
 mod draft;
 
@@ -136,7 +135,7 @@ fn describe(
     Ok(Described { action, file: file.into(), facts, version: String::new() })
 }
 
-/// Begins a backup at the first endpoint that has a quorum, or else at the first that gives one.
+/// Begins a backup at the first endpoint that has a quorum, or else at the first that answers.
 async fn begin(
     client: &Client,
     format: &'static str,
@@ -199,11 +198,11 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
     Ok(Described { action: Action::Saved, file: file.into(), facts, version })
 }
 
-/// The failure, and the number of bytes received before it.
+/// The number of bytes that were received, and the failure that ended the stream.
 type Broken = (u64, Failure);
 
-/// Writes the received data to the file; gives the version of the store, if the server says it. The
-/// outer error is about the file.
+/// Writes the received data to the file, and returns the version of the store if the server sends
+/// it. The outer error is about the file, the inner one about the stream.
 async fn receive(
     mut stream: Streaming<SnapshotResponse>,
     draft: &mut Draft,
@@ -224,8 +223,8 @@ async fn receive(
     }
 }
 
-/// Time without data after which the server is given up. A server reads all of a large store before
-/// it sends the first part.
+/// Time without data after which the download fails. It is long, because a server reads all of a
+/// large store before it sends the first part.
 const SILENCE_MAX: Duration = Duration::from_mins(2);
 
 /// A progress line on standard error, if that is a terminal.
@@ -263,5 +262,5 @@ impl Drop for Progress {
     }
 }
 
-/// Often enough to see it move.
+/// Minimum time between two updates of the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);

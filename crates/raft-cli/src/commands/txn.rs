@@ -1,6 +1,4 @@
 //! `txn`: compares and operations from standard input, sent as one transaction.
-//!
-//! Read next: `txn/grammar.rs`.
 
 pub(crate) mod grammar;
 

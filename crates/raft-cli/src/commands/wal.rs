@@ -1,7 +1,7 @@
-//! `wal`: what is in a data directory, and what a start would make of it.
+//! `wal`: shows what is in a data directory, and what a start would do with it.
 //!
-//! They only read a directory, also while a member is using it, and change nothing. Read next:
-//! `raft_storage::inspect`.
+//! The commands only read the directory, with `raft_storage::inspect`, so they also work while a
+//! member is using it.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -98,7 +98,7 @@ fn torn(found: &Inspection) -> Option<String> {
     ))
 }
 
-/// Prints as it reads: a log may be large.
+/// Prints each item as it is read, because a log may be large.
 fn show(directory: &Path, format: Format) -> Result<Report, CliError> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     let mut printed = Ok(());

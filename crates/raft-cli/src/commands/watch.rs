@@ -1,6 +1,4 @@
-//! `watch`: what happens to some keys, as it happens.
-//!
-//! Read next: `watch/follow.rs`, which misses no event; `watch/interactive.rs`.
+//! `watch`: prints the changes of some keys as they happen.
 
 mod follow;
 mod interactive;
@@ -92,7 +90,7 @@ async fn watch(
     let request = args.request()?;
     let command = args.command;
     follow(client, request, progress, async |response| {
-        // A line about progress, as etcdctl prints it in all formats.
+        // etcdctl prints this line about progress in all formats.
         let revision = response.header.map_or(0, |header| header.revision);
         if follow::is_progress(response) && !say_line(&format!("progress notify: {revision}"))? {
             return Ok(false);
@@ -134,7 +132,7 @@ async fn execute(
 }
 
 impl WatchArgs {
-    /// The request. A key is found in the arguments, or in the environment.
+    /// Builds the request, with the key from the arguments or from the environment.
     fn request(&mut self) -> Result<WatchCreateRequest, CliError> {
         let mut end = self.range_end.take();
         let key = match self.key.take() {
@@ -144,7 +142,8 @@ impl WatchArgs {
                     end = variable(["RAFTCTL_WATCH_RANGE_END", "ETCDCTL_WATCH_RANGE_END"]);
                     key
                 }
-                // A key that begins with a dash stands behind `--`, too.
+                // Without another key, the words after `--` are the key and the end, so that they
+                // can begin with a dash.
                 None if (1..=2).contains(&self.command.len()) => {
                     let mut keys = self.command.drain(..);
                     let key = keys.next().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Messages as JSON, spelled as etcd's command line spells them.
 //!
-//! Names are those of the protocol, bytes are base64, 64-bit numbers are numbers, and what has its
-//! default value is left out. (The JSON gateway of a server spells numbers as strings; that is
-//! another language.) Read next: `answers.rs`.
+//! Names are those of the protocol, bytes are base64, 64-bit numbers are numbers, and fields with
+//! their default value are left out. The JSON gateway of a server differs: it writes numbers as
+//! strings.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -67,7 +67,7 @@ pub(crate) fn header(header: &ResponseHeader) -> Value {
         .done()
 }
 
-/// The same with ids of members and clusters as hexadecimal text.
+/// Converts the ids of members and clusters in a JSON value to hexadecimal text.
 pub(crate) fn ids_in_hex(value: Value) -> Value {
     let field = |(name, value): (String, Value)| match value.as_u64() {
         Some(id) if matches!(&name[..], "cluster_id" | "member_id" | "ID") => {
@@ -82,7 +82,7 @@ pub(crate) fn ids_in_hex(value: Value) -> Value {
     }
 }
 
-/// Bytes of users, which may be no text.
+/// Encodes a key or a value, which may be any bytes.
 pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
@@ -158,7 +158,7 @@ pub(crate) fn member(member: &Member) -> Value {
         .done()
 }
 
-/// How a member is.
+/// The status of a member.
 pub(crate) fn status(response: &StatusResponse) -> Value {
     let downgrade = response.downgrade_info.as_ref().map(|downgrade| {
         Object::new()

@@ -1,6 +1,4 @@
 //! Quoting as Go does it, for output that stays on its line.
-//!
-//! Read next: `txn/grammar.rs`, which reads the same language.
 
 use core::fmt::Write as _;
 

@@ -1,7 +1,7 @@
-//! Every answer in every format.
+//! Prints every response in every format.
 //!
-//! `simple` and `json` are fixed by scripts that exist; the tests below hold what etcd's own
-//! command line printed for the same answers. Read next: `json.rs`.
+//! Existing scripts depend on `simple` and `json`; the tests compare them with what etcdctl printed
+//! for the same responses.
 
 mod backups;
 mod leases;
@@ -35,14 +35,14 @@ pub(crate) use members::{Changed, Moved, Shown, Start};
 pub(crate) use users::{Done, Names, RoleShown, UserDetail, UserShown, shown_range};
 pub(crate) use watches::event_name;
 
-/// The answer to a read, and what of it was asked for.
+/// The response to a read, and the part of it that is printed.
 #[derive(Debug)]
 pub(crate) struct Got {
     pub(crate) response: RangeResponse,
     pub(crate) shape: Shape,
 }
 
-/// What of a read is printed in the format `simple`.
+/// The part of a read that the format `simple` prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// Keys and values in turn.
@@ -172,7 +172,8 @@ impl Answer for TxnResponse {
 fn with_answer<T>(response: &Response, show: impl FnOnce(&dyn Answer) -> T) -> T {
     match response {
         Response::ResponseRange(response) => {
-            // A count comes without keys. So does a read that found nothing, and prints nothing.
+            // Both a count and a read that found nothing come without keys; only the count is
+            // printed.
             let is_count = response.kvs.is_empty() && response.count > 0;
             let shape = if is_count { Shape::Count } else { Shape::Pairs };
             show(&Got { response: response.clone(), shape })
@@ -256,7 +257,7 @@ impl Answer for MemberListResponse {
     }
 }
 
-/// A member that has not started has not said its name.
+/// One row for each member. A member without a name has not started yet.
 fn member_rows(list: &MemberListResponse) -> Vec<Vec<String>> {
     let row = |member: &raft_api::etcdserverpb::Member| {
         vec![
@@ -271,7 +272,7 @@ fn member_rows(list: &MemberListResponse) -> Vec<Vec<String>> {
     list.members.iter().map(row).collect()
 }
 
-/// How the asked endpoints are; those that did not answer are not in it.
+/// The statuses of the endpoints that answered.
 #[derive(Debug)]
 pub(crate) struct Statuses(pub(crate) Vec<(Endpoint, StatusResponse)>);
 
@@ -304,7 +305,8 @@ impl Answer for Statuses {
             out.plain("RaftTerm", status.raft_term);
             out.plain("RaftAppliedIndex", status.raft_applied_index);
             out.plain("Errors", format_args!("[{}]", status.errors.join(" ")));
-            // Each also on a line of its own, where it can be told from the next one.
+            // Each error also gets a line of its own, because the list above does not separate
+            // them.
             status.errors.iter().for_each(|error| out.text("Error", error));
             out.text("Endpoint", endpoint.to_string());
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
@@ -368,16 +370,16 @@ fn status_row(endpoint: &Endpoint, status: &StatusResponse) -> Vec<String> {
     ]
 }
 
-/// Whether the asked endpoints can do their work.
+/// The health of each endpoint.
 #[derive(Debug)]
 pub(crate) struct Healths(pub(crate) Vec<Health>);
 
-/// Whether one endpoint can do its work.
+/// The health of one endpoint.
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: Endpoint,
     pub(crate) took: Duration,
-    /// Why it cannot.
+    /// The reason why the endpoint is unhealthy.
     pub(crate) error: Option<String>,
 }
 
@@ -494,7 +496,7 @@ fn pairs_table(kvs: &[KeyValue]) -> Table {
             kv.create_revision.to_string(),
             kv.mod_revision.to_string(),
             kv.version.to_string(),
-            // As leases are given and printed everywhere else.
+            // Lease ids are hexadecimal in all commands.
             format!("{:x}", kv.lease),
         ]);
     }

@@ -1,7 +1,6 @@
-//! A server that records what it is asked and answers from a short list, in this process and on a
-//! port of the system's choice.
+//! A mock server in this process, on a free port, that records requests and gives fixed responses.
 //!
-//! It stores nothing: what is tested is what a command asks and how it takes the answer.
+//! It stores nothing: the tests check what a command sends and how it handles the response.
 
 mod sessions;
 
@@ -48,10 +47,10 @@ use raft_net::{Keyring, Socket};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-/// Nothing takes this long.
+/// A limit that no handshake of a test reaches.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// What the server was asked.
+/// A request that the server has received.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Asked {
     Range(RangeRequest),
@@ -116,12 +115,12 @@ struct Shared {
 }
 
 impl Server {
-    /// Starts a server that is well.
+    /// Starts a healthy server without TLS.
     pub(crate) async fn start() -> Self {
         Self::start_with(None).await
     }
 
-    /// Starts a server that is well and speaks TLS.
+    /// Starts a healthy server, which uses TLS if it has a keyring.
     pub(crate) async fn start_with(keyring: Option<Arc<Keyring>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let server = Self(Arc::new(Shared {
@@ -139,7 +138,7 @@ impl Server {
         server
     }
 
-    /// Makes the next request end in trouble.
+    /// Makes the next request end with this fault.
     pub(crate) fn with_trouble(self, trouble: Trouble) -> Self {
         lock(&self.0.troubles).push_back(trouble);
         self
@@ -163,7 +162,8 @@ impl Server {
         self
     }
 
-    /// Makes this the backup that is saved; with an end, the stream breaks with it.
+    /// Sets the pieces of the backup that the server sends; with `end`, the stream then fails with
+    /// it.
     pub(crate) fn with_backup(self, pieces: &[&[u8]], end: Option<Status>) -> Self {
         let pieces = pieces.iter().map(|piece| Bytes::copy_from_slice(piece)).collect();
         *lock(&self.0.backup) = Backup { pieces, end };
@@ -175,7 +175,7 @@ impl Server {
         self.0.address.to_string()
     }
 
-    /// All it was asked, in order.
+    /// All received requests, in order.
     pub(crate) fn asked(&self) -> Vec<Asked> {
         lock(&self.0.asked).clone()
     }
@@ -224,7 +224,7 @@ impl Server {
         KeyValue { key, value, version: 1, ..KeyValue::default() }
     }
 
-    /// Records what was asked, then has its trouble, if one is due.
+    /// Records a request, then injects the next fault, if there is one.
     async fn note(&self, asked: Asked) -> Result<(), Status> {
         lock(&self.0.asked).push(asked);
         let trouble = lock(&self.0.troubles).pop_front();

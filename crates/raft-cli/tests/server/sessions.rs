@@ -130,7 +130,7 @@ impl Election for Server {
 impl Watch for Server {
     type WatchStream = Answers<WatchResponse>;
 
-    /// One event, for the key that is watched; then silence.
+    /// Sends one event for the watched key, and nothing afterwards.
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,

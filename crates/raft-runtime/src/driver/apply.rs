@@ -2,9 +2,9 @@
 //!
 //! * Slow commands run on a thread of tokio's pool for blocking work, so that they do not delay
 //!   heartbeats or other groups. A group uses one such thread at a time.
-//! * Waking a thread costs more than most commands. The host runs quick commands itself unless the
-//!   group has slow ones.
-//! * Callers are answered directly from here, before the host is notified.
+//! * Waking a thread costs more than most commands. The main loop runs quick commands itself unless
+//!   the group has slow ones pending.
+//! * Callers are answered directly from here, before the main loop is notified.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -42,7 +42,7 @@ pub(crate) enum Job {
         query: Query,
         fresh_at: Option<Time>,
     },
-    /// The last one. Dropping the sender tells that it is done.
+    /// The last job. The worker drops the sender when it gets here, which wakes the receiver.
     Stop(mpsc::Sender<()>),
 }
 
@@ -54,17 +54,17 @@ pub(crate) struct Application {
     pool: Handle,
 }
 
-/// The jobs that are done on a thread of the pool.
+/// The jobs of a group that run on a thread of the pool, and the worker that does them.
 struct Lane {
     jobs: Mutex<VecDeque<Job>>,
-    /// Number of unfinished jobs. Only the host adds jobs, so at zero the host can use the worker
+    /// Number of unfinished jobs. Only the main loop adds jobs, so at zero it can use the worker
     /// itself.
     pending: AtomicUsize,
     worker: Mutex<Worker>,
 }
 
-/// The host applies as many quick entries as take this long, by the time that earlier ones took.
-/// Heartbeats wait meanwhile.
+/// The main loop applies quick entries itself if they take at most this long, estimated from
+/// earlier entries. The limit is short, because heartbeats wait meanwhile.
 const QUICK_MAX: Duration = Duration::from_millis(2);
 
 impl Application {
@@ -87,7 +87,8 @@ impl Application {
             fresh_at: BTreeMap::new(),
             entry_nanos: 1000,
             unreported_bytes: 0,
-            // A fraction of the limit, so that the host learns in time that the backlog has shrunk.
+            // This is a fraction of the limit, so that the main loop learns in time that the
+            // backlog has shrunk.
             unreported_bytes_max: backlog_bytes_max / 4,
             has_failed: false,
         };
@@ -121,11 +122,11 @@ impl Application {
         self.submit(Job::Restore(restore, source));
     }
 
-    /// Waits until all jobs are done. Dropping this drops the state machine then.
+    /// Waits until all jobs are done. Afterwards, dropping `self` drops the state machine.
     pub(crate) fn stop(&self) {
         let (sender, ended) = mpsc::channel();
         self.pass_on(Job::Stop(sender));
-        // Returns when the sender is dropped.
+        // The call returns when the sender is dropped.
         let _ = ended.recv();
     }
 }
@@ -148,7 +149,7 @@ impl Lane {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic under the lock was reported to the host, which stops the group.
+    // A panic under the lock was reported to the main loop, which stops the group.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -159,19 +160,19 @@ struct Worker {
     clock: Clock,
     manager: Arc<SnapshotManager>,
     snapshots: Jobs,
-    /// Pending bounded reads.
+    /// For each pending bounded read, the time at which its index was up to date.
     fresh_at: BTreeMap<Ticket, Time>,
-    /// The time that an entry takes, of which the last batch makes a quarter.
+    /// Moving average of the time to apply an entry; the last batch has a weight of one quarter.
     entry_nanos: u64,
-    /// Bytes applied since the host was last woken.
+    /// Bytes applied since the main loop was last woken.
     unreported_bytes: u64,
     unreported_bytes_max: u64,
-    /// The state machine failed: no job is done any more.
+    /// Whether the state machine has failed; all later jobs are dropped then.
     has_failed: bool,
 }
 
 impl Worker {
-    /// Whether the host can do this job itself.
+    /// Whether the main loop can do this job itself.
     fn is_quick(&self, job: &Job) -> bool {
         match job {
             Job::Apply(apply) => {
@@ -183,7 +184,7 @@ impl Worker {
         }
     }
 
-    /// Does a job, unless an earlier one failed.
+    /// Does a job unless an earlier one failed, and reports an error or a panic to the main loop.
     fn serve(&mut self, job: Job) {
         if self.has_failed {
             return;
@@ -221,7 +222,8 @@ impl Worker {
                     let took = self.clock.now().since(at);
                     self.shared.stages.record(Stage::Answered, took, callers);
                 }
-                // The host is only woken before the core reaches its limit of entries to apply.
+                // `Applied` does not wake the main loop. It is woken when enough bytes are applied,
+                // before the core reaches its limit of entries to apply.
                 self.unreported_bytes += applied.cost();
                 self.group.events.push(HostEvent::Applied(applied, at));
                 if self.unreported_bytes >= self.unreported_bytes_max {

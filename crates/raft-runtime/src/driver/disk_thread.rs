@@ -1,11 +1,11 @@
 //! The disk thread: writes and loads entries, and sends the messages that depend on a write.
 //!
-//! * One thread owns the storage. For storage that never blocks, such as memory, it is the host
-//!   thread.
+//! * One thread owns the storage. Storage that never blocks, such as memory, has no thread: the
+//!   main loop does its jobs.
 //! * Each group has one write at a time. All writes that wait are written together, with one sync.
 //! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
 //!   ones: a follower that catches up does not slow the leader's clients.
-//! * Promises are sent directly from this thread, without waking the host.
+//! * Promises are sent directly from this thread, without waking the main loop.
 //! * If the disk is full, a write waits for space. All other errors are final: nothing is retried,
 //!   and the node stops.
 
@@ -29,17 +29,17 @@ use crate::shared::input::HostEvent;
 use crate::shared::input_queue::EventQueue;
 use crate::shared::job_queue::Queue;
 
-/// The disk, as one group uses it.
+/// The handle through which one group submits jobs to the disk.
 pub(crate) struct GroupDisk {
     disk: Arc<Disk>,
     port: Arc<Port>,
 }
 
-/// A group, as the disk thread knows it.
+/// The group that submitted a job, with the queue that gets the result.
 struct Port {
     group: GroupId,
     events: Arc<EventQueue>,
-    /// The last entry written; zero before the first write.
+    /// The index of the last entry written; zero before the first write.
     last: AtomicU64,
 }
 
@@ -47,7 +47,7 @@ struct Port {
 enum Job {
     Write(Arc<Port>, Persist),
     Load(Arc<Port>, Load),
-    /// Uses the storage while a group is opened.
+    /// Calls a function with the storage, to create, open or delete a group.
     Use(StorageUse),
     Stop,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Disk {
 
 /// Which thread does the jobs.
 enum WorkerMode {
-    /// The caller: the storage never blocks.
+    /// The thread that submits a job does it, because the storage never blocks.
     Inline(Box<Worker>),
     Thread(JoinHandle<()>),
     Stopped,
@@ -71,7 +71,7 @@ enum WorkerMode {
 struct Shared {
     jobs: Queue<Job>,
     is_inline: bool,
-    /// The handle waits for the end of the thread.
+    /// Set when the handle waits for the end of the thread: a write stops waiting for space then.
     is_stopping: AtomicBool,
     has_reserve: AtomicBool,
     state: Arc<DiskState>,
@@ -87,7 +87,7 @@ const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// the reserve within it.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// So long that idle wake-ups cost nothing.
+/// The wait of a thread without work; it is long, so that idle wake-ups cost nothing.
 const IDLE: Duration = Duration::from_hours(1);
 
 impl Disk {
@@ -136,7 +136,7 @@ impl Disk {
         Ok(Self { shared, worker: Mutex::new(worker) })
     }
 
-    /// The disk for one group, which gets the results as events.
+    /// Returns the handle of one group, whose queue gets the results of its jobs.
     pub(crate) fn of_group(self: &Arc<Self>, group: GroupId, events: Arc<EventQueue>) -> GroupDisk {
         if !self.shared.has_reserve.load(Ordering::Relaxed) {
             events.push(HostEvent::DiskReserve(false));
@@ -155,7 +155,7 @@ impl Disk {
         work: impl FnOnce(&mut dyn Storage) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = mpsc::channel();
-        // The receiver waits.
+        // The send cannot fail, because this function waits for the result.
         self.submit(Job::Use(Box::new(move |storage| drop(sender.send(work(storage))))));
         result.recv().ok()
     }
@@ -186,7 +186,7 @@ impl Disk {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, WorkerMode> {
-        // A panic inside was reported to the host, which stops the node.
+        // A panic under the lock was reported to the main loop, which stops the node.
         self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -259,7 +259,7 @@ fn only_appends(persist: &Persist, last: Option<Index>) -> bool {
 
 struct Worker {
     storage: Box<dyn Storage>,
-    /// The snapshots, and the queue of the thread that deletes them.
+    /// The snapshot thread deletes the snapshots that a write has made obsolete.
     snapshots: (Arc<SnapshotManager>, Jobs),
     shared: Arc<Shared>,
     groups: Arc<Groups>,
@@ -292,8 +292,8 @@ impl Worker {
         }
     }
 
-    /// Does the writes, and one other job, so that loads of one group do not wait for ever while
-    /// others write. Returns `false` after `Stop`, and the time until something else is due.
+    /// Does the writes and one other job, so that the loads of one group do not starve while other
+    /// groups write. Returns `false` after `Stop`, and the time until the storage has work due.
     fn work_on(&mut self, jobs: &mut Vec<Job>) -> Result<(bool, Option<Duration>), StorageError> {
         let writes = take_writes(jobs);
         if !writes.is_empty() {
@@ -321,7 +321,7 @@ impl Worker {
         }
     }
 
-    /// Notifies the host when the disk gets full or has free space again. Returns the time until
+    /// Notifies all groups when the disk gets full or has free space again. Returns the time until
     /// the next check if nothing is written.
     fn check_free_space(&mut self) -> Duration {
         let now = self.clock.now();
@@ -354,8 +354,8 @@ impl Worker {
         Ok(true)
     }
 
-    /// Waits until the disk has space for a write. The host learns of the full disk and refuses
-    /// further proposals.
+    /// Waits until the disk has space for a write. Meanwhile the groups learn that the disk is full
+    /// and reject further proposals.
     fn wait_for_space(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError> {
         loop {
             match self.storage.reserve(batch) {

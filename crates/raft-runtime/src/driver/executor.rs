@@ -58,17 +58,17 @@ impl NodeRuntime {
         work()
     }
 
-    /// Runs a task until it ends. An own runtime is driven by this thread, with all its other
-    /// tasks.
+    /// Runs a task until it ends. If the node has its own runtime, this thread drives it, with all
+    /// its other tasks.
     ///
     /// # Panics
     ///
-    /// If the task does.
+    /// If the task panics.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        // Spawned like the others, because waking it needs no system call then.
+        // The task is spawned like the others, because waking it then needs no system call.
         let task = self.handle().spawn(task);
         let ended = match self {
             Self::Own(runtime) => runtime.as_ref().expect(THERE).block_on(task),
@@ -92,7 +92,7 @@ impl Drop for NodeRuntime {
         if let Self::Own(runtime) = self
             && let Some(runtime) = runtime.take()
         {
-            // Does not wait for DNS lookups that are still in progress.
+            // This does not wait for DNS lookups that are still in progress.
             runtime.shutdown_background();
         }
     }

@@ -1,12 +1,11 @@
-//! The main loop of a node.
+//! The main loop of a group.
 //!
-//! Each iteration passes all queued events to the Raft core, then executes the core's output:
+//! Each iteration passes all queued inputs to the Raft core, then executes the core's output:
 //! messages, disk writes, and entries to apply. Output is only taken when the receiving thread is
 //! ready, so it is batched: a thousand waiting proposals become one write and one AppendEntries per
-//! follower. The host takes no decisions of the protocol.
+//! follower. The loop takes no decisions of the protocol.
 //!
-//! The loop is a task on the node's tokio runtime (`node_runtime.rs`). Read next: `raft.rs`, the
-//! handle; `disk.rs` and `apply.rs`, two of the other threads.
+//! The loop is a task on the node's tokio runtime (`executor.rs`).
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -66,11 +65,12 @@ pub(crate) struct HostLoop {
     pub(crate) heartbeat_interval: Duration,
     /// Selects the commands that may use the reserve of a full disk.
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
-    /// Nodes that were lost, and when the core is told.
+    /// Peers whose connection was lost, each with the time at which the core is notified.
     pub(crate) lost: Vec<(Time, NodeId)>,
     /// The message of the panic that stopped the node.
     pub(crate) panic: Option<String>,
-    /// The requests of other nodes are handled also after the last handle was dropped.
+    /// Keeps the state of the handles alive, so that requests of other nodes are still served after
+    /// the application has dropped its last handle.
     pub(crate) _running: Arc<Running>,
 }
 
@@ -84,15 +84,15 @@ pub(crate) struct Reader {
 /// Interval for publishing the status while the node is active.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The newest entries that a node keeps in memory while it does not lead, in bytes: it sends none
-/// of them, and the next leader loads older ones from its disk.
+/// Bytes of the newest entries that a node keeps in memory while it does not lead. A follower sends
+/// no entries, and loads older ones from its disk if it becomes leader.
 const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
 
 const DISK_STALLED: &str =
     "stepping down: a disk write has been pending for longer than the election timeout";
 
 impl HostLoop {
-    /// Runs the loop until the group stops. Catches panics, so that it can be closed afterwards.
+    /// Runs the loop until the group stops. Catches panics, so that the group can still be closed.
     pub(crate) async fn run_guarded(mut self: Box<Self>) -> (Box<Self>, Result<(), Halted>) {
         let mut message = None;
         let outcome = {
@@ -112,7 +112,7 @@ impl HostLoop {
 
     async fn run(&mut self) -> Result<(), Halted> {
         let mut taken = Batch::default();
-        // Until then, proposals may wait for the callers of earlier ones.
+        // Until this time, new proposals may wait for the callers of earlier ones.
         let mut awaited_until = Time::NEVER;
         self.publish(true);
         loop {
@@ -126,7 +126,8 @@ impl HostLoop {
             let mut later = Vec::new();
             let mut reads = Vec::new();
             if now >= self.shared.tickets.due() {
-                // Those that expire below are in the core by then.
+                // The core has to get a proposal before it can forget it, so held proposals are
+                // taken before tickets expire below.
                 self.events.take_proposals(&mut taken);
             }
             if taken.is_awaited {
@@ -158,7 +159,7 @@ impl HostLoop {
                     self.node.forget(ticket);
                 }
             }
-            // Timeouts are handled after all queued events, which may contain a heartbeat.
+            // Timeouts are handled after all queued inputs, which may contain a heartbeat.
             let due = self.node.deadline();
             if now >= due.at {
                 self.note_late_heartbeat(due, now);
@@ -170,21 +171,23 @@ impl HostLoop {
         }
     }
 
-    /// The events that lead to something now.
+    /// Describes which inputs have to wake the loop in its current state.
     fn interest(&self) -> Interest {
         Interest {
             answers: self.node.answers_awaited(),
             awaits_write: self.node.state().commit_index() < self.node.state().log().last().index,
-            // Over a long link, or without a disk, it is faster to have several rounds under way.
+            // Over a slow link, or without a disk, several overlapping rounds are faster than one.
             awaits_callers: self.node.state().leader() == Some(self.node.id())
                 && !self.disk.is_instant()
                 && self.stages.is_bound_by_disk(),
-            // It may have been asked for before an entry was applied.
+            // A requested snapshot may wait for an `Applied`, which otherwise does not wake the
+            // loop.
             is_any_urgent: !self.wanted_snapshots.is_empty(),
         }
     }
 
-    /// Followers of a leader that is late miss a heartbeat, as if one was lost.
+    /// Counts and logs a heartbeat that is more than one interval late: to the followers, it looks
+    /// like a lost one.
     fn note_late_heartbeat(&self, due: Deadline, now: Time) {
         let late = now.since(due.at);
         if due.reason == DeadlineReason::Heartbeat && late > self.heartbeat_interval {
@@ -205,7 +208,7 @@ impl HostLoop {
         }
     }
 
-    /// Handles one event; `false` after `Stop`.
+    /// Handles one input; returns `false` after `Stop`.
     fn handle(
         &mut self,
         now: Time,
@@ -336,7 +339,7 @@ impl HostLoop {
         }
     }
 
-    /// Another member leads from now on, if this one did. Nothing is waited for.
+    /// Starts a transfer of leadership if this node leads, and does not wait for its result.
     pub(crate) fn hand_over(&mut self) {
         if self.node.transfer_leadership(self.clock.now(), None).is_ok() {
             let messages = self.node.take_messages();
@@ -355,7 +358,7 @@ impl HostLoop {
     /// applied, or takes a new one.
     fn ask_for_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
         let newest = self.node.state().log().snapshot();
-        // The caller may have its answer before the core hears that the entry is applied.
+        // The caller may have its answer before the core learns that the entry is applied.
         let applied = self.node.state().last_applied().max(self.shared.applied());
         if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
             // The caller may have dropped its future.
@@ -501,7 +504,7 @@ impl HostLoop {
                 }
                 let leader = leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
                 tracing::info!(%term, %role, leader, %cause, "role changed");
-                // The roster depends on the role: a leader rejects unknown incarnations, other
+                // The peer list depends on the role: a leader rejects unknown incarnations, other
                 // members accept them.
                 self.update_roster();
             }
@@ -573,8 +576,8 @@ impl HostLoop {
         }
     }
 
-    /// Publishes term, leader and commit index; and the full status after changes, or after an
-    /// interval.
+    /// Publishes term, leader and commit index. The full status is published only after a change of
+    /// role or membership, or after an interval.
     fn publish(&mut self, changed: bool) {
         let state = self.node.state();
         let leader = state.leader().map_or(0, NodeId::get);
@@ -590,8 +593,9 @@ impl HostLoop {
             self.publish_troubles();
             self.status.send_if_modified(|status| {
                 self.node.update_status(status);
-                // One receiver is for those that come later. Others that came before this update
-                // are counted; those that come now see it.
+                // `Shared` always holds one receiver, from which subscribers are cloned, so the
+                // channel notifies only if there are more. A later subscriber sees the new value
+                // without a notification.
                 self.status.receiver_count() > 1
             });
         }
@@ -630,7 +634,8 @@ impl HostLoop {
         self.groups.update_roster(&*self.transport, self.group, self.node.peer_list());
     }
 
-    /// Answers all callers after the last job was done. `left`: what was still queued.
+    /// Answers all callers after the last job was done. `left` has the proposals that were still
+    /// queued.
     pub(crate) fn end(&mut self, left: Vec<Proposal>, reason: &str) {
         // Proposals that are still queued were not accepted.
         let refused = Err(Refusal::Stopped { accepted: false });

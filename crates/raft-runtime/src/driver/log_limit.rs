@@ -1,4 +1,4 @@
-//! Keeps the log short that all groups of a node share.
+//! Limits the size of the log that all groups of a node share.
 //!
 //! A segment is only deleted when no group needs it, and a group that is not written to needs the
 //! segment of its last entries for ever. Such groups take a snapshot and drop their entries, a few
@@ -18,16 +18,17 @@ pub(crate) struct LogLimit {
     bytes_max: u64,
     /// Segments of the log after the last write.
     segments: u64,
-    /// Groups that were asked since the last segment began. One that cannot drop its entries, for
-    /// example because a follower needs them, is not asked again before the next.
+    /// Groups that were asked to compact since the last segment began. A group that cannot drop its
+    /// entries, for example because a follower needs them, is not asked again before the next
+    /// segment.
     asked: BTreeSet<GroupId>,
-    /// Those of them that are still at work.
+    /// The groups in `requested` that have not compacted yet.
     working: BTreeSet<GroupId>,
-    /// The last group that was asked: others have their turn first.
+    /// The last group that was asked; the next round begins after it.
     last: Option<GroupId>,
 }
 
-/// So many groups compact at the same time.
+/// Maximum number of groups that compact at the same time.
 const TOGETHER: usize = 64;
 
 impl LogLimit {
@@ -41,7 +42,8 @@ impl LogLimit {
         }
     }
 
-    /// Called after each write. `compacted`: groups that dropped a part of their log.
+    /// Asks groups to compact if the log is too long. Runs after each write, with the groups that
+    /// dropped a part of their log in it.
     pub(crate) fn check(
         &mut self,
         storage: &dyn Storage,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft_core::{Member, NodeId};
 use raft_net::{PeerAddress, PeerList, Transport};
 
-/// Updates the roster of the transport. If no member has an address, the transport keeps the roster
+/// Sets the peer list of the transport. If no member has an address, the transport keeps the list
 /// that the application set.
 pub(crate) fn update_roster(transport: &dyn Transport, members: &BTreeMap<NodeId, Member>) {
     if members.values().all(|member| member.address.is_empty()) {

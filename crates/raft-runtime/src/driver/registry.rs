@@ -1,7 +1,5 @@
-//! The groups of a node: passes each message to its group, and tells all of them what concerns the
-//! node.
-//!
-//! Read next: `parts.rs`, what the groups share.
+//! The registry of the groups of a node: passes each message to its group, and news about the node,
+//! such as a lost peer or a full disk, to all groups.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,10 +14,10 @@ use crate::driver::running::Running;
 use crate::shared::input::{HostEvent, panic_message};
 use crate::shared::input_queue::EventQueue;
 
-/// The time for each group of a node when another node is lost, of which it led a part.
+/// The interval between the reactions of two groups to a lost peer; it staggers their elections.
 const TURN: Duration = Duration::from_micros(50);
 
-/// The logs of all groups keep so much in memory, besides what is not committed.
+/// Bytes of committed entries that the logs of all groups together keep in memory.
 const LOG_CACHES_BYTES_MAX: u64 = 256 << 20;
 
 /// The groups that run on a node.
@@ -33,13 +31,13 @@ pub(crate) struct Groups {
 #[derive(Debug)]
 struct Entry {
     events: Arc<EventQueue>,
-    /// For requests of other nodes. Not set while the group starts.
+    /// Serves requests of other nodes. It is empty while the group starts.
     running: Weak<Running>,
     members: BTreeMap<NodeId, Member>,
 }
 
 impl Groups {
-    /// Adds a group, whose queue gets events from now on. `false` if it runs already.
+    /// Adds a group, whose queue gets inputs from now on. Returns `false` if it runs already.
     pub(crate) fn add(&self, id: GroupId, events: Arc<EventQueue>) -> bool {
         let mut all = self.write();
         if all.contains_key(&id) {
@@ -49,7 +47,7 @@ impl Groups {
         true
     }
 
-    /// The group has started: other nodes can send it requests.
+    /// Records that a group has started, so that other nodes can send it requests.
     pub(crate) fn started(&self, id: GroupId, running: &Arc<Running>) {
         let mut all = self.write();
         if let Some(group) = all.get_mut(&id) {
@@ -66,7 +64,7 @@ impl Groups {
         self.read().values().filter_map(|group| group.running.upgrade()).collect()
     }
 
-    /// Whether a group runs, starts or is deleted.
+    /// Whether a group is running, starting or being deleted.
     pub(crate) fn contains(&self, id: GroupId) -> bool {
         self.read().contains_key(&id)
     }
@@ -76,14 +74,14 @@ impl Groups {
         self.read().get(&id)?.running.upgrade()
     }
 
-    /// Passes an event to a group. `false` if it does not run.
+    /// Passes an input to a group. Returns `false` if the group does not run.
     pub(crate) fn tell(&self, id: GroupId, event: HostEvent) -> bool {
         self.read().get(&id).is_some_and(|group| group.events.push(event))
     }
 
-    /// How long a group waits before it reacts to the loss of a node. With thousands of groups, the
-    /// elections would delay each other until their time is over and they begin anew. All members
-    /// of a group wait equally long.
+    /// How long a group waits before it reacts to the loss of a peer. If thousands of groups began
+    /// their elections at once, the elections would delay each other until they time out. The delay
+    /// derives from the group id, so that the members of a group wait equally long.
     pub(crate) fn turn(&self, id: GroupId) -> Duration {
         let count = u32::try_from(self.read().len()).unwrap_or(u32::MAX);
         // The multiplier spreads consecutive numbers evenly.
@@ -97,7 +95,7 @@ impl Groups {
         LOG_CACHES_BYTES_MAX / self.read().len().max(1) as u64
     }
 
-    /// Passes an event to every group.
+    /// Passes an input to every group.
     pub(crate) fn tell_all(&self, event: impl Fn() -> HostEvent) {
         for group in self.read().values() {
             group.events.push(event());
@@ -111,7 +109,7 @@ impl Groups {
         id: GroupId,
         members: BTreeMap<NodeId, Member>,
     ) {
-        // Held until the end, so that a later roster is not replaced by an earlier one.
+        // The lock is held until the end, so that an earlier list cannot replace a later one.
         let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.write();
         let is_only = all.len() == 1;
@@ -176,7 +174,7 @@ fn is_for(arrival: &TransportEvent, group: GroupId) -> bool {
     matches!(arrival, TransportEvent::Message { envelope, .. } if envelope.group == group)
 }
 
-/// Copies an event that concerns the node.
+/// Copies an event about a connection, which every group gets.
 fn copy(event: &TransportEvent) -> TransportEvent {
     match event {
         TransportEvent::PeerUp(peer) => TransportEvent::PeerUp(*peer),

@@ -80,8 +80,8 @@ pub(crate) struct Snapshots {
 
 const IDLE: Duration = Duration::from_hours(1);
 
-/// So many snapshots are fetched at the same time. A node that lacks those of thousands of groups
-/// gets them one after the other, and keeps room for the messages of groups that work.
+/// Maximum number of concurrent fetches. A node that lacks the snapshots of thousands of groups
+/// fetches a few at a time, which leaves capacity for the messages of the other groups.
 const FETCHES_MAX: usize = 4;
 
 /// Maximum delay before a frozen state is written, because it takes additional memory.
@@ -99,7 +99,7 @@ impl Snapshots {
         let left = jobs.clone();
         let thread = builder.spawn(move || {
             guarded("snapshot", &groups, || worker.run());
-            // Callers that wait for a job learn that it is not done.
+            // Closing drops the remaining jobs, so that their callers get an error.
             left.0.close();
         })?;
         Ok(Self { jobs, thread: Mutex::new(Some(thread)) })
@@ -144,7 +144,8 @@ impl Worker {
             self.jobs.0.take(&mut jobs, wait);
             for job in jobs.drain(..) {
                 match job {
-                    // Estimates the time of each other member by the duration of our last snapshot.
+                    // The duration of the last local snapshot is the estimate for each other
+                    // member.
                     Job::Build(build) => {
                         let each = self.manager.stats().last_build.unwrap_or_default();
                         let delay = each.saturating_mul(build.turn).min(TURN_MAX);
@@ -189,7 +190,7 @@ impl Worker {
         events.push(HostEvent::Captured(Box::new(captured)));
     }
 
-    /// Begins a fetch; `false` if it cannot be stored.
+    /// Begins a fetch; returns `false` if the snapshot cannot be stored.
     fn fetch(&self, fetch: Fetch, to: GroupEvents) -> bool {
         let group = to.id;
         let (from, snapshot) = (fetch.from(), fetch.snapshot());
@@ -220,7 +221,7 @@ impl Worker {
     }
 }
 
-/// Stores the chunks of a fetch, and reports its result to the host.
+/// Stores the chunks of a fetch, and reports its result to the main loop.
 struct Sink {
     receiver: Receiver,
     fetch: Fetch,
@@ -231,7 +232,7 @@ struct Sink {
     _slot: Slot,
 }
 
-/// One of the fetches that may be under way. Dropping it lets the next one begin.
+/// The permit for one concurrent fetch. Dropping it lets the next fetch begin.
 struct Slot(Jobs);
 
 impl Drop for Slot {

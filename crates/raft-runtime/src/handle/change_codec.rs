@@ -11,9 +11,7 @@
 //!           the command was not applied
 //! ```
 //!
-//! Numbers without a size are varints. Group 0 is not named, as in earlier versions.
-//!
-//! Read next: `membership.rs`, the two ends.
+//! Numbers without a size are varints. Requests for group 0 omit the group, as earlier versions do.
 
 use std::time::Duration;
 
@@ -60,8 +58,8 @@ pub(crate) fn encode_answer(result: &Result<Bytes, WriteError>) -> Bytes {
     }
 }
 
-/// Decodes what [`encode_answer`] encoded. A leader of an earlier release also answers with
-/// nothing, because it cannot decode the request.
+/// Decodes what [`encode_answer`] encoded. An empty answer also comes from a leader of an earlier
+/// release, which cannot decode the request.
 pub(crate) fn decode_answer(bytes: &Bytes, leader: NodeId) -> Result<Bytes, WriteError> {
     match bytes.first() {
         Some(0) => Ok(bytes.slice(1..)),
@@ -200,7 +198,7 @@ pub(crate) fn encode_response(result: &Result<Membership, ChangeError>) -> Bytes
             put_varint(&mut out, one);
             put_varint(&mut out, two);
         }
-        // The leader is stopping: its successor can be asked.
+        // The leader is stopping, so the caller should retry at its successor.
         Err(ChangeError::Stopped { accepted: false }) => {
             return encode_response(&Err(ChangeError::Refused(Reason::NotLeader { leader: None })));
         }
@@ -245,7 +243,7 @@ fn reason_numbers(reason: &Reason) -> (u8, u64, u64) {
         Reason::QuorumLost { in_contact, needed } => (11, *in_contact as u64, *needed as u64),
         Reason::NotCaughtUp { node, behind } => (12, node.get(), *behind),
         Reason::AddressTooLong { node } => (13, node.get(), 0),
-        // The core has no other; a new one gets its number here.
+        // The core has no other reason yet; a new one needs a number here.
         _ => (u8::MAX, 0, 0),
     }
 }

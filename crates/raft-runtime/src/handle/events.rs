@@ -54,7 +54,8 @@ pub struct Events {
     next: u64,
 }
 
-// Programs for 0.1.0 may move a subscription into `catch_unwind`. It only reads what it shares.
+// Programs written for 0.1.0 may move a subscription into `catch_unwind`. That is safe, because it
+// only reads the shared state.
 impl std::panic::UnwindSafe for Events {}
 impl std::panic::RefUnwindSafe for Events {}
 

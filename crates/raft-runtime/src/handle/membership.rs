@@ -1,6 +1,4 @@
 //! Membership changes and leadership transfer.
-//!
-//! Read next: `leader_request.rs`, how a change reaches the leader from another node.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -109,7 +107,7 @@ impl Raft {
             Err(RequestError::NoResponse | _) => return Err(ChangeError::Dropped),
         };
         let membership = decode_response(response).unwrap_or(Err(ChangeError::Dropped))?;
-        // A node that was removed may never hear of it.
+        // A removed node may never receive the entry, so only a member waits for it.
         if membership.members().contains_key(&self.id()) {
             let applied = self.wait_applied(membership.id().index).await;
             applied.map_err(|_| ChangeError::Stopped { accepted: true })?;

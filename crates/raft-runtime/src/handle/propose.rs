@@ -30,9 +30,9 @@ struct Proposing<'a> {
 enum Step<'a> {
     /// Not polled yet.
     New,
-    /// The first attempt, which began at that time.
+    /// The first attempt is pending; it began at this time.
     First(Time, AdmissionPermit<'a>, PendingRequest<'a>),
-    /// Waits for room, or for another attempt.
+    /// The proposal waits for admission, or is being retried.
     Again(Pin<Box<dyn Future<Output = Result<Response, WriteError>> + Send + 'a>>),
 }
 
@@ -99,7 +99,7 @@ impl Raft {
     ///
     /// Any node accepts proposals; a follower forwards them to the leader. If a change of leader
     /// prevented the proposal from being applied, it is retried until the time limit. If too many
-    /// proposals are pending, it waits for room.
+    /// proposals are pending, it waits until earlier ones are answered.
     ///
     /// # Errors
     ///
@@ -138,7 +138,7 @@ impl Raft {
 
     /// Proposes a payload until its outcome is known or the time limit, counted from `asked`, is
     /// reached. In a session, attempts of unknown outcome are retried, too, because commands are
-    /// deduplicated. `is_doubtful`: an earlier attempt may have been applied.
+    /// deduplicated. `is_doubtful` is set if an earlier attempt may have been applied.
     pub(crate) async fn submit(
         &self,
         payload: Payload,
@@ -229,8 +229,8 @@ impl Raft {
         }
     }
 
-    /// The error of a refused proposal; `None` if it can be retried. `is_doubtful`: an earlier
-    /// attempt may have been applied, independent of this one.
+    /// The error of a refused proposal; `None` if it can be retried. `is_doubtful` is set if an
+    /// earlier attempt may have been applied, whatever became of this one.
     fn refused(
         &self,
         refusal: &Refusal,

@@ -33,8 +33,8 @@ pub enum Consistency {
     /// heartbeat round of the leader, shared by concurrent reads.
     Linearizable,
     /// Linearizable as long as the clock drift of all machines stays below the bound of
-    /// [`RaftConfig::with_lease_reads`]. A leader answers without a heartbeat round (thesis
-    /// §6.4.1).
+    /// [`RaftConfig::with_lease_reads`](crate::RaftConfig::with_lease_reads). A leader answers
+    /// without a heartbeat round (thesis §6.4.1).
     Lease,
     /// May miss writes acknowledged within the last `age_max`.
     Bounded {
@@ -50,15 +50,15 @@ pub enum Consistency {
 ///
 /// Every operation has a time limit ([`operation_timeout`]) unless documented otherwise. Futures
 /// can be dropped at any time; a proposal that was sent may still be applied. They need a tokio
-/// runtime, or [`block_on`](crate::block_on). The node goes on when all handles are dropped:
-/// [`shutdown`](Self::shutdown) ends it.
+/// runtime, or [`block_on`](crate::block_on). The node keeps running when all handles are dropped;
+/// [`shutdown`](Self::shutdown) stops it.
 ///
 /// [`operation_timeout`]: crate::Builder::operation_timeout
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) node: Arc<Running>,
     pub(crate) operation_timeout: Duration,
-    /// Whether proposals wait for room; otherwise they fail at once.
+    /// Whether proposals wait when too many are pending; otherwise they fail at once.
     pub(crate) waits_for_room: bool,
     /// Proposals are refused unless this node is the leader in this term.
     pub(crate) only_in: Option<Term>,
@@ -77,7 +77,7 @@ impl Consistency {
 }
 
 impl Raft {
-    /// The first handle of a node.
+    /// Creates a handle on a running group.
     pub(crate) const fn of(node: Arc<Running>, operation_timeout: Duration) -> Self {
         Self { node, operation_timeout, waits_for_room: true, only_in: None }
     }
@@ -116,7 +116,7 @@ impl Raft {
         Self { only_in: Some(term), ..self.clone() }
     }
 
-    /// A handle whose proposals do not wait for room.
+    /// A handle whose proposals fail at once if too many are pending.
     pub(crate) fn without_waiting(&self) -> Self {
         Self { waits_for_room: false, ..self.clone() }
     }
@@ -239,7 +239,7 @@ impl Raft {
         }
     }
 
-    /// Sends a request to the host and waits for its result, at most until the deadline.
+    /// Sends a request to the main loop and waits for its result, at most until the deadline.
     pub(crate) async fn ask<R: Request>(
         &self,
         deadline: Instant,
@@ -271,8 +271,8 @@ impl Raft {
         self.deadline_from(Instant::now())
     }
 
-    /// The deadline of a request made at `asked`. A limit beyond the range of the clock, such as
-    /// [`Duration::MAX`], means no limit.
+    /// The deadline of a request made at `requested_at`. A limit beyond the range of the clock,
+    /// such as [`Duration::MAX`], means no limit.
     pub(crate) fn deadline_from(&self, asked: Instant) -> Instant {
         asked.checked_add(self.operation_timeout).unwrap_or(asked + NO_LIMIT)
     }
@@ -284,7 +284,7 @@ impl Raft {
         self.node.shared.status()
     }
 
-    /// Runs a task whenever this node is the leader, and ends it when the node is no longer.
+    /// Runs a task whenever this node is the leader, and cancels it when the node loses leadership.
     /// Returns when the node stops.
     ///
     /// `task` is called with the term of the leadership. A task that ends earlier runs again only
@@ -382,9 +382,10 @@ impl Raft {
         self.node.ended.borrow().as_ref().map(|end| end.reason.clone())
     }
 
-    /// Why this node, or a peer that it has heard from, takes no part in the group: an empty disk,
-    /// a disk that went back, two histories. Empty while all is well. Each has a text with cause
-    /// and remedy, and is also logged, an [`Event`](crate::Event) and the metric `raft_trouble`.
+    /// The reasons why this node, or a peer that it has heard from, takes no part in the group: an
+    /// empty disk, a disk that went back, two histories. Empty if there are none. Each has a text
+    /// with cause and remedy, and also appears in the log, as an [`Event`](crate::Event) and in the
+    /// metric `raft_trouble`.
     pub fn troubles(&self) -> Vec<Trouble> {
         self.node.shared.troubles()
     }
@@ -403,7 +404,7 @@ impl Raft {
         self.node.shared.refusal().or_else(|| trouble.map(|trouble| trouble.to_string()))
     }
 
-    /// The current status, fetched from the host; `None` if the node stopped.
+    /// The current status, fetched from the main loop; `None` if the node stopped.
     pub async fn status_now(&self) -> Option<Status> {
         let (sender, receiver) = oneshot::channel();
         self.node.events.push(HostEvent::Status(sender));
@@ -446,7 +447,7 @@ impl Raft {
                 return Ok(());
             }
             let pause = self.node.timeouts.retry_interval;
-            // Elapses unless the node has stopped.
+            // The timeout elapses unless the node has stopped.
             if timeout(pause, ended.wait_for(Option::is_some)).await.is_ok() {
                 return Err(ReadError::Stopped);
             }
@@ -480,7 +481,7 @@ impl Raft {
 
     /// Takes a snapshot of the applied state and waits until it is durable; the log up to it can be
     /// deleted then. Not needed in normal operation: snapshots are taken automatically, see
-    /// [`RaftConfig::with_snapshots`].
+    /// [`RaftConfig::with_snapshots`](crate::RaftConfig::with_snapshots).
     ///
     /// # Errors
     ///
@@ -528,7 +529,7 @@ impl Raft {
         }
         self.node.events.push(HostEvent::Stop);
         let mut ended = self.node.ended.clone();
-        // An error means that the host has ended already.
+        // An error means that the node has stopped already.
         let _ = ended.wait_for(Option::is_some).await;
     }
 }
@@ -536,7 +537,7 @@ impl Raft {
 /// Effectively no limit, and small enough to be added to any `Instant`.
 const NO_LIMIT: Duration = Duration::from_hours(24 * 365);
 
-/// A request that waits for its result. Dropping it removes its state from the host.
+/// A request that waits for its result. Dropping it removes its state from the main loop.
 pub(crate) struct PendingRequest<'a> {
     /// `None` once it is answered.
     node: Option<&'a Running>,
@@ -545,7 +546,7 @@ pub(crate) struct PendingRequest<'a> {
 }
 
 impl<'a> PendingRequest<'a> {
-    /// Sends a request to the host, whose result will wake the task of this context.
+    /// Sends a request to the main loop, whose result will wake the task of this context.
     pub(crate) fn begin<R: Request>(
         node: &'a Running,
         deadline: Time,

@@ -81,7 +81,7 @@ impl Serials {
     /// Waits until this serial is within the window.
     async fn wait_for_room(&self, serial: u64) {
         loop {
-            // Registered before the check, so that no change in between is missed.
+            // The waiter is registered before the check, so that no change in between is missed.
             let moved = self.moved.notified();
             if serial - self.answered() <= self.window {
                 return;
@@ -101,7 +101,8 @@ impl Raft {
     pub async fn open_session(&self) -> Result<Session, WriteError> {
         let limits = self.node.shared.session_limits;
         let opened = self.submit(Payload::open_session(&limits), Instant::now(), false).await?;
-        // The rest is for other sessions and for retries.
+        // A session uses a quarter of the limit, and leaves the rest for other sessions and for
+        // retries.
         let window = (limits.commands_max / 4).max(1);
         let serials = Serials { inner: Mutex::default(), window, moved: Notify::new() };
         Ok(Session { raft: self.clone(), client: opened.id.index, serials: Arc::new(serials) })
@@ -126,7 +127,7 @@ impl Raft {
 }
 
 impl Session {
-    /// The same session, used through this handle and its time limit.
+    /// Returns a clone of this session that uses the given handle and its time limit.
     pub(crate) fn through(&self, raft: &Raft) -> Self {
         Self { raft: raft.clone(), ..self.clone() }
     }

@@ -1,7 +1,6 @@
 //! Metric families: the metrics of a node with names, labels and help texts.
 //!
-//! `raftd` writes them to `/metrics`; `facade.rs` publishes them to other exporters. Read next:
-//! `series/list.rs`, the list of all metrics.
+//! `raftd` writes them to `/metrics`; `exporter.rs` publishes them to other exporters.
 
 use std::time::Duration;
 

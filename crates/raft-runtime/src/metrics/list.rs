@@ -4,8 +4,6 @@
 //! * Every series exists from the start, and as long as its peer is a member. Values that only the
 //!   leader knows are zero on other nodes.
 //! * The label `peer` is a node id in hexadecimal, as etcd writes them.
-//!
-//! Read next: `metrics.rs`, the source of the values.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,7 +63,7 @@ impl Metrics {
         ]
     }
 
-    /// The level and the limit of each queue.
+    /// The usage and the limit of each queue.
     fn queues(&self, status: &Status, network: &NetStats) -> [Family; 2] {
         let queues = [
             ("admission", self.admission()),
@@ -97,7 +95,7 @@ fn troubles(troubles: &[Trouble]) -> Family {
     })
 }
 
-/// Adds levels and limits of queues to two families, with the same labels.
+/// Adds the usage and the limit of each queue to two families, with the same labels.
 fn fills<'a, const N: usize>(
     level: Family,
     limit: Family,

@@ -65,7 +65,7 @@ pub(crate) struct GroupSettings {
     pub(crate) config: RaftConfig,
     pub(crate) operation_timeout: Duration,
     pub(crate) admission_bytes_max: u64,
-    /// Shared by all groups of a node.
+    /// The limit of pending proposals that all groups of a node share; `None` with a single group.
     pub(crate) node_admission: Option<Arc<Admission>>,
     pub(crate) session_limits: SessionLimits,
     pub(crate) trace_one_in: u64,
@@ -134,9 +134,9 @@ impl Builder {
         self
     }
 
-    /// Limits the bytes of pending proposals of this node's callers. Further proposals wait for
-    /// room, and fail with [`WriteError::Overloaded`](crate::WriteError::Overloaded) at their time
-    /// limit. Default 128 MiB. Of many groups, each can use a quarter.
+    /// Limits the bytes of pending proposals of this node's callers. Further proposals wait, and
+    /// fail with [`WriteError::Overloaded`](crate::WriteError::Overloaded) at their time limit.
+    /// Default 128 MiB. On a node with many groups, each group can use a quarter.
     pub fn admission_bytes_max(mut self, bytes: u64) -> Self {
         self.settings.admission_bytes_max = bytes;
         self
@@ -205,7 +205,7 @@ impl Builder {
         let (groups, group) = (Arc::new(Groups::default()), events_of(GroupId::ZERO));
         groups.add(group.id, Arc::clone(&group.events));
         groups.update_roster(&*transport, group.id, recovered.node.peer_list());
-        // The only group bounds its log itself.
+        // A single group limits its log with its own snapshots.
         let log_bytes_max = u64::MAX;
         let (parts, network) =
             NodeParts::start(opened, storage, transport, groups, self.inbox, log_bytes_max)?;
@@ -214,8 +214,8 @@ impl Builder {
         Ok(Host { raft, result: run(group, parts, network, ended)? })
     }
 
-    /// Opens the storage, and prepares the transport: the peers can fetch snapshots, and hear the
-    /// version of the application.
+    /// Opens the storage, and prepares the transport, so that peers can fetch snapshots and learn
+    /// the version of the application.
     fn open(
         &mut self,
         storage: &mut dyn Storage,
@@ -286,7 +286,8 @@ impl Host {
     }
 }
 
-/// The proposals of a group that hangs take a part of the room for all groups.
+/// One group may use a quarter of the node's admission limit, so that a stuck group cannot block
+/// the others.
 const GROUPS_TO_FILL_A_NODE: u64 = 4;
 
 /// With a thousand groups of three members, a node sends about seventy heartbeats a second.

@@ -105,7 +105,7 @@ impl GroupHost {
         Builder::new(config)
     }
 
-    /// Runs the network of the node in a new thread, until it is shut down.
+    /// Drives the runtime of the node in a new thread, until the node is shut down.
     pub(crate) fn run(
         parts: NodeParts,
         network: NodeRuntime,
@@ -120,7 +120,7 @@ impl GroupHost {
         let work = move || {
             network.run(async move {
                 if asked.wait_for(|is_asked| *is_asked).await.is_err() {
-                    // The groups go on without handles.
+                    // All handles were dropped, and the groups keep running.
                     pending::<()>().await;
                 }
             });
@@ -166,7 +166,8 @@ impl GroupHost {
             let incarnation = identity.peer.incarnation;
             let mut node = RaftNode::new(config, incarnation, restored, clock.now())
                 .map_err(StartError::Config)?;
-            // The receipt is for the node, which starts anew from the disk.
+            // This `RaftNode` only produces the first write and is dropped; the group is loaded
+            // from disk when it starts.
             Ok(node.take_persist())
         })
     }
@@ -190,7 +191,8 @@ impl GroupHost {
         }
         let membership = Membership::bootstrap(self.first_config(members)?.initial_members());
         let is_running = self.parts.groups.contains(id);
-        // Before the snapshot is written, which would belong to no group.
+        // This check comes first, because a snapshot written for a group that cannot be created
+        // would be left behind.
         if self.with_storage(move |storage| read_new(storage, id, is_running))??.is_none() {
             return Ok(());
         }
@@ -259,9 +261,9 @@ impl GroupHost {
     ///
     /// # Errors
     ///
-    /// [`StartError::StillMember`] if the other members did not let this node go, for example
-    /// because most of them do not answer: the group goes on then. Other [`StartError`]s if the
-    /// disk is full or has failed: the group has stopped, and the call can be repeated.
+    /// [`StartError::StillMember`] if the other members did not remove this node, for example
+    /// because most of them do not answer: the group keeps running then. Other [`StartError`]s if
+    /// the disk is full or has failed: the group has stopped, and the call can be repeated.
     pub async fn remove(&self, id: GroupId) -> Result<(), StartError> {
         if !self.use_storage(move |storage, me| has_left(storage, id, me)).await?? {
             let Some(running) = self.parts.groups.get(id) else {
@@ -281,8 +283,8 @@ impl GroupHost {
     /// Deletes the data of a group on this node, whether the group needs it or not: for a group
     /// that has lost most of its members, or that ends on all nodes at once.
     ///
-    /// If other members go on, this is a lost disk for them: should the group start here again, it
-    /// has no vote until it has caught up.
+    /// If other members keep running, they treat this like a lost disk: if the group starts here
+    /// again, this node has no vote until it has caught up.
     ///
     /// # Errors
     ///
@@ -292,18 +294,19 @@ impl GroupHost {
             Raft::of(running, self.settings.operation_timeout).shutdown().await;
         }
         let host = self.clone();
-        // Goes on if the caller drops this future.
+        // The deletion continues if the caller drops this future.
         let deleted = self.runtime.spawn_blocking(move || host.delete(id)).await;
         deleted.map_err(|_| StartError::Stopped)?
     }
 
     /// Deletes the data of a group that does not run.
     fn delete(&self, id: GroupId) -> Result<(), StartError> {
-        // Held until the end: a second call waits, and the group is not created meanwhile.
+        // The lock is held until the end, so that a second call waits and the group is not created
+        // meanwhile.
         let mut stored = self.stored();
         let events = events_of(id).events;
         drop(events.close());
-        // The group cannot be started meanwhile, either.
+        // A closed queue in the registry keeps the group from being started meanwhile.
         if !self.parts.groups.add(id, events) {
             return Err(StartError::AlreadyRunning { group: id });
         }
@@ -355,7 +358,7 @@ impl GroupHost {
     }
 }
 
-/// What the disk has of a group that is to be created; `None` if the group is there already.
+/// Reads the stored state of a group that is to be created; `None` if the group exists already.
 fn read_new(
     storage: &mut dyn Storage,
     id: GroupId,
@@ -380,7 +383,8 @@ fn has_left(storage: &mut dyn Storage, id: GroupId, me: NodeId) -> Result<bool, 
     let covered = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
     let newest = newest.or(covered);
     let Some(newest) = newest.or(restored.created.as_ref()) else { return Ok(true) };
-    // A replica that catches up passes memberships from before it was added.
+    // A replica that is catching up sees memberships from before it was added, which do not mean
+    // that it has left.
     if restored.last < restored.floor() {
         return Ok(false);
     }
@@ -449,15 +453,17 @@ impl GroupHost {
         self.runtime.spawn(async move {
             let (mut group, outcome) = group.run_guarded().await;
             if matches!(outcome, Err(Halted::StateMachine(_) | Halted::Panicked("apply"))) {
-                // The process lives, so the connections do not tell followers that it has ended.
+                // The connections stay open, so the followers would not notice that the group has
+                // stopped here.
                 group.hand_over();
             }
-            // Waits for the state machine and the disk.
+            // Closing runs on a blocking thread, because it waits for the state machine and the
+            // disk.
             let close = move || {
                 let has_left = matches!(outcome, Err(Halted::Removed));
                 let end = close_group(group, outcome, |group| group.application.stop());
                 ended.send_replace(Some(end));
-                // Otherwise its entries would keep the log of all groups.
+                // The entries of a group that was left would keep the shared log from shrinking.
                 if has_left && let Err(error) = host.delete(id) {
                     tracing::warn!(group = %id, %error, "cannot delete a group that was left");
                 }

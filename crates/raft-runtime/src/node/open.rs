@@ -18,7 +18,7 @@ pub(crate) type Recover = Box<
         + Send,
 >;
 
-/// Rejects stored data of other types; see [`Builder::replicate`].
+/// Rejects stored data of other types; see [`Builder::replicate`](crate::Builder::replicate).
 pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>;
 
 /// Identifies the storage, and opens its snapshots.
@@ -50,7 +50,7 @@ pub(crate) fn read_log(
     Ok(restored)
 }
 
-/// Restores the state machine of a group, and makes its node.
+/// Restores the state machine of a group, and creates its `RaftNode`.
 pub(crate) fn recover(
     opened: &Opened,
     (group, restored, is_verified): (GroupId, Restored, bool),

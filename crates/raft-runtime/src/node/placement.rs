@@ -1,7 +1,7 @@
 //! Leaders and members of all groups of a node: where they are, and how they move.
 //!
-//! Nothing moves by itself. The functions act on the groups that run here, a few at a time, so that
-//! the groups go on meanwhile.
+//! Leaders and members move only when one of these functions is called. They act on the groups that
+//! run here, a few at a time, so that the groups keep serving meanwhile.
 
 use std::future::Future;
 
@@ -13,7 +13,7 @@ use crate::error::ChangeError;
 use crate::handle::raft::Raft;
 use crate::node::group_host::GroupHost;
 
-/// So many groups change at the same time.
+/// Maximum number of groups that change at the same time.
 const TOGETHER: usize = 32;
 
 /// The groups that run on a node, counted.
@@ -29,8 +29,8 @@ pub struct GroupCounts {
 }
 
 impl GroupHost {
-    /// Counts the groups that run here, for metrics: they have no series for each group.
-    /// [`Raft::metrics`] has those of one.
+    /// Counts the groups that run here, for metrics of the node, which have no series for each
+    /// group. [`Raft::metrics`] has the metrics of one group.
     pub fn counts(&self) -> GroupCounts {
         let mut counts = GroupCounts::default();
         for group in self.running() {
@@ -45,8 +45,8 @@ impl GroupHost {
     /// Spreads leaders evenly over the nodes: hands over the groups that another node should lead.
     /// Call it on each node, for example some minutes after one has started.
     ///
-    /// The voters of a group lead by turns, in the order of the group ids, so all nodes agree
-    /// without asking each other. Returns how many groups were handed over. A group stays if the
+    /// The group id selects the leader among the voters of a group, so all nodes agree without
+    /// asking each other. Returns how many groups were handed over. A group keeps its leader if the
     /// other node is down or lacks entries.
     pub async fn balance_leaders(&self) -> usize {
         let moved = self.for_all(|me, group| async move {
@@ -94,7 +94,8 @@ impl GroupHost {
         replaced.await.into_iter().filter_map(failed).collect()
     }
 
-    /// Does something with every group, in the order of their ids, a few at a time.
+    /// Runs `work` for every group, a few at a time, and returns the results in the order of the
+    /// ids.
     async fn for_all<F, T>(&self, work: impl Fn(NodeId, Raft) -> F) -> Vec<(GroupId, T)>
     where
         F: Future<Output = T> + Send + 'static,

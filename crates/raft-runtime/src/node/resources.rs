@@ -1,6 +1,4 @@
 //! What the groups of a node share: its identity, its connections, its disk and its threads.
-//!
-//! Read next: `host.rs`, the main loop of one group.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +30,7 @@ use crate::shared::pending::Tickets;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::stages::{StageTimes, Stages};
 
-/// The owner of a disk, its snapshots, and the clock of the node.
+/// An opened storage: the identity of its node, its snapshots, and the clock of the node.
 #[derive(Clone)]
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
@@ -53,13 +51,13 @@ pub(crate) struct NodeParts {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) snapshots: Snapshots,
-    /// Of all groups together.
+    /// The times that proposals spend in each stage, summed over all groups.
     stages: StageTimes,
     /// Runs slow commands. It has no other tasks, because a state machine may hang.
     pool: NodeRuntime,
 }
 
-/// Threads for slow commands: a state machine that hangs keeps one of them.
+/// Maximum number of threads for slow commands. A state machine that hangs occupies one of them.
 const APPLY_THREADS_MAX: usize = 64;
 
 impl NodeParts {
@@ -91,7 +89,8 @@ impl NodeParts {
         Ok((Self { opened, groups, transport, disk, snapshots, stages, pool }, network))
     }
 
-    /// Makes a group ready to run. The receiver of its handle is told when it has ended.
+    /// Prepares a group to run. Returns its handle, its main loop, and the sender that notifies the
+    /// handles when the group has stopped.
     pub(crate) fn group(
         &self,
         group: GroupEvents,
@@ -164,8 +163,8 @@ impl NodeParts {
     }
 }
 
-/// Closes a group whose loop has ended. `stop` runs when it gets no messages any more, before its
-/// callers are answered.
+/// Closes a group whose loop has ended. `stop` runs after the group has stopped receiving messages,
+/// and before its callers are answered.
 pub(crate) fn close_group(
     mut group: Box<HostLoop>,
     outcome: Result<(), Halted>,
@@ -214,7 +213,7 @@ fn share(
     (Arc::new(shared), status)
 }
 
-/// A queue for the events of a group.
+/// Creates the queue of inputs for a group.
 pub(crate) fn events_of(id: GroupId) -> GroupEvents {
     GroupEvents { id, events: Arc::new(EventQueue::new()) }
 }

@@ -1,8 +1,8 @@
 //! Counts pending proposals, and limits their bytes.
 //!
-//! Every proposal passes here twice, so both ways cost one atomic operation, and another where many
-//! groups share the room of their node. Proposals of a group that wait for room are admitted in the
-//! order in which they came, before later ones.
+//! Every proposal enters and leaves here, so each of the two costs one atomic operation, and a
+//! second one if many groups share the limit of their node. Waiting proposals of a group are
+//! admitted in the order of their arrival.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,20 +15,20 @@ use tokio::sync::{Mutex, Notify};
 #[derive(Debug)]
 #[repr(align(64))]
 pub(crate) struct Admission {
-    /// The bytes, and above [`COUNT_SHIFT`] the number of proposals.
+    /// The pending bytes in the low bits, and the number of proposals from bit [`COUNT_SHIFT`] on.
     pending: AtomicU64,
     bytes_max: u64,
     /// The number of callers in [`enter`](Self::enter).
     waiting: AtomicUsize,
-    /// Held by the first of them; the others wait for it in their order.
+    /// Held by the first waiting caller; the others queue for it in order.
     turn: Mutex<()>,
-    /// Wakes the first of them.
+    /// Wakes the first waiting caller when bytes are released.
     freed: Notify,
     /// Counts the proposals of all groups of the node.
     node: Option<Arc<Self>>,
 }
 
-/// A terabyte of bytes and 16 million proposals, of which more cannot be pending.
+/// Leaves bits for a terabyte and for 16 million proposals, which is more than can be pending.
 const COUNT_SHIFT: u32 = 40;
 const BYTES_MASK: u64 = (1 << COUNT_SHIFT) - 1;
 
@@ -54,14 +54,14 @@ impl Admission {
         if self.waiting.load(Ordering::SeqCst) > 0 { None } else { self.admit(bytes) }
     }
 
-    /// Waits until there is room for a proposal, and admits it.
+    /// Waits until a proposal fits under the limit, and admits it.
     pub(crate) async fn enter(&self, bytes: u64) -> AdmissionPermit<'_> {
         let _waiting = Waiting::begin(&self.waiting);
         let _turn = self.turn.lock().await;
         let node = self.node.as_deref();
         let _waiting_in_node = node.map(|node| Waiting::begin(&node.waiting));
         loop {
-            // Created before the check, so that no release is missed.
+            // The waiters are created before the check, so that no release is missed.
             let freed = self.freed.notified();
             let freed_in_node = node.map(|node| node.freed.notified());
             if let Some(permit) = self.admit(bytes) {
@@ -124,14 +124,16 @@ pub(crate) struct AdmissionPermit<'a> {
 impl Drop for AdmissionPermit<'_> {
     fn drop(&mut self) {
         self.admission.release(self.added);
-        // A caller counts itself before it looks at the bytes, so one of the two sees the other.
+        // A waiting caller counts itself before it checks the bytes, so either it sees this release
+        // or this check sees the caller.
         if self.admission.waiting.load(Ordering::SeqCst) > 0 {
             self.admission.freed.notify_one();
         }
         if let Some(node) = &self.admission.node {
             node.release(self.added);
             if node.waiting.load(Ordering::SeqCst) > 0 {
-                // The first of each group: some may wait for their own group.
+                // This wakes the first caller of every group, because some of them may still be
+                // blocked by the limit of their own group.
                 node.freed.notify_waiters();
             }
         }
@@ -176,8 +178,8 @@ mod tests {
         assert_eq!((admission.fill().bytes, admission.pending()), (0, 0));
     }
 
-    /// Groups share the room of their node. One that waits for it goes on as soon as another has
-    /// released enough.
+    /// Groups share the limit of their node. A waiting group continues as soon as another one has
+    /// released enough bytes.
     #[test]
     fn the_proposals_of_all_groups_count_for_their_node() {
         let node = Arc::new(Admission::new(100));

@@ -1,4 +1,4 @@
-//! State shared by the handles and threads of a node.
+//! The state that the threads of a group publish to its handles.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,7 @@ use crate::shared::pending::Tickets;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::stages::StageTimes;
 
-/// State shared by the handles and threads of a node.
+/// State shared by the handles and threads of a group.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) tickets: Tickets,
@@ -26,13 +26,14 @@ pub(crate) struct Shared {
     pub(crate) committed: AtomicU64,
     /// The limits that this node sets when it opens a client session.
     pub(crate) session_limits: SessionLimits,
-    /// Closed when the host has stopped.
+    /// The last published status. The channel closes when the main loop has stopped.
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) stages: StageTimes,
     /// Heartbeat rounds that began too late.
     pub(crate) late_heartbeats: AtomicU64,
     pub(crate) event_log: EventLog,
-    /// The last refusal of a peer because the disk of this node is not the recorded one.
+    /// The last peer that refused this node because its disk is not the recorded one, and the
+    /// message of that peer.
     pub(crate) refusal: Mutex<Option<(NodeId, String)>>,
     pub(crate) troubles: Mutex<Vec<Trouble>>,
 }
@@ -85,7 +86,7 @@ impl Shared {
     /// Waits until an entry is applied.
     pub(crate) async fn wait_applied(&self, index: Index) {
         loop {
-            // Registered before the check, so that no change in between is missed.
+            // The waiter is registered before the check, so that no change in between is missed.
             let applies = self.applies.notified();
             if self.applied() >= index {
                 return;

@@ -1,4 +1,4 @@
-//! The input of the host loop: events from handles, the transport and the other threads.
+//! The inputs of a group's main loop, from handles, the transport and the other threads.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::error::TransferError;
 
-/// An input of the host loop.
+/// An input of the main loop.
 #[derive(Debug)]
 pub(crate) enum HostEvent {
     Arrived(Box<TransportEvent>),
@@ -35,15 +35,15 @@ pub(crate) enum HostEvent {
         to: Option<NodeId>,
         answer: TransferAnswer,
     },
-    /// With the time at which the write was durable.
+    /// The receipt of a write, with the time at which it was durable.
     Persisted(Persisted, Time),
     Loaded(Loaded),
-    /// With the time at which the entries were applied.
+    /// The receipt for applied entries, with the time at which they were applied.
     Applied(Applied, Time),
     Captured(Box<Captured>),
     Fetched(Box<Fetched>),
     Snapshot(SnapshotAnswer),
-    /// The log of this group has to get as short as possible.
+    /// Asks the group to take a snapshot and to drop as much of its log as possible.
     Compact,
     Inspect(Inspect),
     Status(oneshot::Sender<Status>),
@@ -60,14 +60,14 @@ pub(crate) enum HostEvent {
     Stop,
 }
 
-/// A proposal on its way to the host loop.
+/// A proposal on its way to the main loop.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) payload: Payload,
     pub(crate) ticket: Ticket,
     /// When the caller made the request.
     pub(crate) asked: Time,
-    /// Refuses the proposal unless this node is the leader in this term.
+    /// If set, the proposal is refused unless this node is the leader in this term.
     pub(crate) only_in: Option<Term>,
 }
 

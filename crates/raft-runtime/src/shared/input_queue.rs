@@ -1,25 +1,24 @@
 //! The queue of a group's main loop.
 //!
-//! A turn of the loop costs more than most events do, so events that bring nothing about by
-//! themselves wait for others:
+//! An iteration of the loop costs more than most inputs do, so these inputs do not wake the loop:
 //!
 //! * Receipts and acknowledgements, until there are as many as a commit needs
 //!   ([`RaftNode::answers_awaited`](raft_core::RaftNode::answers_awaited)).
-//! * Proposals, also those that followers forwarded, while the node writes: they go into its next
-//!   write, and into one message. The other members are writing, too. Once those are done, a slow
-//!   disk of this node holds up nothing.
-//! * Proposals, until the callers of those before them have their answers. Callers that propose
-//!   again at once then share one sync, where two halves of them would take turns.
-//! * What only frees memory.
+//! * Proposals, including forwarded ones, while the node writes entries that are not committed yet.
+//!   They go into the next write and into one message. Once the other members have committed the
+//!   entries, proposals no longer wait for a slow local disk.
+//! * Proposals, until the callers of earlier ones have their answers. Callers that propose again at
+//!   once then share one sync, instead of splitting into two batches that alternate.
+//! * Inputs that only free memory.
 //!
-//! The loop takes all of them with the next urgent event, and all but proposals when a timer of the
-//! core is due: that is never later than the next heartbeat.
+//! The loop takes all of them with the next urgent input. It takes all but proposals when a timer
+//! of the core is due, which is never later than the next heartbeat.
 //!
-//! Proposals have a lock of their own: the loop takes it once a turn, and the other one a dozen
-//! times. They are handled before the events that are taken with them, so no request of a caller
-//! overtakes its proposal.
+//! Proposals have a lock of their own, because the loop takes the other lock a dozen times in each
+//! iteration and this one only once. They are handled before the inputs that are taken with them,
+//! so no request of a caller overtakes its proposal.
 //!
-//! The queue is unbounded; the producers limit their events (admission, inbox permits, limits of
+//! The queue is unbounded; the producers limit their inputs (admission, inbox permits, limits of
 //! the core).
 
 use std::future::poll_fn;
@@ -35,7 +34,7 @@ use tokio::time::timeout;
 
 use crate::shared::input::{HostEvent, Proposal};
 
-/// The events of a group, which its main loop takes.
+/// The inputs of a group, which its main loop takes.
 #[derive(Debug)]
 pub(crate) struct EventQueue {
     inner: Mutex<Inner>,
@@ -44,16 +43,16 @@ pub(crate) struct EventQueue {
 }
 
 /// The number of callers whose proposals the leader took, and which do not have their result yet.
-/// Only the time of a turn depends on it, so it may be wrong for a while.
+/// The count only decides when the loop wakes, so it may be wrong for a while.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Callers(AtomicUsize);
 
-/// What a caller sends to the main loop, and waits for.
+/// A request that a caller sends to the main loop and waits for.
 pub(crate) trait Request {
     const IS_PROPOSAL: bool;
 
-    /// Returns `false` and drops it if the queue is closed.
+    /// Queues the request. Returns `false` and drops it if the queue is closed.
     fn send(self, queue: &EventQueue) -> bool;
 }
 
@@ -73,7 +72,7 @@ impl Request for Proposal {
     }
 }
 
-/// What the main loop takes for one turn.
+/// What the main loop takes for one iteration.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) proposals: Vec<Proposal>,
@@ -82,7 +81,7 @@ pub(crate) struct Batch {
     pub(crate) is_awaited: bool,
 }
 
-/// Aligned, so that callers share no cache line with the main loop.
+/// The queued proposals. Aligned, so that callers share no cache line with the main loop.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Proposals {
@@ -97,9 +96,9 @@ struct Proposals {
 struct Inner {
     events: Vec<HostEvent>,
     interest: Interest,
-    /// Whether one of the events does not wait.
+    /// Whether one of the inputs has to be handled at once.
     is_urgent: bool,
-    /// Receipts and acknowledgements among them.
+    /// The number of receipts and acknowledgements among the inputs.
     answers: usize,
     /// The cost of the proposals when it last passed zero or [`HELD_BYTES_MAX`].
     proposed_bytes: u64,
@@ -109,29 +108,29 @@ struct Inner {
     is_writing: bool,
     /// Whether proposals wait until [`Callers`] is zero.
     has_callers: bool,
-    /// The loop, while it waits.
+    /// The waker of the main loop, while it waits.
     task: Option<Waker>,
     is_closed: bool,
 }
 
-/// Which events the main loop handles at once.
+/// Describes which inputs wake the main loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interest {
-    /// So many receipts and acknowledgements.
+    /// The number of receipts and acknowledgements that wakes the loop.
     pub(crate) answers: usize,
     /// Whether proposals wait for the end of a write.
     pub(crate) awaits_write: bool,
     /// Whether proposals wait for the callers of earlier ones.
     pub(crate) awaits_callers: bool,
-    /// Whether the next event is urgent, whatever it is.
+    /// Whether every input wakes the loop, except for held proposals.
     pub(crate) is_any_urgent: bool,
 }
 
-/// More proposals do not wait: to handle them takes as long as a sync, so that two rounds which
-/// overlap are faster than one.
+/// Proposals are held only up to this size. Handling more takes as long as a sync, so two
+/// overlapping rounds are faster than one.
 const HELD_BYTES_MAX: u64 = 128 << 10;
 
-/// Whether an event waits for others.
+/// Whether an input wakes the loop at once or waits for others.
 enum Urgency {
     Now,
     Answer,
@@ -183,7 +182,7 @@ impl EventQueue {
         true
     }
 
-    /// The caller of a proposal has its result, or waits no longer.
+    /// Records that the caller of a proposal has its result or has stopped waiting.
     pub(crate) fn caller_left(&self) {
         let less = |callers: usize| callers.checked_sub(1);
         if self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) == Ok(1) {
@@ -193,18 +192,18 @@ impl EventQueue {
         }
     }
 
-    /// Proposals wait no longer for the callers that there are now.
+    /// Stops holding proposals for the current callers.
     pub(crate) fn forget_callers(&self) {
         self.callers.0.store(0, Ordering::Relaxed);
         self.lock().has_callers = false;
     }
 
-    /// Adds an event. Returns `false` and drops it if the queue is closed.
+    /// Adds an input. Returns `false` and drops it if the queue is closed.
     pub(crate) fn push(&self, event: HostEvent) -> bool {
         self.extend([event])
     }
 
-    /// Like `push`, for several events.
+    /// Like `push`, for several inputs.
     pub(crate) fn extend(&self, events: impl IntoIterator<Item = HostEvent>) -> bool {
         let mut inner = self.lock();
         if inner.is_closed {
@@ -215,19 +214,19 @@ impl EventQueue {
         true
     }
 
-    /// The loop takes the events that are here without waiting for others.
+    /// Wakes the loop, which then takes the queued inputs without waiting for more.
     pub(crate) fn hurry(&self) {
         let mut inner = self.lock();
         inner.is_urgent = true;
         wake(inner);
     }
 
-    /// A write of the group begins.
+    /// Records that a write of the group has begun.
     pub(crate) fn begin_write(&self) {
         self.lock().is_writing = true;
     }
 
-    /// A write of the group has ended, with this receipt.
+    /// Records that the write of the group has ended, and queues its receipt.
     pub(crate) fn end_write(&self, receipt: HostEvent) {
         let mut inner = self.lock();
         inner.is_writing = false;
@@ -241,7 +240,7 @@ impl EventQueue {
         self.lock().is_writing
     }
 
-    /// Closes the queue, drops its events and returns the remaining proposals.
+    /// Closes the queue, drops its inputs and returns the remaining proposals.
     pub(crate) fn close(&self) -> Vec<Proposal> {
         let mut inner = self.lock();
         inner.is_closed = true;
@@ -253,13 +252,13 @@ impl EventQueue {
         std::mem::take(&mut proposals.waiting)
     }
 
-    /// Moves everything into the empty batch `taken`, after at most `wait_max`. Always yields once,
-    /// so that other tasks on the thread run first and their events are included.
+    /// Moves the due inputs into the empty batch `taken`, after waiting at most `wait_max`. Always
+    /// yields once, so that other tasks on the thread run first and their inputs are included.
     pub(crate) async fn take(&self, interest: Interest, taken: &mut Batch, wait_max: Duration) {
         if wait_max.is_zero() || self.lock().set(interest).has_work() {
             yield_now().await;
         } else {
-            // After the timeout there may be no event.
+            // After a timeout the batch may be empty.
             let _ = timeout(wait_max, poll_fn(|context| self.poll_work(context))).await;
         }
         let mut inner = self.lock();
@@ -287,7 +286,7 @@ impl EventQueue {
         proposals.bytes = 0;
         drop(proposals);
         if inner.interest.awaits_callers && count > 0 {
-            // A single caller meets no other, and is spared the timer.
+            // A single caller has no other caller to share a sync with, so it needs no timer.
             inner.has_callers = self.callers.0.fetch_add(count, Ordering::Relaxed) + count > 1;
             taken.is_awaited = inner.has_callers;
         }
@@ -361,7 +360,7 @@ fn urgency(event: &HostEvent) -> Urgency {
         if matches!(body, Body::Propose(_)) {
             return Urgency::Forwarded(room.bytes().max(1));
         }
-        // All that a rejection says is urgent.
+        // Only a successful response can wait; a rejection is urgent.
         let is_acknowledgement = matches!(body, Body::AppendEntriesResponse(response)
             if matches!(response.result, AppendResult::Matched { .. }));
         if is_acknowledgement { Urgency::Answer } else { Urgency::Now }
@@ -400,7 +399,7 @@ mod tests {
         HostEvent::Forget(Ticket::new(1))
     }
 
-    /// How many events a loop with this interest takes now; `None` if it waits.
+    /// How many inputs a loop with this interest takes now; `None` if it waits.
     fn taken(queue: &EventQueue, interest: Interest) -> Option<usize> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
@@ -435,7 +434,7 @@ mod tests {
         assert_eq!(taken(&queue, LEADER), Some(2));
     }
 
-    /// What followers forward during a write costs the leader one turn and one message to each.
+    /// Proposals that followers forward during a write are taken together when it has ended.
     #[test]
     fn forwarded_proposals_wait_for_the_end_of_a_write() {
         let inbox = Inbox::new(InboxLimits::default(), Arc::new(Groups::default()));
@@ -462,7 +461,7 @@ mod tests {
         assert_eq!(taken(&queue, all_is_committed), Some(1), "the others need not wait for it");
     }
 
-    /// Proposals wait until the last caller of earlier ones has left, or the loop gives up on them.
+    /// Proposals wait until the last caller of earlier ones has left, or the loop stops waiting.
     #[test]
     fn proposals_wait_for_the_callers_before_them() {
         let (queue, patient) = (EventQueue::new(), Interest { awaits_callers: true, ..LEADER });
@@ -498,7 +497,8 @@ mod tests {
         assert_eq!(taken(&queue, Interest { is_any_urgent: true, ..LEADER }), Some(2));
     }
 
-    /// What only frees memory is taken with the next event, unless the loop waits for it.
+    /// An input that only frees memory is taken with the next urgent one, unless the loop waits for
+    /// it.
     #[test]
     fn quiet_events_wait_for_an_urgent_one() {
         let queue = EventQueue::new();

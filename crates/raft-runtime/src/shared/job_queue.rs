@@ -1,5 +1,5 @@
-//! Queues of the threads of a node: a vector in a mutex, emptied by one swap. The main loop of a
-//! group has one of its own, `event_queue.rs`.
+//! The job queues of the disk thread and the snapshot thread: a vector in a mutex, emptied by one
+//! swap. The main loop of a group uses `input_queue.rs` instead.
 //!
 //! * A consumer takes all items that arrived while it was busy as one batch.
 //! * Waking a thread costs more than most work. Only a sleeping consumer is woken.

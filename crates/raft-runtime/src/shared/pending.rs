@@ -4,7 +4,7 @@
 //!   so a proposal needs no allocation.
 //! * The slots are in *shards*, each with a lock of its own. A thread opens its tickets in one of
 //!   them, so threads with many callers rarely meet at a lock.
-//! * There are no timers per request. The host expires tickets at the earliest deadline
+//! * There are no timers per request. The main loop expires tickets at the earliest deadline
 //!   ([`Tickets::due`]).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -68,12 +68,12 @@ pub(crate) enum Refusal {
 pub(crate) struct Tickets {
     shards: [Shard; SHARDS],
     due: Due,
-    /// Tickets without a slot.
+    /// The number of tickets without a slot that were issued.
     drawn: AtomicU64,
 }
 
 /// For each shard a lower bound of its deadlines, in nanoseconds; changed under the lock of the
-/// shard. The host reads them in every turn, so they are apart from the locks.
+/// shard. The main loop reads them in every iteration, so they share no cache line with the locks.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Due([AtomicU64; SHARDS]);
@@ -91,7 +91,8 @@ struct Slots {
     uses: u64,
 }
 
-/// One cache line, which passes from the caller to the host and back.
+/// The state of one request. It fills one cache line, which passes from the caller to the main loop
+/// and back.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Slot {
@@ -105,14 +106,14 @@ const _: () = assert!(size_of::<Slot>() == 64);
 #[derive(Debug)]
 enum SlotState {
     Free,
-    /// With the waker of the caller, and its deadline.
+    /// The caller waits, with this waker and this deadline.
     Waiting(Waker, Time),
     /// The usual result: a response without age.
     Answered(EntryId, Bytes),
     Done(Box<RequestResult>),
 }
 
-/// The lowest bits of a ticket are its shard, then follow the index of its slot and its use count.
+/// From the lowest bit on, a ticket consists of its shard, the index of its slot and the use count.
 const SHARD_BITS: u32 = 3;
 const SHARDS: usize = 1 << SHARD_BITS;
 const SHARD_MASK: u64 = (1 << SHARD_BITS) - 1;
@@ -137,7 +138,7 @@ impl Tickets {
         Self { shards: std::array::from_fn(shard), due, drawn: AtomicU64::new(0) }
     }
 
-    /// A new ticket without a slot, for requests of the host itself.
+    /// A new ticket without a slot, for requests of the main loop itself.
     pub(crate) fn draw(&self) -> Ticket {
         ticket(0, NO_SLOT, self.drawn.fetch_add(1, Ordering::Relaxed))
     }
@@ -188,7 +189,7 @@ impl Tickets {
     pub(crate) fn close(&self, answers: impl IntoIterator<Item = (Ticket, RequestResult)>) {
         let answers = answers.into_iter();
         let mut woken = Vec::with_capacity(answers.size_hint().0);
-        // The lock is kept while answers are of the same shard.
+        // The lock is kept as long as consecutive answers belong to the same shard.
         let mut held: Option<(usize, MutexGuard<'_, Slots>)> = None;
         for (ticket, ended) in answers {
             let of = shard_number(ticket);

@@ -5,9 +5,6 @@
 //! * The node never waits for a subscriber. A slow one loses the oldest events and gets their
 //!   number.
 //! * The wall-clock time is for display only.
-//!
-//! Read next: `host.rs`, which records events; [`Raft::events`](crate::Raft::events), the
-//! subscription.
 
 use std::collections::VecDeque;
 
@@ -186,7 +183,7 @@ pub(crate) fn of_notice(notice: &Notice) -> Option<Event> {
             Event::SnapshotTaken { last_included: snapshot.last_included }
         }
         Notice::SnapshotFailed => Event::SnapshotFailed,
-        // Reported to the caller, or only logged.
+        // These notices are reported to a caller, or only logged.
         Notice::ReadReady { .. }
         | Notice::ReadFailed { .. }
         | Notice::Dropped { .. }

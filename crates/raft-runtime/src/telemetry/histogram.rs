@@ -1,7 +1,5 @@
 //! Histograms of durations with doubling buckets. One thread records; any thread reads, without
 //! locks.
-//!
-//! Read next: `stages.rs`, which records them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,10 +1,8 @@
 //! Measures how long proposals spend in each stage.
 //!
-//! Proposals carry no timestamps. Each iteration of the host loop that adds entries records one
+//! Proposals carry no timestamps. Each iteration of the main loop that adds entries records one
 //! mark: the range of entries and the time. When a stage has progressed, the marks give the
-//! durations for all entries passed.
-//!
-//! Read next: `histogram.rs`; `host.rs`, which calls this once per iteration.
+//! durations of all entries that have left it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +17,7 @@ use crate::telemetry::traces::{Sampling, Stage, Traces};
 
 /// A histogram per stage, shared by writers and readers.
 ///
-/// The apply thread records `Response`, the host everything else.
+/// The thread that applies entries records `Answered`; the main loop records all other stages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StageTimes([Arc<Histogram>; Stage::ALL.len()]);
 
@@ -54,12 +52,13 @@ pub(crate) struct Stages {
     persisting: PendingRanges,
     committing: PendingRanges,
     applying: PendingRanges,
-    /// The time from the log to the disk, and to the commit.
+    /// The average times from the append of an entry until it is durable, and until it is
+    /// committed.
     write_time: Smoothed,
     commit_time: Smoothed,
 }
 
-/// A moving average, of which the last duration makes an eighth.
+/// A moving average in which the last duration has a weight of one eighth.
 #[derive(Debug, Default)]
 struct Smoothed(Duration);
 
@@ -69,14 +68,14 @@ impl Smoothed {
     }
 }
 
-/// Time for the tasks of callers to take their answers.
+/// The time that the tasks of callers are given to take their answers.
 const CALLERS_TIME: Duration = Duration::from_millis(1);
 
-/// Longer than a commit on a spinning disk.
+/// The longest time that proposals are held for callers; more than a commit on a spinning disk.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(25);
 
 impl Stages {
-    /// Ignores entries that are in the log already.
+    /// Starts measuring; entries that are in the log already are ignored.
     pub(crate) fn new(times: StageTimes, sampling: Sampling, node: &RaftNode) -> Self {
         Self {
             times,
@@ -104,7 +103,7 @@ impl Stages {
         (2 * self.commit_time.0 + CALLERS_TIME).min(ANSWER_TIME_MAX)
     }
 
-    /// Records an accepted proposal, which the caller made at `asked`.
+    /// Records an accepted proposal, which the caller made at `requested_at`.
     pub(crate) fn take(&mut self, now: Time, asked: Time) {
         self.times.record(Stage::Queued, now.since(asked), 1);
         self.appending.enter(self.accepted..self.accepted + 1, now);
@@ -237,7 +236,7 @@ impl PendingRanges {
         }
     }
 
-    /// Removes all entries below `end`, and calls `tell` for each range with its time.
+    /// Removes all entries below `end`, and calls `on_leave` for each range with its time.
     fn leave(&mut self, end: u64, mut tell: impl FnMut(Range<u64>, Time)) {
         while let Some(mark) = self.0.front_mut().filter(|mark| mark.numbers.start < end) {
             let gone = mark.numbers.start..mark.numbers.end.min(end);

@@ -4,8 +4,6 @@
 //! node opens a span when a sampled entry is appended to its log, logs each [`Stage`] in it, and
 //! closes it when the entry is applied. An exporter that uses the trace id of the span shows the
 //! spans of all nodes as one trace.
-//!
-//! Read next: `stages.rs`, which calls this.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -134,7 +132,7 @@ const TARGET: &str = "raft::proposal";
 pub(crate) struct Traces {
     sampling: Sampling,
     node: NodeId,
-    /// By ascending index.
+    /// The spans, by ascending index.
     open: VecDeque<Followed>,
 }
 

@@ -1,7 +1,5 @@
 //! Compares the types of a program with those that data was written with: at the start of a node,
 //! and in the tests of an application.
-//!
-//! Read next: `shape.rs`, what is compared.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -39,7 +37,7 @@ pub(crate) fn compare_types<S: State>(
     Ok(())
 }
 
-/// The types that stored data of a group has, if a program can read them.
+/// Returns the types of a group's stored data, or an error if the program cannot read them.
 fn readable(mut known: Shape, stored: &Restored, program: &Shape) -> Result<Shape, StartError> {
     if stored.snapshot.is_none() {
         // Only commands are stored, so the type of the state may have changed.
@@ -51,15 +49,16 @@ fn readable(mut known: Shape, stored: &Restored, program: &Shape) -> Result<Shap
     }
 }
 
-/// The types of many groups. Most groups of a node have the same.
+/// The types of all groups of a node. Each distinct shape is stored once, because most groups have
+/// the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct GroupTypes {
     kinds: Vec<Shape>,
-    /// The kinds of groups that are not of the first one.
+    /// The index into `kinds` for each group that does not use the first one.
     others: BTreeMap<u64, usize>,
 }
 
-/// Before the types of many groups. Those of a single group never begin like this.
+/// The prefix of encoded `GroupTypes`. The encoded shape of a single group never begins with it.
 const MANY: &[u8] = &[0xff; 12];
 
 /// As [`compare_types`], for one of many groups.
@@ -75,7 +74,7 @@ pub(crate) fn compare_group_types<S: State>(
         None if stored.is_empty() => Some(GroupTypes::default()),
         None => decode(&stored).map(|kind| GroupTypes { kinds: vec![kind], ..Default::default() }),
     };
-    // Written by a later version.
+    // A description that cannot be decoded was written by a later version.
     let Some(mut types) = known else { return Ok(()) };
     let before = types.clone();
     let own = types.others.get(&group.get()).copied().unwrap_or_default();
@@ -147,7 +146,8 @@ pub fn check_types<S: State>(file: impl AsRef<Path>) -> Result<(), StartError> {
     Ok(())
 }
 
-/// A line for each part, for people; then all of it in the form that is stored with a log.
+/// Formats a shape as one readable line for each part, followed by the encoding that is stored with
+/// a log.
 fn describe(shape: &Shape) -> String {
     let mut text = shape.to_string();
     text.push_str(ENCODED);

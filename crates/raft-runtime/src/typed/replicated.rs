@@ -1,6 +1,4 @@
 //! `Replicated`: the typed handle of a node.
-//!
-//! Read next: `session.rs`, which makes every command take effect once.
 
 use std::fmt;
 use std::sync::Arc;
@@ -98,7 +96,7 @@ impl GroupBuilder {
     }
 }
 
-/// Attempts to send a command if its session has ended.
+/// Maximum number of sessions in which a command is tried, if each ends before the command is sent.
 const SESSIONS_TRIED_MAX: usize = 3;
 
 impl<S: State> Replicated<S> {
@@ -167,7 +165,7 @@ impl<S: State> Replicated<S> {
     pub async fn wait_for<T>(&self, mut look: impl FnMut(&S) -> Option<T>) -> Result<T, ReadError> {
         let mut ended = self.raft.node.ended.clone();
         loop {
-            // Registered before the look, so that no change in between is missed.
+            // The waiter is registered before the check, so that no change in between is missed.
             let changed = self.state.changed();
             let found = self.state.read().await.map(|state| look(&state));
             if let Some(found) = found.ok_or(ReadError::Stopped)? {
@@ -196,7 +194,7 @@ impl<S: State> Replicated<S> {
         let after = self.raft.operation_timeout;
         let state = timeout_at(deadline, self.state.read()).await;
         let state = state.map_err(|_| ReadError::TimedOut { after })?;
-        // `None` after a command panicked: the state is incomplete, and the node stops.
+        // The state is `None` after a command panicked: it is incomplete, and the node stops.
         state.map(|state| look(&state)).ok_or(ReadError::Stopped)
     }
 

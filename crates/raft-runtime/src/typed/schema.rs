@@ -6,8 +6,6 @@
 //! * serde describes a type only to a deserializer. So dummy values are deserialized until each
 //!   variant was visited. Parts that a type refuses to read stay unknown, and unknown parts are
 //!   compatible.
-//!
-//! Read next: `shape/reader.rs`, the deserializer.
 
 mod tracer;
 
@@ -130,7 +128,7 @@ fn is_widened(stored: &str, found: &str) -> bool {
     })
 }
 
-/// A line for each part.
+/// Prints one line for each part.
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for NamedKind { label, kind } in self.0.values() {
@@ -160,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    /// What is stored as `Old`, and read by a program as `New`.
+    /// The difference that is reported when data is stored as `Old` and read as `New`.
     fn difference<Old: DeserializeOwned, New: DeserializeOwned>() -> Option<String> {
         let [mut stored, mut program] = [Shape::default(), Shape::default()];
         stored.add::<Old>("command");
@@ -184,8 +182,8 @@ mod tests {
         }
     }
 
-    /// A variant at the end fits both ways; one in the middle, another order, another field and
-    /// another kind of value are named.
+    /// A variant at the end is compatible in both directions. A variant in the middle, another
+    /// field and another kind of value are reported.
     #[test]
     fn what_would_be_misread_is_named() {
         #[derive(Deserialize)]
@@ -229,7 +227,7 @@ mod tests {
         assert!(said.starts_with("command::Sell: it is u64 in"), "{said}");
     }
 
-    /// Every variant is looked at, also of an enum inside of a late variant of another one.
+    /// Every variant is visited, also those of an enum inside the last variant of another one.
     #[test]
     fn every_variant_is_looked_at() {
         let mut shape = Shape::default();
@@ -242,7 +240,7 @@ mod tests {
         assert!(kind("command::Name.parts[]::Branch.1").is_some(), "{shape:#?}");
     }
 
-    /// Another name that is read as well, and a wider number, change no byte.
+    /// An alias and a wider integer type are compatible, because they do not change the encoding.
     #[test]
     fn what_reads_the_same_fits() {
         #[derive(Deserialize)]
@@ -261,7 +259,8 @@ mod tests {
         assert!(said.contains("it is u128 in the stored data and u64 in this program"), "{said}");
     }
 
-    /// Types of one name in several modules are told apart, as versions of a command often are.
+    /// Types with the same name in different modules, such as versions of a command, are
+    /// distinguished.
     #[test]
     fn versions_of_one_name_are_looked_into() {
         mod second {
@@ -285,7 +284,8 @@ mod tests {
         assert!(said.starts_with("command::V2::Buy: it is u64"), "{said}");
     }
 
-    /// A type that refuses what it is given, and one that never ends, are as good as unknown.
+    /// A type that rejects dummy values, or that recurses without end, stays unknown and is
+    /// compatible.
     #[test]
     fn a_type_that_cannot_be_read_from_nothing_fits() {
         #[derive(Deserialize)]

@@ -6,8 +6,6 @@
 //!   is stored in a log.
 //! * A command that cannot be decoded stops the node. If it were skipped, this node would diverge
 //!   from nodes that can decode it.
-//!
-//! Read next: `replicated.rs`, the handle.
 
 use std::sync::{Arc, RwLockReadGuard};
 

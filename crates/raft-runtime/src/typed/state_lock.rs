@@ -3,8 +3,6 @@
 //! * A reader waits without blocking the thread of its runtime, and can be cancelled.
 //! * A waiting reader holds no lock: a future that is not polled cannot block commands.
 //! * Between long commands there is a short gap for waiting readers.
-//!
-//! Read next: `state.rs`, which keeps the state of an application in it.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 use std::time::Duration;
@@ -54,7 +52,7 @@ impl<S> StateLock<S> {
         drop(notify);
         if began.elapsed() >= LONG_COMMAND {
             let waiting = self.waiting();
-            // After the gap the next command continues in any case.
+            // After the gap, the next command runs even if readers still wait.
             drop(self.fewer.wait_timeout_while(waiting, READER_GAP_MAX, |waiting| *waiting > 0));
         }
         changed
@@ -76,7 +74,7 @@ impl<S> StateLock<S> {
     pub(crate) async fn read(&self) -> Option<RwLockReadGuard<'_, S>> {
         let mut waiting = None;
         loop {
-            // Registered before the check, so that no change in between is missed.
+            // The waiter is registered before the check, so that no change in between is missed.
             let changed = self.changed.notified();
             match self.state.try_read() {
                 Ok(state) => return Some(state),

@@ -41,7 +41,7 @@ fn crates() -> BTreeSet<String> {
     ["raft-core", "raft-net", "raft-runtime", "raft-tests", "xtask"].map(String::from).into()
 }
 
-/// The complaints about `edges` and `crates` under the table.
+/// The messages of the findings for `crates` and `edges`, checked against `TABLE`.
 fn complaints(crates: &BTreeSet<String>, edges: &BTreeSet<Edge>) -> Vec<String> {
     let table = parse_table(TABLE).unwrap();
     compare(&table, crates, edges).into_iter().map(|finding| finding.message).collect()

@@ -1,4 +1,4 @@
-//! Stories of the rules: each is broken once, and once just kept.
+//! Tests of the rules: each gets a file that breaks it and one that just keeps it.
 
 use super::{check, one_maker_of_receipts};
 use crate::tidy::{File, Rule};

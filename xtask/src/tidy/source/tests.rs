@@ -1,4 +1,4 @@
-//! Stories of the scanner: what it takes for code, and how it counts lines.
+//! Tests of the scanner: what it treats as code, and how it counts lines.
 
 use super::Source;
 

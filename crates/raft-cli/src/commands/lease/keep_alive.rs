@@ -1,6 +1,4 @@
-//! A lease that is renewed while something is done with it, and signals that end that.
-//!
-//! Read next: `lock.rs`, `elect.rs`.
+//! Keeps a lease alive while a command uses it, and waits for the signals that end the command.
 
 use core::cell::Cell;
 use std::io;
@@ -17,7 +15,7 @@ use crate::output::remark;
 
 /// Does `work` with the id of a lease of `ttl` seconds, and revokes it afterwards.
 ///
-/// If the lease ends, so does the work, unless `is_unstoppable` says that it has to end by itself.
+/// If the lease is lost, the work is cancelled, unless `is_unstoppable` is set: then it is awaited.
 pub(crate) async fn with_lease<T>(
     client: &Client,
     ttl: i64,
@@ -37,7 +35,7 @@ pub(crate) async fn with_lease<T>(
             }
         }
     };
-    // Its keys go with it. If it cannot be revoked, it ends by itself.
+    // Revoking deletes the keys of the lease. If it fails, the lease expires by itself.
     _ = lease::revoke(client, id).await;
     ended
 }
@@ -58,7 +56,7 @@ pub(crate) async fn persist<T>(
 /// Time between two searches for a server.
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 
-/// The signals that ask the program to end. While this exists, they do not end it by themselves.
+/// Handlers for SIGINT and SIGTERM, which keep these signals from ending the process.
 pub(crate) struct Stop([Signal; 2]);
 
 impl Stop {
@@ -70,7 +68,7 @@ impl Stop {
             .map_err(|error| CliError::Program { name: "signals".into(), error: error.to_string() })
     }
 
-    /// Waits for one of them.
+    /// Waits for one of the signals.
     pub(crate) async fn asked(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {

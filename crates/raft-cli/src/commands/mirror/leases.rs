@@ -1,7 +1,7 @@
 //! Finds the differences between the leases of a source and those of its mirror.
 //!
 //! No watch reports leases, so both lists are compared. A lease may also end and be granted again
-//! under its id with another time to live, which only a question about that lease shows.
+//! under its id with another time to live, which only a query for that lease shows.
 
 use core::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,18 +13,18 @@ use super::link::Link;
 use crate::client::Connection;
 use crate::error::CallError;
 
-/// The leases whose time to live has to be asked for, beside those that are new.
+/// Tracks the leases whose time to live has to be queried, in addition to new ones.
 #[derive(Default)]
 pub(super) struct Leases {
-    /// The leases that copied keys have named since the last comparison. The destination may have
-    /// made them with a time of its own.
+    /// The leases that copied keys have referred to since the last comparison. The destination may
+    /// have created them with a time to live of its own.
     named: RefCell<BTreeSet<i64>>,
-    /// The leases that were asked for since all of them last were.
+    /// The leases that were queried in the current rotation; `None` before the first comparison.
     asked: RefCell<Option<BTreeSet<i64>>>,
 }
 
 impl Leases {
-    /// Notes the leases of keys that the destination has taken.
+    /// Records the leases of keys that the destination has received.
     pub(super) fn note(&self, leases: impl Iterator<Item = i64>) {
         self.named.borrow_mut().extend(leases);
     }
@@ -35,9 +35,11 @@ impl Leases {
         source: &Link<'_>,
         destination: &Link<'_>,
     ) -> Result<Vec<Lease>, CallError> {
-        // A lease that is named later may be missing in the lists, and belongs to the next round.
+        // A lease that a key refers to later may be missing in the lists, and belongs to the next
+        // round.
         let named = self.named.take();
-        // In this order, a lease that only the destination lists has ended in the source.
+        // The destination is listed first, so a lease that only it has must have ended in the
+        // source.
         let copied = list(destination).await?;
         let alive = list(source).await?;
         let mut changes: Vec<Lease> =
@@ -51,7 +53,8 @@ impl Leases {
         Ok(changes)
     }
 
-    /// The leases to ask for: all at first, later the new and the named ones, and some in turn.
+    /// The leases to query: all at first; later the new ones, those that keys referred to, and a
+    /// rotating share of the rest.
     fn doubtful(&self, alive: &BTreeSet<i64>, is_news: impl Fn(&i64) -> bool) -> BTreeSet<i64> {
         let Some(mut asked) = self.asked.replace(Some(BTreeSet::new())) else {
             return alive.clone();
@@ -73,5 +76,6 @@ async fn list(cluster: &Link<'_>) -> Result<BTreeSet<i64>, CallError> {
     Ok(cluster.call(call).await?.into_inner().leases.iter().map(|lease| lease.id).collect())
 }
 
-/// Each comparison asks for so many leases without a sign of change, which costs the source little.
+/// The number of unchanged leases that each comparison queries; few enough to cost the source
+/// little.
 const IN_TURN_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! The calls of a mirror to one of its two clusters, which outlast pauses and restarts.
+//! The calls of a mirror to one of its two clusters, retried across pauses and restarts.
 
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
@@ -15,9 +15,9 @@ use crate::output::remark;
 /// A cluster, with the connection that answered last.
 pub(super) struct Link<'a> {
     pub(super) client: &'a Client,
-    /// "source" or "destination".
+    /// The name in warnings: "source" or "destination".
     name: &'static str,
-    /// A new connection for each call would cost a handshake and a login.
+    /// The last connection is reused, because a new one costs a handshake and a login.
     kept: RefCell<Option<Connection>>,
     is_waiting: Cell<bool>,
 }
@@ -65,11 +65,11 @@ impl<'a> Link<'a> {
     }
 }
 
-/// Whether time or an operator ends the cause of an error. A member that restarts between a login
-/// and the call has forgotten the token.
+/// Whether the cause of an error goes away with time or through an operator. That includes an
+/// invalid token, because a member that restarts between a login and the call has forgotten it.
 fn passes(error: EtcdError) -> bool {
     matches!(error, EtcdError::TooManyRequests | EtcdError::NoSpace | EtcdError::InvalidAuthToken)
 }
 
-/// After this time a call goes to all endpoints in turn.
+/// Time limit for a call on the kept connection; afterwards all endpoints are tried in turn.
 const KEPT_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,12 +1,12 @@
-//! `make-mirror --same-revisions`: follows a cluster into one that was restored from its snapshot,
-//! so that clients can go over with the revisions they know.
+//! `make-mirror --same-revisions`: copies the changes of a cluster into one that was restored from
+//! its snapshot, so that clients can switch over with the revisions they know.
 //!
 //! * The destination takes the events of each revision as they are, and refuses those that do not
 //!   continue its history. It skips what it has, so every call may be repeated.
 //! * Leases do not expire in the destination while it follows, also if this command is killed: the
 //!   source deletes their keys, and these deletions are copied.
 //!
-//! Read next: `leases.rs`; `raft-api/proto/mirror.proto`.
+//! The protocol is in `raft-api/proto/mirror.proto`.
 
 use core::cell::Cell;
 use core::time::Duration;
@@ -56,7 +56,7 @@ pub(super) async fn run(source: &Client, destination: &Client) -> Result<(), Cli
     Ok(())
 }
 
-/// The two clusters.
+/// The source, the destination, and the progress of the copy.
 struct Mirror<'a> {
     source: Link<'a>,
     destination: Link<'a>,
@@ -68,7 +68,8 @@ struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Stops the leases of the destination, and checks that it is an earlier state of the source.
+    /// Suspends the expiry of leases in the destination, and checks that it is an earlier state of
+    /// the source.
     async fn begin(&self) -> Result<(), CliError> {
         let revision = self.step(Step::Begin(Begin {})).await.map_err(|error| {
             if error.status().is_none_or(|status| status.code() != Code::Unimplemented) {
@@ -106,8 +107,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Copies the leases once more, and lets them run unless the destination is known to be behind.
-    /// Returns whether they run.
+    /// Copies the leases once more, and resumes their expiry unless the destination is known to be
+    /// behind. Returns whether it was resumed.
     async fn end(&self) -> Result<bool, CliError> {
         let last_round = async {
             self.copy_leases().await?;
@@ -140,7 +141,8 @@ impl Mirror<'_> {
                     Ok(arrived.send(told.events.clone()).await.is_ok())
                 });
             match followed.await {
-                // A watch that has begun waits for the source by itself.
+                // `follow` retries by itself once the watch has begun, so only its start is retried
+                // here.
                 Err(CliError::Call(error)) if error.is_passing() => sleep(PAUSE).await,
                 ended => return ended,
             }
@@ -161,8 +163,8 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Copies the leases and prints how far the copy is, until standard output is closed. The first
-    /// number is older than the comparison of the leases, and the second one is newer: if they are
+    /// Copies the leases and prints the progress, until standard output is closed. The copied
+    /// revision is read before the leases are compared, and the newest one afterwards: if they are
     /// equal, the leases were compared at that revision.
     async fn report(&self, cluster: u64) -> Result<(), CliError> {
         let mut counted = self.copied.get();
@@ -262,13 +264,15 @@ fn everything() -> RangeRequest {
     RangeRequest { key: zero.clone(), range_end: zero, ..RangeRequest::default() }
 }
 
-/// A member takes a command of this size whatever its `--max-request-bytes` is.
+/// The size of one part of a batch. A member accepts it whatever its `--max-request-bytes` is.
 const PART_BYTES: usize = 60 << 10;
 
-/// So many leases fit into one part, so that their batch does not disturb one of events.
+/// Maximum number of leases in a batch. They fit into one part, so that their batch does not
+/// disturb the parts of a batch of events.
 const LEASES_MAX: usize = 2000;
 
-/// Responses of the watch that wait for the destination. The source holds back later ones.
+/// Maximum number of watch responses that wait for the destination. The source holds back later
+/// ones.
 const RESPONSES_MAX: usize = 128;
 
 /// Time between two reports.

@@ -1,9 +1,9 @@
-//! A backup before it has its name.
+//! The temporary file of a backup that is being saved.
 //!
-//! * `FILE.part` is locked while it is written, so that two savings of one file do not mix.
+//! * `FILE.part` is locked while it is written, so that two processes do not write it at once.
 //! * It is durable before it is verified, and verified before it is renamed to `FILE`; the rename
 //!   is durable before success is reported.
-//! * Whatever goes wrong, it is removed.
+//! * After any error it is removed.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -14,7 +14,8 @@ use raft_backup::{Backup, Fault};
 
 use crate::error::CliError;
 
-/// Written between two syncs: a member on the same disk does not wait for the whole backup.
+/// Bytes written between two syncs, so that a member on the same disk does not wait for a sync of
+/// the whole backup.
 const PACE_BYTES: usize = 32 << 20;
 
 /// A file that is being saved. Dropping it removes it.
@@ -26,7 +27,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Begins a file, unless there is one of this name that is no backup.
+    /// Creates the temporary file, unless `file` exists and is not a backup.
     pub(crate) fn create(file: &Path) -> Result<Self, CliError> {
         refuse_existing(file)?;
         let part = with_suffix(file, ".part");
@@ -35,11 +36,11 @@ impl Draft {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         let output = options.open(&part).map_err(failed)?;
-        // Another process that saves this file holds the lock.
+        // This fails if another process is saving the same file.
         output.try_lock().map_err(|error| failed(error.into()))?;
         output.set_len(0).map_err(failed)?;
-        // One that was left over may be older than this rule. On file systems without rights of
-        // their own, such as FAT, there are none to take.
+        // A file that an earlier run left behind may have wider permissions. The call may fail on
+        // file systems without permissions, such as FAT.
         _ = output.set_permissions(Permissions::from_mode(0o600));
         Ok(Self { part, output, unsynced_bytes: 0, is_published: false })
     }
@@ -55,7 +56,7 @@ impl Draft {
         self.output.sync_data().map_err(|error| failed("sync", &self.part, error))
     }
 
-    /// Makes all of it durable; gives where it is.
+    /// Syncs the file and returns its temporary path.
     pub(crate) fn settle(&mut self) -> Result<&Path, CliError> {
         self.output.sync_all().map_err(|error| failed("sync", &self.part, error))?;
         Ok(&self.part)
@@ -76,7 +77,7 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.is_published {
-            // What is left would be overwritten the next time.
+            // If this fails, the next backup overwrites the file.
             let _ = fs::remove_file(&self.part);
         }
     }
@@ -98,7 +99,8 @@ fn refuse_existing(file: &Path) -> Result<(), CliError> {
     }
 }
 
-/// Whether a file is empty, as from `mktemp`, or a backup of raftd or etcd, as of the night before.
+/// Whether a file may be replaced: it is empty, as from `mktemp`, or an earlier backup of raftd or
+/// etcd.
 fn is_replaceable(file: &Path) -> bool {
     let Ok(file) = File::open(file) else { return false };
     !matches!(Backup::open(file), Err(Fault::Io { .. } | Fault::Foreign { is_of_etcd: false }))

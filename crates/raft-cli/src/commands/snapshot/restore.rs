@@ -1,6 +1,7 @@
 //! `snapshot restore`: the flags of etcdctl for `raftd restore`, which does the work.
 //!
-//! A data directory is written by the program that will read it, so the two have one version.
+//! raftd writes the data directory itself, so the directory has the format of the version that will
+//! read it.
 
 use std::env;
 use std::ffi::OsString;
@@ -56,7 +57,7 @@ pub(crate) struct RestoreArgs {
     wal_dir: Option<OsString>,
 }
 
-/// Becomes `raftd restore`; returns only if that is not possible.
+/// Replaces this process with `raftd restore`; returns only if that fails.
 pub(super) fn run(args: RestoreArgs) -> Result<Report, CliError> {
     let beside = env::current_exe().ok().map(|own| own.with_file_name("raftd"));
     let raftd = beside.filter(|raftd| raftd.is_file()).unwrap_or_else(|| "raftd".into());

@@ -1,8 +1,8 @@
 //! The language of `txn`: three sections of lines, separated by empty lines.
 //!
-//! Everything that etcd's command line reads is read here and means the same. Beyond it: the last
-//! section may end with the input, blanks around a relation are optional, numbers need no quotes.
-//! A wrong line is named by its number, and nothing is sent. Read next: `txn.rs` (its help).
+//! The parser accepts everything that etcdctl accepts, with the same meaning. In addition, the last
+//! section may end with the input, blanks around a relation are optional, and numbers need no
+//! quotes. An error names the number of the line, and nothing is sent.
 
 use core::fmt;
 use std::ffi::OsString;
@@ -22,11 +22,11 @@ use crate::switches;
 /// A part of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Section {
-    /// What must hold.
+    /// The conditions of the transaction.
     Compares,
-    /// What to do if it does.
+    /// The operations that run if all conditions hold.
     Success,
-    /// What to do otherwise.
+    /// The operations that run otherwise.
     Failure,
 }
 
@@ -43,9 +43,10 @@ impl fmt::Display for Section {
 /// How the last section ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// With an empty line; what follows is not looked at.
+    /// An empty line ends it; the rest of the input is not read.
     Line,
-    /// With the input. Text after it would be a fourth section, and is an error.
+    /// The end of the input ends it. Text after an empty line would be a fourth section, and is an
+    /// error.
     Input,
 }
 
@@ -72,7 +73,8 @@ pub(crate) fn read(
     if ending == Ending::Input {
         lines.expect_end()?;
     }
-    // Three empty sections are a transaction; less is the output of a command that failed.
+    // Three empty sections are a valid transaction; fewer lines are probably the output of a
+    // command that failed.
     if request == TxnRequest::default() && lines.number < 3 {
         return Err(InputError::Empty { expected: "compares and operations" });
     }
@@ -95,7 +97,7 @@ impl Lines<Take<&mut dyn BufRead>> {
     fn next(&mut self) -> Result<Option<Vec<u8>>, InputError> {
         let mut line = Vec::new();
         let len = self.input.read_until(b'\n', &mut line).map_err(InputError::Read)?;
-        // The limit cuts the input where no line ends.
+        // The limit has cut off the input, possibly in the middle of a line.
         if self.input.limit() == 0 {
             return Err(InputError::TooLong);
         }
@@ -187,7 +189,7 @@ fn operation(line: &[u8]) -> Result<RequestOp, LineError> {
     Ok(RequestOp { request: Some(request) })
 }
 
-/// Parses a line as the command line of `T`. There is nothing in a blank one.
+/// Parses a line as the command line of `T`; returns `None` for a blank line.
 pub(crate) fn parse_line<T: Parser>(line: &[u8]) -> Result<Option<T>, LineError> {
     let mut words = Words(line);
     let mut arguments = Vec::new();
@@ -222,7 +224,7 @@ enum Operation {
     Del(DelArgs),
 }
 
-/// What is left of a line.
+/// The unparsed rest of a line.
 struct Words<'a>(&'a [u8]);
 
 impl<'a> Words<'a> {
@@ -285,7 +287,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// What follows a backslash, in the language of Go.
+    /// Parses the escape sequence after a backslash, with the rules of Go.
     fn escape(&mut self, word: &mut Vec<u8>) -> Result<(), LineError> {
         let (&first, rest) = self.0.split_first().ok_or(LineError::Unclosed('"'))?;
         let (len, radix) = match first {
@@ -319,7 +321,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// The quote of a word processor that a text begins with, if it does.
+/// The typographic quote, as from a word processor, that a text begins with.
 fn typographic_quote(text: &[u8]) -> Option<char> {
     let first = text.utf8_chunks().next()?.valid().chars().next()?;
     "\u{201c}\u{201d}\u{201e}\u{2018}\u{2019}\u{201a}\u{ab}\u{bb}".contains(first).then_some(first)

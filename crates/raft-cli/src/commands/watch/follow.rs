@@ -1,5 +1,5 @@
-//! A watch that goes on: if an endpoint fails, it continues at another one from the next revision,
-//! so no event is missed.
+//! A watch with failover: if an endpoint fails, the watch continues at another one from the next
+//! revision, so no event is missed.
 
 use core::future::pending;
 use core::time::Duration;
@@ -17,7 +17,7 @@ use tonic::{Code, Request, Status, Streaming};
 use crate::client::{Client, Connection};
 use crate::error::CliError;
 
-/// Passes the answers with events, and those about progress, to `told` until it returns false.
+/// Passes the responses with events or progress to `on_response`, until it returns `false`.
 pub(crate) async fn follow(
     client: &Client,
     mut request: WatchCreateRequest,
@@ -28,7 +28,7 @@ pub(crate) async fn follow(
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut has_begun = false;
     loop {
-        // One that ends each time is not asked without a break.
+        // The pause keeps a watch that fails at once from being retried in a tight loop.
         pace.tick().await;
         let call = async |to: Connection| begin(to, request.clone()).await;
         let (endpoint, (asks, mut answers)) = match client.read_from(call).await {
@@ -43,7 +43,7 @@ pub(crate) async fn follow(
                 answer = answers.message() => answer,
                 () = progress.asked() => {
                     let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // A broken stream ends with its answers.
+                    // If the stream is broken, reading the next response reports it.
                     _ = asks.send(WatchRequest { request_union: Some(ask) }).await;
                     continue;
                 }
@@ -63,8 +63,8 @@ pub(crate) async fn follow(
                 };
                 return Err(CliError::Watch { endpoint, why });
             }
-            // The revision from which another endpoint has to continue. The header of events may be
-            // ahead of them.
+            // Record the revision from which another endpoint has to continue. The header of a
+            // response may be ahead of its events, so the last event decides.
             let revision = response.header.map_or(0, |header| header.revision);
             let last = response.events.last().and_then(|event| event.kv.as_ref());
             if let Some(last) = last {
@@ -79,7 +79,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Whether an answer says up to where all events were sent.
+/// Whether a response only reports the revision up to which all events were sent.
 pub(crate) fn is_progress(response: &WatchResponse) -> bool {
     response.events.is_empty() && !response.created && !response.canceled
 }
@@ -99,21 +99,21 @@ async fn begin(
     Ok((asks, to.watch().watch(request).await?.into_inner()))
 }
 
-/// Says when to ask the server for progress.
+/// Signals when to request a progress notification from the server.
 pub(crate) struct Progress(Option<broadcast::Receiver<()>>);
 
 impl Progress {
-    /// Never asks.
+    /// Never requests progress.
     pub(crate) const NEVER: Self = Self(None);
 
-    /// Asks with each message.
+    /// Requests progress for each message of this channel.
     pub(crate) fn with(messages: broadcast::Receiver<()>) -> Self {
         Self(Some(messages))
     }
 
     async fn asked(&mut self) {
         if let Some(messages) = &mut self.0 {
-            // Of several that were missed, one is enough.
+            // Several missed messages count as one.
             if !matches!(messages.recv().await, Err(broadcast::error::RecvError::Closed)) {
                 return;
             }

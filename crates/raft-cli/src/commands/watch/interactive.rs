@@ -1,4 +1,4 @@
-//! `watch -i`: watches that are typed or piped, one a line, all at once.
+//! `watch -i`: reads one watch from each line of standard input, and runs them concurrently.
 
 use std::io::{self, BufRead as _};
 use std::thread;
@@ -46,7 +46,7 @@ async fn listen(client: &Client, format: Format) -> Result<(), CliError> {
                 let (client, ended) = (client.clone(), ended.clone());
                 let progress = Progress::with(progress.subscribe());
                 spawn_local(async move {
-                    // One that fails does not end the others; a closed standard output does.
+                    // A watch that fails does not end the others; a closed standard output does.
                     match watch(&client, format, args, progress).await {
                         Err(error) if !matches!(error, CliError::Output(_)) => {
                             remark(format_args!("error: {error}"));

@@ -12,13 +12,13 @@ use crate::output::json::{self, Object};
 use crate::output::quote::escaped;
 use crate::output::{Answer, Fields, Lines, Table, human_bytes, line, number, text};
 
-/// A backup that was saved, verified or looked at.
+/// A backup that was saved, verified or inspected.
 #[derive(Debug)]
 pub(crate) struct Described {
     pub(crate) action: Action,
     pub(crate) file: PathBuf,
     pub(crate) facts: Facts,
-    /// The version of the store that the server told with the backup.
+    /// The version of the store that the server sent with the backup.
     pub(crate) version: String,
 }
 
@@ -27,9 +27,9 @@ pub(crate) struct Described {
 pub(crate) enum Action {
     /// It was saved, and verified after that.
     Saved,
-    /// All of it was read.
+    /// The whole file was read and checked.
     Verified,
-    /// Its ends were read.
+    /// Only the summary was read.
     Inspected,
 }
 

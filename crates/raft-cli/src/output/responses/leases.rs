@@ -1,6 +1,4 @@
 //! Answers about leases. `simple` and `json` are what etcd's command line prints.
-//!
-//! Read next: `../lease.rs`, which asks.
 
 use raft_api::etcdserverpb::{
     LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseTimeToLiveResponse,
@@ -23,7 +21,7 @@ fn answer(header: Option<&ResponseHeader>) -> Object {
         .with_always("raft_term", header.raft_term)
 }
 
-/// Leases are written in hexadecimal, everywhere.
+/// Formats a lease id, which all commands write in hexadecimal.
 fn hex(lease: i64) -> String {
     format!("{lease:016x}")
 }

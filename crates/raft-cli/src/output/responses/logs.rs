@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::output::json::Object;
 use crate::output::{Answer, Fields, Lines, Table, line, number, text};
 
-/// A data directory that was looked into.
+/// A data directory that was verified.
 #[derive(Debug)]
 pub(crate) struct Inspected {
     pub(crate) directory: PathBuf,
@@ -17,7 +17,7 @@ pub(crate) struct Inspected {
 }
 
 impl Inspected {
-    /// The whole directory in a word.
+    /// The state of the whole directory in one word.
     fn verdict(&self) -> &'static str {
         let report = &self.found.report;
         match (report.missing.is_empty(), &report.torn) {
@@ -27,7 +27,7 @@ impl Inspected {
         }
     }
 
-    /// The facts about the whole directory, with their labels.
+    /// The details of the whole directory, with their labels.
     fn facts(&self) -> [(&'static str, String); 8] {
         let (found, report) = (&self.found, &self.found.report);
         let torn = report.torn.as_ref().map_or_else(

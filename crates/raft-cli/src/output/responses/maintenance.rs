@@ -1,6 +1,4 @@
 //! Answers about alarms, hashes and downgrades. All formats are those of etcd's command line.
-//!
-//! Read next: `../maintenance.rs`, which asks.
 
 use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
 use raft_api::etcdserverpb::{

@@ -12,9 +12,9 @@ use crate::output::{Answer, Fields, Lines, Table, line, text};
 /// A membership that was changed.
 #[derive(Debug)]
 pub(crate) struct Changed {
-    /// The member it is about.
+    /// The member that was changed.
     pub(crate) id: u64,
-    /// What was done to it, up to the cluster.
+    /// The words between the member and "cluster" in the message, such as "added to".
     pub(crate) what: &'static str,
     pub(crate) header: Option<ResponseHeader>,
     /// All members afterwards.
@@ -32,7 +32,7 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// For a member of this name; `without` is one that leaves.
+    /// The settings for the member `new` with this name; `without` is a member that leaves.
     pub(crate) fn new(name: &str, new: &Member, all: &[Member], without: Option<u64>) -> Self {
         let listed = all.iter().filter(|member| Some(member.id) != without);
         let entries = listed.flat_map(|member| {
@@ -138,7 +138,7 @@ fn role(member: &MemberState) -> &'static str {
     }
 }
 
-/// What becomes of a learner.
+/// Describes when a learner becomes a voter; empty for a voter.
 fn plan(member: &MemberState) -> String {
     match (member.is_voter || member.is_outgoing, member.replaces, member.promotion()) {
         (true, _, _) => String::new(),
@@ -290,7 +290,7 @@ mod tests {
         check(&moved, WriteOut::Json, "{\"from\":31,\"to\":46}\n");
     }
 
-    /// Role and plan of a member are said in words.
+    /// The plan of a learner is printed in words.
     #[test]
     fn a_learner_has_a_plan() {
         let voter = MemberState { id: 1, is_voter: true, ..MemberState::default() };

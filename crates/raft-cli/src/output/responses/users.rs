@@ -1,6 +1,4 @@
-//! Answers about users, roles and the switch. `simple` is what etcd's command line prints.
-//!
-//! Read next: `../users.rs`, which asks.
+//! Responses about users, roles and authentication. `simple` is what etcdctl prints.
 
 use raft_api::authpb::Permission;
 use raft_api::authpb::permission::Type;
@@ -16,11 +14,11 @@ use crate::output::quote::{escaped, quoted};
 use crate::output::{Answer, Fields, Lines, Table, line, number, text};
 use crate::range::{Extent, KeyRange};
 
-/// Something was done.
+/// The confirmation of a change.
 #[derive(Debug)]
 pub(crate) struct Done {
     pub(crate) header: Option<ResponseHeader>,
-    /// What, as a sentence.
+    /// The line that the format `simple` prints.
     pub(crate) said: String,
 }
 
@@ -80,7 +78,7 @@ impl Answer for AuthStatusResponse {
 #[derive(Debug)]
 pub(crate) struct Names {
     pub(crate) header: Option<ResponseHeader>,
-    /// The name of the user.
+    /// The JSON key of the list: "users" or "roles".
     pub(crate) what: &'static str,
     pub(crate) list: Vec<String>,
 }
@@ -103,7 +101,7 @@ impl Answer for Names {
     fn fields(&self, out: &mut Fields) {
         out.header(self.header.as_ref());
         if self.what == "roles" {
-            // The form that etcd's command line has; it has none for users.
+            // etcdctl prints roles in this form, and has no form for users.
             let names: Vec<_> = self.list.iter().map(|name| quoted(name.as_bytes())).collect();
             return out.plain("Roles", names.join(" "));
         }
@@ -239,7 +237,7 @@ impl Answer for RoleShown {
 impl RoleShown {
     fn permission_fields(&self, out: &mut Fields) {
         for permission in &self.response.perm {
-            // With the second blank that etcd's command line has there.
+            // etcdctl prints a second blank here.
             out.plain("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             out.text("Key", &permission.key);
             out.text("RangeEnd", &permission.range_end);

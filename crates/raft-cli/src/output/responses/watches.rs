@@ -1,6 +1,4 @@
 //! An answer of a watch. `simple` and `json` are what etcd's command line prints.
-//!
-//! Read next: `../watch.rs`, which listens.
 
 use raft_api::etcdserverpb::WatchResponse;
 use raft_api::mvccpb::Event;

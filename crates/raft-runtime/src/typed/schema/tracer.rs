@@ -20,7 +20,7 @@ const VALUES_MAX: usize = 2_000;
 /// Maximum number of parts of one value, for recursive types.
 const PARTS_MAX: usize = 10_000;
 
-/// Maximum number of parts of all values, which take a fraction of a second.
+/// Maximum number of parts of all values together; tracing that many takes a fraction of a second.
 const ALL_PARTS_MAX: usize = 200_000;
 
 /// Maximum nesting, for recursive types.
@@ -67,7 +67,8 @@ struct Location {
     label: String,
     /// The enclosing types.
     within: Vec<&'static str>,
-    /// Number of enclosing types that are recursive. If there are any, the part is known already.
+    /// Number of enclosing types that repeat an outer one. If there are any, the part is known
+    /// already.
     repeats: usize,
     depth: usize,
 }
@@ -275,7 +276,8 @@ impl<'de> Deserializer<'de> for Part<'_> {
             *visit = (visit.0 + 1, variants.len());
             visit.0 - 1
         } else {
-            // One of them ends it.
+            // Each level of a recursive enum takes the next variant, so that one of them ends the
+            // recursion.
             self.location.repeats
         };
         let at = at.checked_rem(variants.len()).ok_or(Unreadable)?;
@@ -284,7 +286,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         visitor.visit_enum(Variant { index, part: self, inner })
     }
 
-    // What asks for these cannot be read from `postcard` either.
+    // Types that call these methods cannot be read from `postcard` either.
     serde::forward_to_deserialize_any! { identifier ignored_any }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unreadable> {
@@ -296,7 +298,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
     }
 }
 
-/// The parts of a part, one after the other.
+/// The elements or fields of a part, in order.
 struct Parts<'a> {
     notes: &'a mut Notes,
     location: &'a Location,
@@ -372,7 +374,7 @@ impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
         let index: U32Deserializer<Unreadable> = self.index.into_deserializer();
         let variant = seed.deserialize(index);
         if variant.is_err() {
-            // It has fewer variants than names.
+            // The enum has fewer variants than names, so some names are aliases.
             self.part.has_aliases();
         }
         Ok((variant?, Part { notes: self.part.notes, location: self.inner }))

@@ -246,7 +246,8 @@ fn endless_input_is_refused() {
     assert!(matches!(error, InputError::TooLong), "{error}");
 }
 
-/// A command that failed leaves nothing to send; three empty sections are a transaction for etcd.
+/// Empty input, as from a failed command, is an error; three empty sections are a transaction, as
+/// in etcd.
 #[test]
 fn empty_input_is_no_transaction() {
     for text in ["", "\n", "\u{feff}\n"] {
