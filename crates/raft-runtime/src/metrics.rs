@@ -85,7 +85,7 @@ impl Metrics {
 
     /// Bytes of pending proposals, and their limit `admission_bytes_max`.
     pub fn admission(&self) -> Usage {
-        self.shared.admission.fill()
+        self.shared.admission.usage()
     }
 }
 

@@ -140,7 +140,7 @@ async fn survivors_carry_their_callers_through_an_election() {
 
 /// `wait_applied` returns when the entry is applied, on every node, and fails when the node stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_applied_entry_wakes_who_waits_for_it() {
+async fn an_applied_entry_wakes_its_waiters() {
     let network = Loopback::network();
     let nodes = group(&network, 3);
     leader(&nodes).await;

@@ -76,7 +76,7 @@ async fn a_reader_learns_why_a_leader_came_to_be() {
 
 /// A slow subscriber loses the oldest events, gets their number, and continues after them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_is_told_what_it_missed() {
+async fn a_slow_subscriber_gets_the_number_of_missed_events() {
     let node = start(&Loopback::network(), 1, 1);
     let mut slow = node.events();
     node.propose("k\0v").await.unwrap();

@@ -19,7 +19,7 @@ impl Kept {
     fn at(&self, key: &Key) -> Arc<AtomicU64> {
         let labels = key.labels().map(|label| format!(" {}={}", label.key(), label.value()));
         let series = format!("{}{}", key.name(), labels.collect::<String>());
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
+        let mut kept = self.0.lock().expect("no thread panics while holding it");
         Arc::clone(kept.entry(series).or_default())
     }
 }

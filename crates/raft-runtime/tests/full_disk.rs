@@ -113,7 +113,7 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
             Ok(_) => taken += 1,
             Err(error) => break error,
         }
-        assert!(taken < 100, "nobody looks at the disk");
+        assert!(taken < 100, "the free space is never checked");
     };
     assert_eq!((&error, error.outcome()), (&WriteError::StorageFull, Outcome::NotApplied));
     assert!(!node.metrics().has_disk_room());
@@ -171,17 +171,17 @@ async fn a_disk_that_is_suddenly_full_does_not_stop_the_node() {
 async fn a_full_leader_makes_way_and_writes_go_on() {
     let (directory, network) = (tempfile::tempdir().unwrap(), Loopback::network());
     let ids = [1, 2, 3];
-    let rooms = ids.map(|_| Arc::new(AtomicU64::new(TOTAL)));
+    let free = ids.map(|_| Arc::new(AtomicU64::new(TOTAL)));
     let nodes = ids.map(|id| {
         let peers = ids.into_iter().filter(|peer| *peer != id).collect();
         let own = directory.path().join(id.to_string());
-        node(id, peers, (&own, &rooms[place(id)]), &network)
+        node(id, peers, (&own, &free[place(id)]), &network)
     });
     nodes[0].propose("key\0before").await.expect("there is room");
     let full = nodes[0].status().borrow().leader.expect("it took a write").get();
     let other = &nodes[place(full % 3 + 1)];
 
-    rooms[place(full)].store(1 << 20, Ordering::Relaxed);
+    free[place(full)].store(1 << 20, Ordering::Relaxed);
     // The free space is checked after each write; some proposals may be refused meanwhile.
     let mut status = other.status();
     while status.borrow_and_update().leader.is_none_or(|leader| leader.get() == full) {

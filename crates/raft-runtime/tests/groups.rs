@@ -303,9 +303,9 @@ impl State for Word {
 
 /// A state machine that blocks at the command `wait` until the test drops the sender. It panics at
 /// the command `panic` and when it is asked for a snapshot.
-struct Moody(mpsc::Receiver<()>);
+struct Faulty(mpsc::Receiver<()>);
 
-impl StateMachine for Moody {
+impl StateMachine for Faulty {
     fn apply(&mut self, _: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         match command {
             b"wait" => self.0.iter().for_each(drop),
@@ -337,7 +337,7 @@ async fn a_group_whose_leader_panics_gets_another() {
     for host in &hosts {
         host.create(id, [(1, ""), (2, ""), (3, "")]).unwrap();
     }
-    let machine = || Moody(mpsc::sync_channel(0).1);
+    let machine = || Faulty(mpsc::sync_channel(0).1);
     let members = hosts.each_ref().map(|host| host.group(id).state_machine(machine()).start());
     let members = members.map(Result::unwrap);
     members[0].propose("x").await.unwrap();
@@ -358,13 +358,13 @@ async fn a_group_whose_leader_panics_gets_another() {
 async fn a_broken_state_machine_does_no_harm_to_other_groups() {
     let host = host(&Loopback::network(), 1, None);
     let mut senders = Vec::new();
-    let mut moody = |id| {
+    let mut faulty = |id| {
         let (sender, receiver) = mpsc::sync_channel(0);
         senders.push(sender);
         host.create(GroupId::new(id), [(1, "")]).unwrap();
-        host.group(GroupId::new(id)).state_machine(Moody(receiver)).start().unwrap()
+        host.group(GroupId::new(id)).state_machine(Faulty(receiver)).start().unwrap()
     };
-    let (hanging, panicking) = (moody(1), moody(2));
+    let (hanging, panicking) = (faulty(1), faulty(2));
     host.create(GroupId::new(3), [(1, "")]).unwrap();
     let healthy = start(&host, 3);
 

@@ -228,8 +228,8 @@ async fn two_empty_disks_found_nothing_and_name_the_survivor() {
 
     let first = machines.host(1);
     for replica in [&start(&first), &two] {
-        let said = trouble(replica, "majority_empty").await;
-        assert!(matches!(said, Trouble::MajorityEmpty { survivor, .. } if survivor == node(1)));
+        let reported = trouble(replica, "majority_empty").await;
+        assert!(matches!(reported, Trouble::MajorityEmpty { survivor, .. } if survivor == node(1)));
     }
     stop(empty.into_iter().chain([first])).await;
 }

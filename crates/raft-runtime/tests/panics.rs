@@ -40,7 +40,7 @@ async fn a_state_machine_that_panics_ends_its_node_aloud() {
     let node = host.handle();
     let running = tokio::spawn(host.run());
     node.propose("calm").await.expect("it serves");
-    let error = node.propose("panic").await.expect_err("nobody can tell what it did");
+    let error = node.propose("panic").await.expect_err("its outcome is unknown");
     assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
     let halted = running.await.expect("the panic stays in its thread");
     assert!(matches!(halted, Err(Halted::Panicked("apply"))), "{halted:?}");

@@ -32,7 +32,7 @@ struct Collected(Arc<Mutex<(Vec<Fields>, Vec<Fields>)>>);
 
 impl Collected {
     fn lock(&self) -> MutexGuard<'_, (Vec<Fields>, Vec<Fields>)> {
-        self.0.lock().expect("nobody panics while holding it")
+        self.0.lock().expect("no thread panics while holding it")
     }
 }
 
@@ -96,7 +96,7 @@ fn start(network: &Loopback, id: u64) -> Raft {
 /// A proposal has the same trace id on all nodes and for its caller, each node logs all stages, and
 /// only every tenth entry is traced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_trace_tells_of_a_proposal_on_every_node() {
+async fn one_trace_covers_a_proposal_on_every_node() {
     let collected = Collected::default();
     tracing::subscriber::set_global_default(collected.clone()).unwrap();
     let network = Loopback::network();
@@ -104,7 +104,7 @@ async fn one_trace_tells_of_a_proposal_on_every_node() {
     let is_whole = |stages: &BTreeSet<String>| {
         ["appended", "durable", "committed", "applied"].iter().all(|stage| stages.contains(*stage))
     };
-    let told = |nodes: &BTreeMap<String, BTreeSet<String>>, stage: &str| {
+    let count_nodes = |nodes: &BTreeMap<String, BTreeSet<String>>, stage: &str| {
         nodes.values().filter(|stages| stages.contains(stage)).count()
     };
     let mut rounds = 0;
@@ -115,7 +115,7 @@ async fn one_trace_tells_of_a_proposal_on_every_node() {
         let mut traces = collected.stages();
         // Some entries are a leader's own, and the newest are still on their way.
         traces.retain(|_, nodes| {
-            nodes.len() == 3 && nodes.values().all(is_whole) && told(nodes, "answered") > 0
+            nodes.len() == 3 && nodes.values().all(is_whole) && count_nodes(nodes, "answered") > 0
         });
         if traces.len() >= 3 {
             break traces;
@@ -124,7 +124,11 @@ async fn one_trace_tells_of_a_proposal_on_every_node() {
         assert!(rounds < 1000, "no trace tells of three nodes: {:?}", collected.stages());
     };
     for (trace_id, nodes) in &traces {
-        assert_eq!((told(nodes, "sent"), told(nodes, "answered")), (1, 1), "{trace_id}: {nodes:?}");
+        assert_eq!(
+            (count_nodes(nodes, "sent"), count_nodes(nodes, "answered")),
+            (1, 1),
+            "{trace_id}: {nodes:?}"
+        );
     }
     let mut entries = BTreeMap::new();
     for span in &collected.lock().0 {

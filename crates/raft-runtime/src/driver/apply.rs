@@ -20,9 +20,9 @@ use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
 use tokio::runtime::Handle;
 
 use crate::clock::Clock;
-use crate::driver::snapshot_thread::{self, Build, GroupEvents, Jobs};
+use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs};
 use crate::shared::group_state::Shared;
-use crate::shared::input::{HostEvent, Inspect, panic_message};
+use crate::shared::input::{Input, Inspect, panic_message};
 use crate::shared::pending::{Refusal, Response};
 use crate::telemetry::event_log::Event;
 use crate::telemetry::traces::Stage;
@@ -49,13 +49,13 @@ pub(crate) enum Job {
 /// The state machine of a group, and its jobs.
 pub(crate) struct Application {
     group: GroupId,
-    lane: Arc<Lane>,
+    queue: Arc<PoolQueue>,
     manager: Arc<SnapshotManager>,
     pool: Handle,
 }
 
 /// The jobs of a group that run on a thread of the pool, and the worker that does them.
-struct Lane {
+struct PoolQueue {
     jobs: Mutex<VecDeque<Job>>,
     /// Number of unfinished jobs. Only the main loop adds jobs, so at zero it can use the worker
     /// itself.
@@ -70,7 +70,7 @@ const QUICK_MAX: Duration = Duration::from_millis(2);
 impl Application {
     pub(crate) fn new(
         applier: Applier,
-        group: GroupEvents,
+        group: GroupQueue,
         shared: Arc<Shared>,
         clock: Clock,
         (manager, snapshots): (Arc<SnapshotManager>, Jobs),
@@ -93,25 +93,25 @@ impl Application {
             has_failed: false,
         };
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
-        let lane = Arc::new(Lane { jobs, pending, worker: Mutex::new(worker) });
-        Self { group: id, lane, manager, pool }
+        let queue = Arc::new(PoolQueue { jobs, pending, worker: Mutex::new(worker) });
+        Self { group: id, queue, manager, pool }
     }
 
     pub(crate) fn submit(&self, job: Job) {
-        if self.lane.pending.load(Ordering::Acquire) == 0 {
-            let mut worker = locked(&self.lane.worker);
+        if self.queue.pending.load(Ordering::Acquire) == 0 {
+            let mut worker = locked(&self.queue.worker);
             if worker.is_quick(&job) {
-                return worker.serve(job);
+                return worker.run_guarded(job);
             }
         }
-        self.pass_on(job);
+        self.submit_to_pool(job);
     }
 
-    fn pass_on(&self, job: Job) {
-        locked(&self.lane.jobs).push_back(job);
-        if self.lane.pending.fetch_add(1, Ordering::AcqRel) == 0 {
-            let lane = Arc::clone(&self.lane);
-            self.pool.spawn_blocking(move || lane.run());
+    fn submit_to_pool(&self, job: Job) {
+        locked(&self.queue.jobs).push_back(job);
+        if self.queue.pending.fetch_add(1, Ordering::AcqRel) == 0 {
+            let queue = Arc::clone(&self.queue);
+            self.pool.spawn_blocking(move || queue.run());
         }
     }
 
@@ -125,13 +125,13 @@ impl Application {
     /// Waits until all jobs are done. Afterwards, dropping `self` drops the state machine.
     pub(crate) fn stop(&self) {
         let (sender, ended) = mpsc::channel();
-        self.pass_on(Job::Stop(sender));
+        self.submit_to_pool(Job::Stop(sender));
         // The call returns when the sender is dropped.
         let _ = ended.recv();
     }
 }
 
-impl Lane {
+impl PoolQueue {
     /// Does the jobs until there are no more.
     fn run(self: Arc<Self>) {
         loop {
@@ -140,7 +140,7 @@ impl Lane {
                 drop(self);
                 return drop(ended);
             }
-            locked(&self.worker).serve(job);
+            locked(&self.worker).run_guarded(job);
             if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
                 return;
             }
@@ -155,7 +155,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 struct Worker {
     applier: Applier,
-    group: GroupEvents,
+    group: GroupQueue,
     shared: Arc<Shared>,
     clock: Clock,
     manager: Arc<SnapshotManager>,
@@ -185,14 +185,14 @@ impl Worker {
     }
 
     /// Does a job unless an earlier one failed, and reports an error or a panic to the main loop.
-    fn serve(&mut self, job: Job) {
+    fn run_guarded(&mut self, job: Job) {
         if self.has_failed {
             return;
         }
         let is_apply = matches!(job, Job::Apply(_));
-        let event = match catch_unwind(AssertUnwindSafe(|| self.work(job))) {
+        let input = match catch_unwind(AssertUnwindSafe(|| self.execute(job))) {
             Ok(Ok(())) => return,
-            Ok(Err(halt)) => HostEvent::Halted(halt),
+            Ok(Err(halt)) => Input::Halted(halt),
             Err(panic) => {
                 let (last, message) = (self.applier.applied().index, panic_message(&*panic));
                 let place = if is_apply {
@@ -200,14 +200,14 @@ impl Worker {
                 } else {
                     format!("after entry {last}")
                 };
-                HostEvent::Panicked("apply", format!("{place}: {message}"))
+                Input::Panicked("apply", format!("{place}: {message}"))
             }
         };
         self.has_failed = true;
-        self.group.events.push(event);
+        self.group.inputs.push(input);
     }
 
-    fn work(&mut self, job: Job) -> Result<(), FatalError> {
+    fn execute(&mut self, job: Job) -> Result<(), FatalError> {
         match job {
             Job::Apply(apply) => {
                 let (callers, count) = (apply.tickets().len() as u64, apply.entries().len() as u64);
@@ -225,10 +225,10 @@ impl Worker {
                 // `Applied` does not wake the main loop. It is woken when enough bytes are applied,
                 // before the core reaches its limit of entries to apply.
                 self.unreported_bytes += applied.cost();
-                self.group.events.push(HostEvent::Applied(applied, at));
+                self.group.inputs.push(Input::Applied(applied, at));
                 if self.unreported_bytes >= self.unreported_bytes_max {
                     self.unreported_bytes = 0;
-                    self.group.events.hurry();
+                    self.group.inputs.hurry();
                 }
             }
             Job::Restore(restore, source) => {
@@ -244,8 +244,8 @@ impl Worker {
                 self.shared.event_log.record(Event::SnapshotInstalled { last_included });
                 self.shared.set_applied(applied.last().index);
                 self.answer(answers);
-                self.group.events.push(HostEvent::Applied(applied, time.end));
-                self.group.events.hurry();
+                self.group.inputs.push(Input::Applied(applied, time.end));
+                self.group.inputs.hurry();
             }
             Job::Capture(capture, turn) => {
                 let source = self.applier.capture(&capture)?;

@@ -21,32 +21,31 @@ use raft_storage::{SnapshotManager, Storage, StorageError, write};
 
 use crate::clock::Clock;
 use crate::driver::log_limit::LogLimit;
-use crate::driver::registry::Groups;
-use crate::driver::registry::guarded;
+use crate::driver::registry::{Registry, guarded};
 use crate::driver::snapshot_thread::{self, Jobs};
 use crate::shared::disk_state::DiskState;
-use crate::shared::input::HostEvent;
-use crate::shared::input_queue::EventQueue;
+use crate::shared::input::Input;
+use crate::shared::input_queue::InputQueue;
 use crate::shared::job_queue::Queue;
 
 /// The handle through which one group submits jobs to the disk.
 pub(crate) struct GroupDisk {
     disk: Arc<Disk>,
-    port: Arc<Port>,
+    submitter: Arc<Submitter>,
 }
 
 /// The group that submitted a job, with the queue that gets the result.
-struct Port {
+struct Submitter {
     group: GroupId,
-    events: Arc<EventQueue>,
+    inputs: Arc<InputQueue>,
     /// The index of the last entry written; zero before the first write.
     last: AtomicU64,
 }
 
 /// A job of the disk thread.
 enum Job {
-    Write(Arc<Port>, Persist),
-    Load(Arc<Port>, Load),
+    Write(Arc<Submitter>, Persist),
+    Load(Arc<Submitter>, Load),
     /// Calls a function with the storage, to create, open or delete a group.
     Use(StorageUse),
     Stop,
@@ -93,7 +92,7 @@ const IDLE: Duration = Duration::from_hours(1);
 impl Disk {
     pub(crate) fn start(
         storage: Box<dyn Storage>,
-        groups: Arc<Groups>,
+        registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
         snapshots: (Arc<SnapshotManager>, Jobs),
         clock: Clock,
@@ -104,20 +103,18 @@ impl Disk {
             jobs: Queue::new(),
             is_inline,
             is_stopping: AtomicBool::new(false),
-
             has_reserve: AtomicBool::new(true),
             state: Arc::new(DiskState {
                 has_room: AtomicBool::new(true),
                 stats: Mutex::new(storage.stats()),
             }),
         });
-        let theirs = Arc::clone(&shared);
         let next_space_check = Time::ZERO;
         let worker = Worker {
             storage,
             snapshots,
-            shared: theirs,
-            groups,
+            shared: Arc::clone(&shared),
+            registry,
             transport,
             clock,
             next_space_check,
@@ -128,8 +125,8 @@ impl Disk {
         } else {
             let builder = std::thread::Builder::new().name("raft-disk".into());
             WorkerMode::Thread(builder.spawn(move || {
-                let (groups, shared) = (Arc::clone(&worker.groups), Arc::clone(&worker.shared));
-                guarded("disk", &groups, || worker.run());
+                let (registry, shared) = (Arc::clone(&worker.registry), Arc::clone(&worker.shared));
+                guarded("disk", &registry, || worker.run());
                 shared.jobs.close();
             })?)
         };
@@ -137,15 +134,19 @@ impl Disk {
     }
 
     /// Returns the handle of one group, whose queue gets the results of its jobs.
-    pub(crate) fn of_group(self: &Arc<Self>, group: GroupId, events: Arc<EventQueue>) -> GroupDisk {
+    pub(crate) fn for_group(
+        self: &Arc<Self>,
+        group: GroupId,
+        inputs: Arc<InputQueue>,
+    ) -> GroupDisk {
         if !self.shared.has_reserve.load(Ordering::Relaxed) {
-            events.push(HostEvent::DiskReserve(false));
+            inputs.push(Input::DiskReserve(false));
         }
         if !self.shared.state.has_room.load(Ordering::Relaxed) {
-            events.push(HostEvent::DiskRoom(false));
+            inputs.push(Input::DiskRoom(false));
         }
-        let port = Port { group, events, last: AtomicU64::new(0) };
-        GroupDisk { disk: Arc::clone(self), port: Arc::new(port) }
+        let submitter = Submitter { group, inputs, last: AtomicU64::new(0) };
+        GroupDisk { disk: Arc::clone(self), submitter: Arc::new(submitter) }
     }
 
     /// Calls `work` with the storage, between two jobs, and waits for its result. `None` if the
@@ -170,7 +171,7 @@ impl Disk {
         }
     }
 
-    pub(crate) fn stats(&self) -> Arc<DiskState> {
+    pub(crate) fn state(&self) -> Arc<DiskState> {
         Arc::clone(&self.shared.state)
     }
 
@@ -194,8 +195,8 @@ impl Disk {
 impl GroupDisk {
     /// Whether the next write can be submitted. During a write, new entries wait in the core and
     /// are batched there.
-    pub(crate) fn has_room(&self) -> bool {
-        !self.port.events.is_writing()
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.submitter.inputs.is_writing()
     }
 
     /// Whether the storage never blocks.
@@ -204,16 +205,16 @@ impl GroupDisk {
     }
 
     pub(crate) fn write(&self, persist: Persist) {
-        self.port.events.begin_write();
-        self.disk.submit(Job::Write(Arc::clone(&self.port), persist));
+        self.submitter.inputs.begin_write();
+        self.disk.submit(Job::Write(Arc::clone(&self.submitter), persist));
     }
 
     pub(crate) fn load(&self, load: Load) {
-        self.disk.submit(Job::Load(Arc::clone(&self.port), load));
+        self.disk.submit(Job::Load(Arc::clone(&self.submitter), load));
     }
 
-    pub(crate) fn stats(&self) -> Arc<DiskState> {
-        self.disk.stats()
+    pub(crate) fn state(&self) -> Arc<DiskState> {
+        self.disk.state()
     }
 }
 
@@ -226,27 +227,28 @@ fn snapshot_of(persist: &Persist) -> Option<SnapshotId> {
 }
 
 /// Takes all writes that can be done now.
-fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Port>, Persist)> {
+fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
     // A write waits for an earlier load of its group, unless it can overtake it.
     let mut loading = BTreeSet::new();
     let mut is_held = false;
     let due = jobs.extract_if(.., |job| match job {
-        Job::Load(port, _) => {
-            loading.insert(port.group);
+        Job::Load(submitter, _) => {
+            loading.insert(submitter.group);
             false
         }
-        Job::Write(port, persist) => {
-            let last = Some(port.last.load(Ordering::Relaxed)).filter(|last| *last > 0);
+        Job::Write(submitter, persist) => {
+            let last = Some(submitter.last.load(Ordering::Relaxed)).filter(|last| *last > 0);
             let may_overtake = only_appends(persist, last.map(Index::new));
-            !is_held && (may_overtake || !loading.contains(&port.group))
+            !is_held && (may_overtake || !loading.contains(&submitter.group))
         }
         Job::Use(_) | Job::Stop => {
             is_held = true;
             false
         }
     });
-    let write =
-        |job| if let Job::Write(port, persist) = job { Some((port, persist)) } else { None };
+    let write = |job| {
+        if let Job::Write(submitter, persist) = job { Some((submitter, persist)) } else { None }
+    };
     due.filter_map(write).collect()
 }
 
@@ -262,7 +264,7 @@ struct Worker {
     /// The snapshot thread deletes the snapshots that a write has made obsolete.
     snapshots: (Arc<SnapshotManager>, Jobs),
     shared: Arc<Shared>,
-    groups: Arc<Groups>,
+    registry: Arc<Registry>,
     transport: Arc<dyn Transport>,
     clock: Clock,
     /// Time of the next check of the free space.
@@ -278,7 +280,7 @@ impl Worker {
             let mut new = Vec::new();
             self.shared.jobs.take(&mut new, if jobs.is_empty() { wait } else { Duration::ZERO });
             jobs.append(&mut new);
-            match self.work_on(&mut jobs) {
+            match self.run_batch(&mut jobs) {
                 Ok((true, due)) => {
                     self.report_damage();
                     wait = due.unwrap_or(IDLE).min(self.check_free_space());
@@ -294,18 +296,18 @@ impl Worker {
 
     /// Does the writes and one other job, so that the loads of one group do not starve while other
     /// groups write. Returns `false` after `Stop`, and the time until the storage has work due.
-    fn work_on(&mut self, jobs: &mut Vec<Job>) -> Result<(bool, Option<Duration>), StorageError> {
+    fn run_batch(&mut self, jobs: &mut Vec<Job>) -> Result<(bool, Option<Duration>), StorageError> {
         let writes = take_writes(jobs);
         if !writes.is_empty() {
             self.write(writes)?;
         }
-        let goes_on = if jobs.is_empty() { true } else { self.work(jobs.remove(0))? };
-        Ok((goes_on, self.storage.idle()?))
+        let is_running = if jobs.is_empty() { true } else { self.work(jobs.remove(0))? };
+        Ok((is_running, self.storage.idle()?))
     }
 
     fn fail(&self, error: StorageError) {
         let error = Arc::new(error);
-        self.groups.tell_all(|| HostEvent::DiskFailed(Arc::clone(&error)));
+        self.registry.broadcast(|| Input::DiskFailed(Arc::clone(&error)));
     }
 
     /// Logs damage that the storage found while scrubbing the log.
@@ -332,10 +334,10 @@ impl Worker {
         let has_room = self.storage.has_room();
         let has_reserve = has_room || self.storage.has_reserve();
         if self.shared.has_reserve.swap(has_reserve, Ordering::Relaxed) != has_reserve {
-            self.groups.tell_all(|| HostEvent::DiskReserve(has_reserve));
+            self.registry.broadcast(|| Input::DiskReserve(has_reserve));
         }
         if self.shared.state.has_room.swap(has_room, Ordering::Relaxed) != has_room {
-            self.groups.tell_all(|| HostEvent::DiskRoom(has_room));
+            self.registry.broadcast(|| Input::DiskRoom(has_room));
         }
         if has_room { IDLE } else { FULL_CHECK_INTERVAL }
     }
@@ -343,10 +345,11 @@ impl Worker {
     /// Does a job; `false` after `Stop`.
     fn work(&mut self, job: Job) -> Result<bool, StorageError> {
         match job {
-            Job::Write(port, persist) => self.write(vec![(port, persist)])?,
-            Job::Load(port, load) => {
-                let entries = self.storage.entries(port.group, load.range(), load.bytes_max())?;
-                port.events.push(HostEvent::Loaded(load.into_loaded(entries)));
+            Job::Write(submitter, persist) => self.write(vec![(submitter, persist)])?,
+            Job::Load(submitter, load) => {
+                let entries =
+                    self.storage.entries(submitter.group, load.range(), load.bytes_max())?;
+                submitter.inputs.push(Input::Loaded(load.into_loaded(entries)));
             }
             Job::Use(work) => work(&mut *self.storage),
             Job::Stop => return Ok(false),
@@ -371,37 +374,37 @@ impl Worker {
         }
     }
 
-    fn write(&mut self, writes: Vec<(Arc<Port>, Persist)>) -> Result<(), StorageError> {
+    fn write(&mut self, writes: Vec<(Arc<Submitter>, Persist)>) -> Result<(), StorageError> {
         let bases: Vec<_> = writes.iter().map(|(_, persist)| snapshot_of(persist)).collect();
-        for (port, persist) in &writes {
+        for (submitter, persist) in &writes {
             if let Some(last) = persist.entries().last() {
-                port.last.store(last.id.index.get(), Ordering::Relaxed);
+                submitter.last.store(last.id.index.get(), Ordering::Relaxed);
             }
         }
-        let (ports, batch): (Vec<_>, Vec<_>) = writes
+        let (submitters, batch): (Vec<_>, Vec<_>) = writes
             .into_iter()
-            .map(|(port, persist)| (Arc::clone(&port), (port.group, persist)))
+            .map(|(submitter, persist)| (Arc::clone(&submitter), (submitter.group, persist)))
             .unzip();
         self.wait_for_space(&batch)?;
         let written = write(&mut *self.storage, batch)?;
         let at = self.clock.now();
-        let compacted = ports.iter().zip(&bases).filter(|(_, base)| base.is_some());
-        let compacted = compacted.map(|(port, _)| port.group);
-        self.log_limit.check(&*self.storage, compacted, &self.groups);
+        let compacted = submitters.iter().zip(&bases).filter(|(_, base)| base.is_some());
+        let compacted = compacted.map(|(submitter, _)| submitter.group);
+        self.log_limit.check(&*self.storage, compacted, &self.registry);
         *self.shared.state.stats.lock().unwrap_or_else(PoisonError::into_inner) =
             self.storage.stats();
-        for ((port, base), written) in ports.into_iter().zip(bases).zip(written) {
+        for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
                 // The log starts from this snapshot now, so older ones can be deleted.
                 let (manager, jobs) = &self.snapshots;
-                manager.note_base(port.group, id);
-                jobs.submit(snapshot_thread::Job::RemoveOld(port.group));
+                manager.note_base(submitter.group, id);
+                jobs.submit(snapshot_thread::Job::RemoveOld(submitter.group));
             }
             for message in written.promises {
                 // An unsent message counts as lost; Raft retries.
-                let _ = self.transport.send(Envelope { group: port.group, message });
+                let _ = self.transport.send(Envelope { group: submitter.group, message });
             }
-            port.events.end_write(HostEvent::Persisted(written.persisted, at));
+            submitter.inputs.end_write(Input::Persisted(written.persisted, at));
         }
         Ok(())
     }

@@ -36,14 +36,14 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 /// The runtime of a node.
 #[derive(Debug)]
-pub(crate) enum NodeRuntime {
+pub(crate) enum Executor {
     /// A runtime for this node. Dropping it ends all its tasks.
     Own(Option<Runtime>),
     /// A runtime shared by nodes of the same process, which another thread drives.
     Shared(Handle),
 }
 
-impl NodeRuntime {
+impl Executor {
     /// Uses the runtime of the transport, if it has one, or creates one.
     pub(crate) fn new(home: Option<Handle>) -> io::Result<Self> {
         match home {
@@ -71,7 +71,7 @@ impl NodeRuntime {
         // The task is spawned like the others, because waking it then needs no system call.
         let task = self.handle().spawn(task);
         let ended = match self {
-            Self::Own(runtime) => runtime.as_ref().expect(THERE).block_on(task),
+            Self::Own(runtime) => runtime.as_ref().expect(RUNTIME_EXISTS).block_on(task),
             Self::Shared(home) => home.block_on(task),
         };
         ended.expect("the task is never aborted")
@@ -79,15 +79,15 @@ impl NodeRuntime {
 
     pub(crate) fn handle(&self) -> &Handle {
         match self {
-            Self::Own(runtime) => runtime.as_ref().expect(THERE).handle(),
+            Self::Own(runtime) => runtime.as_ref().expect(RUNTIME_EXISTS).handle(),
             Self::Shared(home) => home,
         }
     }
 }
 
-const THERE: &str = "it is taken when this is dropped";
+const RUNTIME_EXISTS: &str = "it is taken when this is dropped";
 
-impl Drop for NodeRuntime {
+impl Drop for Executor {
     fn drop(&mut self) {
         if let Self::Own(runtime) = self
             && let Some(runtime) = runtime.take()

@@ -29,24 +29,24 @@ use tokio::sync::watch;
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
 use crate::driver::disk_thread::GroupDisk;
-use crate::driver::registry::Groups;
+use crate::driver::registry::Registry;
 use crate::driver::running::Running;
-use crate::driver::snapshot_thread::{self, GroupEvents, Jobs};
+use crate::driver::snapshot_thread::{self, GroupQueue, Jobs};
 use crate::error::{Halted, TransferError};
 use crate::shared::group_state::Shared;
-use crate::shared::input::{HostEvent, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
-use crate::shared::input_queue::{Batch, EventQueue, Interest};
+use crate::shared::input::{Input, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
+use crate::shared::input_queue::{Batch, InputQueue, Interest};
 use crate::shared::pending::{Refusal, RequestResult, Response};
 use crate::telemetry::event_log::{self, Event};
 use crate::telemetry::stages::{self, Stages};
 
 /// The state of the main loop.
-pub(crate) struct HostLoop {
+pub(crate) struct GroupLoop {
     pub(crate) group: GroupId,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) node: RaftNode,
     pub(crate) clock: Clock,
-    pub(crate) events: Arc<EventQueue>,
+    pub(crate) inputs: Arc<InputQueue>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) disk: GroupDisk,
@@ -91,7 +91,7 @@ const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
 const DISK_STALLED: &str =
     "stepping down: a disk write has been pending for longer than the election timeout";
 
-impl HostLoop {
+impl GroupLoop {
     /// Runs the loop until the group stops. Catches panics, so that the group can still be closed.
     pub(crate) async fn run_guarded(mut self: Box<Self>) -> (Box<Self>, Result<(), Halted>) {
         let mut message = None;
@@ -121,26 +121,26 @@ impl HostLoop {
             let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
             let until = lost.min(self.node.deadline().at).min(self.shared.tickets.due());
             let wait = until.min(awaited_until).since(self.clock.now());
-            self.events.take(self.interest(), &mut taken, wait).await;
+            self.inputs.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
             let mut later = Vec::new();
             let mut reads = Vec::new();
             if now >= self.shared.tickets.due() {
                 // The core has to get a proposal before it can forget it, so held proposals are
                 // taken before tickets expire below.
-                self.events.take_proposals(&mut taken);
+                self.inputs.take_proposals(&mut taken);
             }
             if taken.is_awaited {
                 awaited_until = now.after(self.stages.answer_time_max());
             } else if now >= awaited_until {
                 awaited_until = Time::NEVER;
-                self.events.forget_callers();
+                self.inputs.forget_callers();
             }
             for proposal in taken.proposals.drain(..) {
                 self.propose(now, proposal);
             }
-            for event in taken.events.drain(..) {
-                if !self.handle(now, event, &mut later, &mut reads)? {
+            for input in taken.inputs.drain(..) {
+                if !self.handle(now, input, &mut later, &mut reads)? {
                     return Ok(());
                 }
             }
@@ -196,14 +196,18 @@ impl HostLoop {
         }
     }
 
-    fn propose(&mut self, now: Time, Proposal { payload, ticket, asked, only_in }: Proposal) {
+    fn propose(
+        &mut self,
+        now: Time,
+        Proposal { payload, ticket, requested_at, only_in }: Proposal,
+    ) {
         let refused = if only_in.is_none_or(|term| self.leads_in(term)) {
             self.node.propose(now, payload, ticket).err().map(refusal)
         } else {
             Some(Refusal::NotLeader { leader: self.node.state().leader() })
         };
         match refused {
-            None => self.stages.take(now, asked),
+            None => self.stages.accept(now, requested_at),
             Some(refusal) => self.shared.tickets.close([(ticket, Err(refusal))]),
         }
     }
@@ -212,34 +216,34 @@ impl HostLoop {
     fn handle(
         &mut self,
         now: Time,
-        event: HostEvent,
+        input: Input,
         later: &mut Vec<Message>,
         reads: &mut Vec<(ReadMode, Reader)>,
     ) -> Result<bool, Halted> {
-        match event {
-            HostEvent::Arrived(arrival) => self.handle_transport_event(now, *arrival, later),
-            HostEvent::Read { ticket, query, consistency } => {
+        match input {
+            Input::Arrived(arrival) => self.handle_transport_event(now, *arrival, later),
+            Input::Read { ticket, query, consistency } => {
                 reads.push((consistency, Reader { ticket, query }));
             }
-            HostEvent::StaleRead { ticket, query } => {
+            Input::StaleRead { ticket, query } => {
                 let (index, fresh_at) = (Index::ZERO, None);
                 self.application.submit(apply::Job::Read { index, ticket, query, fresh_at });
             }
-            HostEvent::Change { request, ticket } => {
+            Input::Change { request, ticket } => {
                 if let Err(error) = self.node.change_membership(now, &request, ticket) {
                     self.shared.tickets.close([(ticket, Err(Refusal::Change(error)))]);
                 } else {
                     tracing::info!(changes = ?request.changes, "membership change begun");
                 }
             }
-            HostEvent::Transfer { to, answer } => self.begin_transfer(now, to, answer),
-            HostEvent::Forget(ticket) => self.node.forget(ticket),
-            HostEvent::Persisted(persisted, at) => {
+            Input::Transfer { to, answer } => self.begin_transfer(now, to, answer),
+            Input::Forget(ticket) => self.node.forget(ticket),
+            Input::Persisted(persisted, at) => {
                 self.node.handle_persisted(now, persisted);
                 self.stages.persist(self.node.state().log().durable(), at);
             }
-            HostEvent::Loaded(loaded) => self.node.handle_loaded(now, loaded),
-            HostEvent::Applied(applied, at) => {
+            Input::Loaded(loaded) => self.node.handle_loaded(now, loaded),
+            Input::Applied(applied, at) => {
                 self.stages.apply(applied.last().index, at);
                 let before = self.node.state().last_applied();
                 self.node.handle_applied(now, applied);
@@ -249,27 +253,27 @@ impl HostLoop {
                     self.node.capture(now);
                 }
             }
-            HostEvent::Captured(captured) => self.node.handle_captured(now, *captured),
-            HostEvent::Fetched(fetched) => self.node.handle_fetched(now, *fetched),
-            HostEvent::Snapshot(answer) => self.ask_for_snapshot(now, answer),
-            HostEvent::Compact => self.node.compact(now),
-            HostEvent::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
-            HostEvent::Status(answer) => {
+            Input::Captured(captured) => self.node.handle_captured(now, *captured),
+            Input::Fetched(fetched) => self.node.handle_fetched(now, *fetched),
+            Input::Snapshot(answer) => self.request_snapshot(now, answer),
+            Input::Compact => self.node.compact(now),
+            Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
+            Input::Status(answer) => {
                 // The caller may have dropped its future.
                 let _ = answer.send(self.node.status());
             }
-            HostEvent::DiskRoom(has_room) => self.handle_room(now, has_room),
-            HostEvent::DiskReserve(has_reserve) => {
+            Input::DiskRoom(has_room) => self.handle_room(now, has_room),
+            Input::DiskReserve(has_reserve) => {
                 self.node.reserve_for(self.uses_reserve.filter(|_| has_reserve));
             }
-            HostEvent::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
-            HostEvent::DiskFailed(error) => return Err(Halted::Storage(error)),
-            HostEvent::Halted(halt) => return Err(Halted::StateMachine(halt)),
-            HostEvent::Panicked(thread, message) => {
+            Input::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
+            Input::DiskFailed(error) => return Err(Halted::Storage(error)),
+            Input::Halted(halt) => return Err(Halted::StateMachine(halt)),
+            Input::Panicked(thread, message) => {
                 self.panic = Some(message);
                 return Err(Halted::Panicked(thread));
             }
-            HostEvent::Stop => return Ok(false),
+            Input::Stop => return Ok(false),
         }
         Ok(true)
     }
@@ -296,7 +300,7 @@ impl HostLoop {
             TransportEvent::PeerDown(node) => {
                 tracing::info!(peer = %node, "connection lost");
                 self.shared.event_log.record(Event::PeerLost { peer: node });
-                self.lost.push((now.after(self.groups.turn(self.group)), node));
+                self.lost.push((now.after(self.registry.peer_loss_delay(self.group)), node));
             }
             TransportEvent::Refused { node: by, refusal } => {
                 let reason = refusal.sentence;
@@ -313,10 +317,10 @@ impl HostLoop {
     fn begin_reads(&mut self, now: Time, mut readers: Vec<(ReadMode, Reader)>) {
         while let Some((consistency, _)) = readers.first() {
             let consistency = *consistency;
-            let (now_on, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
+            let (same_mode, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
             readers = later;
-            let now_on: Vec<(ReadMode, Reader)> = now_on;
-            let together = now_on.into_iter().map(|(_, reader)| reader).collect();
+            let same_mode: Vec<(ReadMode, Reader)> = same_mode;
+            let together = same_mode.into_iter().map(|(_, reader)| reader).collect();
             let ticket = self.shared.tickets.draw();
             match self.node.read(now, consistency, ticket) {
                 Ok(()) => {
@@ -356,7 +360,7 @@ impl HostLoop {
 
     /// Handles a request for a snapshot: returns the newest one if it covers everything that is
     /// applied, or takes a new one.
-    fn ask_for_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
+    fn request_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
         let newest = self.node.state().log().snapshot();
         // The caller may have its answer before the core learns that the entry is applied.
         let applied = self.node.state().last_applied().max(self.shared.applied());
@@ -417,12 +421,12 @@ impl HostLoop {
 
     /// Executes the output of the core, as far as the receiving threads are ready.
     fn pull(&mut self) {
-        self.stages.look(&self.node, self.clock);
+        self.stages.observe(&self.node, self.clock);
         let messages = self.node.take_messages();
         let last = stages::last_sent(&messages);
         self.send(messages);
         self.stages.send(last, self.clock);
-        while self.disk.has_room()
+        while self.disk.is_ready()
             && let Some(persist) = self.node.take_persist()
         {
             self.disk.write(persist);
@@ -439,7 +443,7 @@ impl HostLoop {
         if let Some(fetch) = self.node.take_fetch() {
             let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
             self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
-            let to = GroupEvents { id: self.group, events: Arc::clone(&self.events) };
+            let to = GroupQueue { id: self.group, inputs: Arc::clone(&self.inputs) };
             self.snapshots.submit(snapshot_thread::Job::Fetch(fetch, to));
         }
         while let Some(load) = self.node.take_load() {
@@ -452,7 +456,7 @@ impl HostLoop {
         let changed = notices.iter().any(is_change);
         let mut ended = Vec::new();
         for notice in notices {
-            if let Some(what) = event_log::of_notice(&notice) {
+            if let Some(what) = event_log::event_for_notice(&notice) {
                 self.shared.event_log.record(what);
             }
             self.handle_notice(notice, &mut ended);
@@ -466,7 +470,7 @@ impl HostLoop {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             let to = message.to;
-            let offered = event_log::offered(&message);
+            let offered = event_log::event_for_offer(&message);
             let is_bulk = message.body.is_bulk();
             let tickets =
                 if let Body::Propose(propose) = &message.body { tickets(propose) } else { vec![] };
@@ -506,7 +510,7 @@ impl HostLoop {
                 tracing::info!(%term, %role, leader, %cause, "role changed");
                 // The peer list depends on the role: a leader rejects unknown incarnations, other
                 // members accept them.
-                self.update_roster();
+                self.update_peer_list();
             }
             Notice::ReadReady { ticket, index, age } => {
                 self.reads_ready(ticket, (index, age), ended);
@@ -530,13 +534,13 @@ impl HostLoop {
             Notice::MembershipChanged { membership } => {
                 tracing::info!(id = %membership.id(), %membership, "membership changed");
 
-                self.update_roster();
+                self.update_peer_list();
             }
             Notice::MembershipCommitted { membership } => {
                 tracing::info!(id = %membership.id(), "membership committed");
-                self.update_roster();
+                self.update_peer_list();
             }
-            Notice::RosterChanged => self.update_roster(),
+            Notice::RosterChanged => self.update_peer_list(),
             Notice::TransferFailed { to } => {
                 tracing::warn!(%to, "leadership transfer timed out; this node remains leader");
                 self.end_transfers(|to| Err(TransferError::NotTaken { to }));
@@ -589,7 +593,7 @@ impl HostLoop {
             self.status_at = now.after(STATUS_INTERVAL);
             let own_max =
                 if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
-            self.node.limit_log_cache(self.groups.log_cache_bytes_max().min(own_max));
+            self.node.limit_log_cache(self.registry.log_cache_bytes_max().min(own_max));
             self.publish_troubles();
             self.status.send_if_modified(|status| {
                 self.node.update_status(status);
@@ -619,7 +623,7 @@ impl HostLoop {
     /// state at the same entry; if they wrote at the same time, every disk would be busy. The
     /// leader is last.
     fn snapshot_turn(&self) -> u32 {
-        if !self.wanted_snapshots.is_empty() || !self.disk.stats().has_room() {
+        if !self.wanted_snapshots.is_empty() || !self.disk.state().has_room() {
             return 0;
         }
         let (me, leader) = (self.node.id(), self.node.status().leader);
@@ -630,8 +634,8 @@ impl HostLoop {
             .unwrap_or(u32::MAX)
     }
 
-    fn update_roster(&self) {
-        self.groups.update_roster(&*self.transport, self.group, self.node.peer_list());
+    fn update_peer_list(&self) {
+        self.registry.update_peer_list(&*self.transport, self.group, self.node.peer_list());
     }
 
     /// Answers all callers after the last job was done. `left` has the proposals that were still

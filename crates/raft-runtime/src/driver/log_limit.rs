@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use raft_core::GroupId;
 use raft_storage::Storage;
 
-use crate::driver::registry::Groups;
-use crate::shared::input::HostEvent;
+use crate::driver::registry::Registry;
+use crate::shared::input::Input;
 
 #[derive(Debug)]
 pub(crate) struct LogLimit {
@@ -21,7 +21,7 @@ pub(crate) struct LogLimit {
     /// Groups that were asked to compact since the last segment began. A group that cannot drop its
     /// entries, for example because a follower needs them, is not asked again before the next
     /// segment.
-    asked: BTreeSet<GroupId>,
+    requested: BTreeSet<GroupId>,
     /// The groups in `requested` that have not compacted yet.
     working: BTreeSet<GroupId>,
     /// The last group that was asked; the next round begins after it.
@@ -29,14 +29,14 @@ pub(crate) struct LogLimit {
 }
 
 /// Maximum number of groups that compact at the same time.
-const TOGETHER: usize = 64;
+const CONCURRENCY: usize = 64;
 
 impl LogLimit {
     pub(crate) const fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
             segments: 0,
-            asked: BTreeSet::new(),
+            requested: BTreeSet::new(),
             working: BTreeSet::new(),
             last: None,
         }
@@ -48,7 +48,7 @@ impl LogLimit {
         &mut self,
         storage: &dyn Storage,
         compacted: impl Iterator<Item = GroupId>,
-        groups: &Groups,
+        registry: &Registry,
     ) {
         let was_working = !self.working.is_empty();
         for group in compacted {
@@ -58,27 +58,31 @@ impl LogLimit {
         let has_grown = segments > self.segments;
         self.segments = segments;
         if has_grown {
-            self.asked.clear();
+            self.requested.clear();
         }
         if has_grown || was_working && self.working.is_empty() {
-            self.ask(&storage.groups_to_compact(self.bytes_max), groups, has_grown);
+            self.request_compaction(
+                &storage.groups_to_compact(self.bytes_max),
+                registry,
+                has_grown,
+            );
         }
     }
 
-    fn ask(&mut self, old: &[GroupId], groups: &Groups, is_first: bool) {
+    fn request_compaction(&mut self, old: &[GroupId], registry: &Registry, is_first: bool) {
         let next = old.partition_point(|group| Some(*group) <= self.last);
         let (before, after) = old.split_at(next);
         self.working.clear();
         let mut stopped = Vec::new();
         for group in after.iter().chain(before) {
-            if self.working.len() == TOGETHER {
+            if self.working.len() == CONCURRENCY {
                 break;
             }
-            if self.asked.contains(group) {
+            if self.requested.contains(group) {
                 continue;
             }
-            if groups.tell(*group, HostEvent::Compact) {
-                self.asked.insert(*group);
+            if registry.send(*group, Input::Compact) {
+                self.requested.insert(*group);
                 self.working.insert(*group);
                 self.last = Some(*group);
             } else {

@@ -9,41 +9,41 @@ use std::time::Duration;
 use raft_core::{GroupId, Member, NodeId};
 use raft_net::{InboundHandler, Transport, TransportEvent};
 
-use crate::driver::peers::update_roster;
+use crate::driver::peers::set_peer_list;
 use crate::driver::running::Running;
-use crate::shared::input::{HostEvent, panic_message};
-use crate::shared::input_queue::EventQueue;
+use crate::shared::input::{Input, panic_message};
+use crate::shared::input_queue::InputQueue;
 
 /// The interval between the reactions of two groups to a lost peer; it staggers their elections.
-const TURN: Duration = Duration::from_micros(50);
+const PEER_LOSS_STEP: Duration = Duration::from_micros(50);
 
 /// Bytes of committed entries that the logs of all groups together keep in memory.
 const LOG_CACHES_BYTES_MAX: u64 = 256 << 20;
 
 /// The groups that run on a node.
 #[derive(Debug, Default)]
-pub(crate) struct Groups {
+pub(crate) struct Registry {
     all: RwLock<BTreeMap<GroupId, Entry>>,
     /// The members of all groups, as the transport knows them.
-    roster: Mutex<BTreeMap<NodeId, Member>>,
+    peer_list: Mutex<BTreeMap<NodeId, Member>>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    events: Arc<EventQueue>,
+    inputs: Arc<InputQueue>,
     /// Serves requests of other nodes. It is empty while the group starts.
     running: Weak<Running>,
     members: BTreeMap<NodeId, Member>,
 }
 
-impl Groups {
+impl Registry {
     /// Adds a group, whose queue gets inputs from now on. Returns `false` if it runs already.
-    pub(crate) fn add(&self, id: GroupId, events: Arc<EventQueue>) -> bool {
+    pub(crate) fn add(&self, id: GroupId, inputs: Arc<InputQueue>) -> bool {
         let mut all = self.write();
         if all.contains_key(&id) {
             return false;
         }
-        all.insert(id, Entry { events, running: Weak::new(), members: BTreeMap::new() });
+        all.insert(id, Entry { inputs, running: Weak::new(), members: BTreeMap::new() });
         true
     }
 
@@ -75,19 +75,19 @@ impl Groups {
     }
 
     /// Passes an input to a group. Returns `false` if the group does not run.
-    pub(crate) fn tell(&self, id: GroupId, event: HostEvent) -> bool {
-        self.read().get(&id).is_some_and(|group| group.events.push(event))
+    pub(crate) fn send(&self, id: GroupId, input: Input) -> bool {
+        self.read().get(&id).is_some_and(|group| group.inputs.push(input))
     }
 
     /// How long a group waits before it reacts to the loss of a peer. If thousands of groups began
     /// their elections at once, the elections would delay each other until they time out. The delay
     /// derives from the group id, so that the members of a group wait equally long.
-    pub(crate) fn turn(&self, id: GroupId) -> Duration {
+    pub(crate) fn peer_loss_delay(&self, id: GroupId) -> Duration {
         let count = u32::try_from(self.read().len()).unwrap_or(u32::MAX);
         // The multiplier spreads consecutive numbers evenly.
         let spread = id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let place = (spread * u64::from(count)) >> 32;
-        TURN * u32::try_from(place).unwrap_or(u32::MAX)
+        PEER_LOSS_STEP * u32::try_from(place).unwrap_or(u32::MAX)
     }
 
     /// How much of its log each group may keep in memory.
@@ -96,28 +96,28 @@ impl Groups {
     }
 
     /// Passes an input to every group.
-    pub(crate) fn tell_all(&self, event: impl Fn() -> HostEvent) {
+    pub(crate) fn broadcast(&self, input: impl Fn() -> Input) {
         for group in self.read().values() {
-            group.events.push(event());
+            group.inputs.push(input());
         }
     }
 
     /// Passes the members of a group to the transport, together with those of all others.
-    pub(crate) fn update_roster(
+    pub(crate) fn update_peer_list(
         &self,
         transport: &dyn Transport,
         id: GroupId,
         members: BTreeMap<NodeId, Member>,
     ) {
         // The lock is held until the end, so that an earlier list cannot replace a later one.
-        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peer_list = self.peer_list.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.write();
         let is_only = all.len() == 1;
         let Some(group) = all.get_mut(&id) else { return };
         let before = std::mem::replace(&mut group.members, members);
         let members = &group.members;
         let is_known = |(node, member): (&NodeId, &Member)| {
-            let known = roster.get(node).filter(|known| known.address == member.address);
+            let known = peer_list.get(node).filter(|known| known.address == member.address);
             let incarnation = known.and_then(|known| known.incarnation);
             known.is_some() && (member.incarnation.is_none() || member.incarnation == incarnation)
         };
@@ -127,13 +127,13 @@ impl Groups {
         {
             return;
         }
-        roster.clear();
+        peer_list.clear();
         for (node, member) in all.values().flat_map(|group| &group.members) {
-            let known = roster.entry(*node).or_insert_with(|| member.clone());
+            let known = peer_list.entry(*node).or_insert_with(|| member.clone());
             known.incarnation = known.incarnation.or(member.incarnation);
         }
         drop(all);
-        update_roster(transport, &roster);
+        set_peer_list(transport, &peer_list);
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<GroupId, Entry>> {
@@ -145,14 +145,14 @@ impl Groups {
     }
 }
 
-impl InboundHandler for Groups {
+impl InboundHandler for Registry {
     fn deliver(&self, arrivals: Vec<TransportEvent>) {
-        let groups = self.read();
+        let all = self.read();
         let mut arrivals = arrivals.into_iter().peekable();
         while let Some(arrival) = arrivals.next() {
             let TransportEvent::Message { envelope, .. } = &arrival else {
-                for group in groups.values() {
-                    group.events.push(HostEvent::Arrived(Box::new(copy(&arrival))));
+                for group in all.values() {
+                    group.inputs.push(Input::Arrived(Box::new(copy(&arrival))));
                 }
                 continue;
             };
@@ -160,9 +160,9 @@ impl InboundHandler for Groups {
             let id = envelope.group;
             let rest = std::iter::from_fn(|| arrivals.next_if(|next| is_for(next, id)));
             let own = std::iter::once(arrival).chain(rest);
-            let own = own.map(|arrival| HostEvent::Arrived(Box::new(arrival)));
-            if let Some(group) = groups.get(&id) {
-                group.events.extend(own);
+            let own = own.map(|arrival| Input::Arrived(Box::new(arrival)));
+            if let Some(group) = all.get(&id) {
+                group.inputs.extend(own);
             } else {
                 tracing::debug!(group = %id, messages = own.count(), "the group does not run here");
             }
@@ -188,9 +188,9 @@ fn copy(event: &TransportEvent) -> TransportEvent {
 
 /// Runs the work of a thread that all groups share. A panic is reported to each of them, and ends
 /// the node.
-pub(crate) fn guarded(thread: &'static str, groups: &Groups, work: impl FnOnce()) {
+pub(crate) fn guarded(thread: &'static str, registry: &Registry, work: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
         let message = panic_message(&*panic);
-        groups.tell_all(|| HostEvent::Panicked(thread, message.clone()));
+        registry.broadcast(|| Input::Panicked(thread, message.clone()));
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use crate::error::End;
 use crate::metrics::Metrics;
 use crate::shared::group_state::Shared;
-use crate::shared::input_queue::EventQueue;
+use crate::shared::input_queue::InputQueue;
 use crate::telemetry::traces::Sampling;
 
 /// The state that all handles of a node share.
@@ -18,7 +18,7 @@ pub(crate) struct Running {
     pub(crate) id: NodeId,
     pub(crate) group: GroupId,
     pub(crate) application_version: u32,
-    pub(crate) events: Arc<EventQueue>,
+    pub(crate) inputs: Arc<InputQueue>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) metrics: Metrics,
     /// Set when the node has stopped.
@@ -34,17 +34,15 @@ pub(crate) struct Timeouts {
     pub(crate) attempt_timeout: Duration,
     /// Time that a shutdown waits for the transfer of leadership.
     pub(crate) handover_timeout: Duration,
-
     pub(crate) sampling: Sampling,
 }
 
 impl Timeouts {
-    pub(crate) fn of(config: &RaftConfig, trace_one_in: u64) -> Self {
+    pub(crate) fn new(config: &RaftConfig, trace_one_in: u64) -> Self {
         Self {
             retry_interval: config.heartbeat_interval,
             attempt_timeout: 2 * config.election_timeout_max,
             handover_timeout: config.election_timeout_max,
-
             sampling: Sampling { cluster: config.cluster, one_in: trace_one_in },
         }
     }

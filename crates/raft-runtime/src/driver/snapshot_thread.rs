@@ -18,10 +18,9 @@ use raft_storage::{Receiver, SnapshotManager, SnapshotWork};
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
-use crate::driver::registry::Groups;
-use crate::driver::registry::guarded;
-use crate::shared::input::HostEvent;
-use crate::shared::input_queue::EventQueue;
+use crate::driver::registry::{Registry, guarded};
+use crate::shared::input::Input;
+use crate::shared::input_queue::InputQueue;
 use crate::shared::job_queue::Queue;
 
 /// A job of the snapshot thread.
@@ -29,7 +28,7 @@ pub(crate) enum Job {
     /// Write a frozen state.
     Build(Build),
     /// Fetch a snapshot that a peer offered.
-    Fetch(Fetch, GroupEvents),
+    Fetch(Fetch, GroupQueue),
     /// A fetch has ended.
     Fetched,
     /// Write the waiting snapshot of a group now, because a caller waits for it or the disk is
@@ -44,14 +43,14 @@ pub(crate) enum Job {
 
 /// The group that a job is for, and its queue, which gets the result.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupEvents {
+pub(crate) struct GroupQueue {
     pub(crate) id: GroupId,
-    pub(crate) events: Arc<EventQueue>,
+    pub(crate) inputs: Arc<InputQueue>,
 }
 
 /// A frozen state to write.
 pub(crate) struct Build {
-    pub(crate) to: GroupEvents,
+    pub(crate) to: GroupQueue,
     pub(crate) capture: Capture,
     pub(crate) source: Box<dyn SnapshotSource>,
     /// Number of members that write their snapshot before this node.
@@ -91,14 +90,14 @@ impl Snapshots {
     pub(crate) fn start(
         (jobs, clock): (Jobs, Clock),
         manager: Arc<SnapshotManager>,
-        groups: Arc<Groups>,
+        registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
     ) -> std::io::Result<Self> {
         let worker = Worker { jobs: jobs.clone(), manager, transport, clock };
         let builder = std::thread::Builder::new().name("raft-snapshot".into());
         let left = jobs.clone();
         let thread = builder.spawn(move || {
-            guarded("snapshot", &groups, || worker.run());
+            guarded("snapshot", &registry, || worker.run());
             // Closing drops the remaining jobs, so that their callers get an error.
             left.0.close();
         })?;
@@ -174,7 +173,7 @@ impl Worker {
     }
 
     fn build(&self, Build { to, capture, mut source, .. }: Build) {
-        let GroupEvents { id: group, events } = to;
+        let GroupQueue { id: group, inputs } = to;
         let began = self.clock.now();
         let captured = match self.manager.build(group, &capture, &mut *source) {
             Ok(snapshot) => {
@@ -187,11 +186,11 @@ impl Worker {
                 capture.into_failed()
             }
         };
-        events.push(HostEvent::Captured(Box::new(captured)));
+        inputs.push(Input::Captured(Box::new(captured)));
     }
 
     /// Begins a fetch; returns `false` if the snapshot cannot be stored.
-    fn fetch(&self, fetch: Fetch, to: GroupEvents) -> bool {
+    fn fetch(&self, fetch: Fetch, to: GroupQueue) -> bool {
         let group = to.id;
         let (from, snapshot) = (fetch.from(), fetch.snapshot());
         let id = snapshot.id;
@@ -214,7 +213,7 @@ impl Worker {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot receive a snapshot");
-                to.events.push(HostEvent::Fetched(Box::new(fetch.into_failed())));
+                to.inputs.push(Input::Fetched(Box::new(fetch.into_failed())));
                 false
             }
         }
@@ -226,7 +225,7 @@ struct Sink {
     receiver: Receiver,
     fetch: Fetch,
     manager: Arc<SnapshotManager>,
-    to: GroupEvents,
+    to: GroupQueue,
     clock: Clock,
     began: Time,
     _slot: Slot,
@@ -271,6 +270,6 @@ impl ChunkSink for Sink {
                 fetch.into_failed()
             }
         };
-        to.events.push(HostEvent::Fetched(Box::new(fetched)));
+        to.inputs.push(Input::Fetched(Box::new(fetched)));
     }
 }

@@ -193,7 +193,7 @@ pub(crate) fn encode_response(result: &Result<Membership, ChangeError>) -> Bytes
         }
         Err(ChangeError::Refused(reason)) => {
             out.put_u8(1);
-            let (kind, one, two) = reason_numbers(reason);
+            let (kind, one, two) = encode_reason(reason);
             out.put_u8(kind);
             put_varint(&mut out, one);
             put_varint(&mut out, two);
@@ -218,7 +218,7 @@ pub(crate) fn decode_response(bytes: Bytes) -> Result<Result<Membership, ChangeE
             let kind = reader.byte("refusal")?;
             let numbers = (reader.varint("number")?, reader.varint("number")?);
             let (reason, invalid) =
-                (reason_of(kind, numbers), CodecError::Invalid("refusal", kind.into()));
+                (decode_reason(kind, numbers), CodecError::Invalid("refusal", kind.into()));
             Err(ChangeError::Refused(reason.ok_or(invalid)?))
         }
         _ => Err(ChangeError::Dropped),
@@ -226,7 +226,7 @@ pub(crate) fn decode_response(bytes: Bytes) -> Result<Result<Membership, ChangeE
 }
 
 /// The kind of a refusal, and its numbers.
-fn reason_numbers(reason: &Reason) -> (u8, u64, u64) {
+fn encode_reason(reason: &Reason) -> (u8, u64, u64) {
     let of_entry = |kind, id: &EntryId| (kind, id.term.get(), id.index.get());
     match reason {
         Reason::NotLeader { leader } => (0, leader.map_or(0, NodeId::get), 0),
@@ -248,7 +248,7 @@ fn reason_numbers(reason: &Reason) -> (u8, u64, u64) {
     }
 }
 
-fn reason_of(kind: u8, (one, two): (u64, u64)) -> Option<Reason> {
+fn decode_reason(kind: u8, (one, two): (u64, u64)) -> Option<Reason> {
     let id = EntryId { term: Term::new(one), index: Index::new(two) };
     let node = NodeId::new(one);
     let count = |number| usize::try_from(number).ok();
@@ -331,8 +331,8 @@ mod tests {
             assert_eq!(decode_response(encode_response(&result)), Ok(result));
         }
         for kind in 0..=13 {
-            let reason = reason_of(kind, (1, 2)).unwrap();
-            assert_eq!(reason_numbers(&reason).0, kind, "{reason:?}");
+            let reason = decode_reason(kind, (1, 2)).unwrap();
+            assert_eq!(encode_reason(&reason).0, kind, "{reason:?}");
         }
         let late = Err(ChangeError::TimedOut { after: Duration::from_secs(1) });
         assert_eq!(decode_response(encode_response(&late)), Ok(Err(ChangeError::Dropped)));

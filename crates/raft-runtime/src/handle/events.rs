@@ -81,7 +81,7 @@ impl Events {
             // node.
             let is_over = tokio::select! {
                 biased;
-                told = self.count.wait_for(|count| *count > next) => told.is_err(),
+                counted = self.count.wait_for(|count| *count > next) => counted.is_err(),
                 ended = self.ended.wait_for(Option::is_some) => { drop(ended); true }
             };
             if is_over {

@@ -11,13 +11,13 @@ use raft_net::{RequestError, RequestHandler};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::driver::registry::Groups;
+use crate::driver::registry::Registry;
 use crate::error::{ChangeError, TransferError};
 use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, encode_answer, encode_request, encode_response,
 };
 use crate::handle::raft::Raft;
-use crate::shared::input::HostEvent;
+use crate::shared::input::Input;
 use crate::shared::pending::Refusal;
 
 impl Raft {
@@ -37,9 +37,8 @@ impl Raft {
     ) -> Result<Membership, ChangeError> {
         let deadline = self.deadline();
         loop {
-            let asked = request.clone();
-            let change = |ticket| HostEvent::Change { request: asked, ticket };
-            let reason = match self.ask(deadline, change).await {
+            let change = |ticket| Input::Change { request: request.clone(), ticket };
+            let reason = match self.send_request(deadline, change).await {
                 Ok(_) => return Ok(self.membership().await),
                 Err(Refusal::Change(reason)) => reason,
                 Err(Refusal::Stopped { accepted }) => {
@@ -50,12 +49,12 @@ impl Raft {
                 }
                 Err(_) => return Err(ChangeError::Dropped),
             };
-            let is_passing = matches!(
+            let is_transient = matches!(
                 reason,
                 Reason::NotReady | Reason::InProgress { .. } | Reason::Transferring
             );
             let again = Instant::now() + self.node.timeouts.retry_interval;
-            if !is_passing || again >= deadline {
+            if !is_transient || again >= deadline {
                 return Err(ChangeError::Refused(reason));
             }
             tokio::time::sleep_until(again).await;
@@ -209,7 +208,7 @@ impl Raft {
     /// [`TransferError`], for example if another node became leader.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let (answer, ended) = oneshot::channel();
-        self.node.events.push(HostEvent::Transfer { to, answer });
+        self.node.inputs.push(Input::Transfer { to, answer });
         let after = self.operation_timeout;
         match timeout(after, ended).await {
             Ok(result) => result.unwrap_or(Err(TransferError::Stopped)),
@@ -222,21 +221,24 @@ impl Raft {
     /// elect a leader without it. As a leader it offers no snapshot, and hands over as soon as
     /// another voter is fit to lead.
     pub fn avoid_leading(&self, avoids: bool) {
-        self.node.events.push(HostEvent::AvoidLeading(avoids));
+        self.node.inputs.push(Input::AvoidLeading(avoids));
     }
 }
 
 /// Handles the membership changes and the commands that other nodes send to this one.
-pub(crate) fn leader_requests(groups: &Arc<Groups>, operation_timeout: Duration) -> RequestHandler {
-    let groups = Arc::downgrade(groups);
-    Arc::new(move |request| Box::pin(handle(Weak::clone(&groups), request, operation_timeout)))
+pub(crate) fn leader_requests(
+    registry: &Arc<Registry>,
+    operation_timeout: Duration,
+) -> RequestHandler {
+    let registry = Arc::downgrade(registry);
+    Arc::new(move |request| Box::pin(handle(Weak::clone(&registry), request, operation_timeout)))
 }
 
 /// Handles a request that another node sent. The response is empty if the group does not run here,
 /// or the request cannot be decoded.
-async fn handle(groups: Weak<Groups>, request: Bytes, operation_timeout: Duration) -> Bytes {
+async fn handle(registry: Weak<Registry>, request: Bytes, operation_timeout: Duration) -> Bytes {
     let raft = |group, limit: Duration| {
-        Some(Raft::of(groups.upgrade()?.get(group)?, limit.min(operation_timeout)))
+        Some(Raft::new(registry.upgrade()?.get(group)?, limit.min(operation_timeout)))
     };
     if let Ok((group, command, limit)) = decode_command(request.clone()) {
         let Some(raft) = raft(group, limit) else { return Bytes::new() };

@@ -39,24 +39,28 @@ enum Step<'a> {
 impl<'a> Proposing<'a> {
     fn begin(&self, context: &Context<'_>) -> Step<'a> {
         let (raft, clock) = (self.raft, self.raft.node.metrics.clock);
-        let (asked, only_in) = (clock.now(), raft.only_in);
+        let (requested_at, only_in) = (clock.now(), raft.only_in);
         let payload = seal_command(self.command.clone());
         let Some(permit) = raft.node.shared.admission.try_enter(payload.cost()) else {
-            return Step::Again(Box::pin(raft.submit(payload, clock.instant(asked).into(), false)));
+            return Step::Again(Box::pin(raft.submit(
+                payload,
+                clock.instant(requested_at).into(),
+                false,
+            )));
         };
-        let propose = |ticket| Proposal { payload, ticket, asked, only_in };
-        let deadline = asked.after(raft.operation_timeout);
+        let propose = |ticket| Proposal { payload, ticket, requested_at, only_in };
+        let deadline = requested_at.after(raft.operation_timeout);
         match PendingRequest::begin(&raft.node, deadline, context, propose) {
-            Ok(pending) => Step::First(asked, permit, pending),
-            Err(refusal) => self.again(asked, permit, refusal),
+            Ok(pending) => Step::First(requested_at, permit, pending),
+            Err(refusal) => self.again(requested_at, permit, refusal),
         }
     }
 
-    fn again(&self, asked: Time, permit: AdmissionPermit<'a>, refusal: Refusal) -> Step<'a> {
+    fn again(&self, requested_at: Time, permit: AdmissionPermit<'a>, refusal: Refusal) -> Step<'a> {
         let payload = seal_command(self.command.clone());
-        let asked = self.raft.node.metrics.clock.instant(asked).into();
+        let requested_at = self.raft.node.metrics.clock.instant(requested_at).into();
         let refused = Some((permit, refusal));
-        Step::Again(Box::pin(self.raft.submit_after(refused, payload, asked, false)))
+        Step::Again(Box::pin(self.raft.submit_after(refused, payload, requested_at, false)))
     }
 }
 
@@ -80,8 +84,8 @@ impl Future for Proposing<'_> {
                 }
                 Err(refusal) => {
                     let first = std::mem::replace(&mut this.step, Step::New);
-                    if let Step::First(asked, permit, _) = first {
-                        this.step = this.again(asked, permit, refusal);
+                    if let Step::First(requested_at, permit, _) = first {
+                        this.step = this.again(requested_at, permit, refusal);
                     }
                 }
             }
@@ -142,10 +146,10 @@ impl Raft {
     pub(crate) async fn submit(
         &self,
         payload: Payload,
-        asked: Instant,
+        requested_at: Instant,
         is_doubtful: bool,
     ) -> Result<Response, WriteError> {
-        self.submit_after(None, payload, asked, is_doubtful).await
+        self.submit_after(None, payload, requested_at, is_doubtful).await
     }
 
     /// Like [`submit`](Self::submit), after a first attempt was refused.
@@ -153,10 +157,10 @@ impl Raft {
         &self,
         refused: Option<(AdmissionPermit<'_>, Refusal)>,
         payload: Payload,
-        asked: Instant,
+        requested_at: Instant,
         is_doubtful: bool,
     ) -> Result<Response, WriteError> {
-        let result = self.submit_until_deadline(refused, payload, asked, is_doubtful).await;
+        let result = self.submit_until_deadline(refused, payload, requested_at, is_doubtful).await;
         result.map_err(|error| match (&error, self.node.shared.refusal()) {
             (
                 WriteError::NoLeader | WriteError::Transferring | WriteError::TimedOut { .. },
@@ -170,17 +174,17 @@ impl Raft {
         &self,
         refused: Option<(AdmissionPermit<'_>, Refusal)>,
         payload: Payload,
-        asked: Instant,
+        requested_at: Instant,
         mut is_doubtful: bool,
     ) -> Result<Response, WriteError> {
-        let (mut began, deadline) = (asked, self.deadline_from(asked));
+        let (mut began, deadline) = (requested_at, self.deadline_from(requested_at));
         let (mut admitted, mut refusal) = refused.unzip();
         if admitted.is_none() {
             admitted = self.node.shared.admission.try_enter(payload.cost());
         }
-        if admitted.is_none() && self.waits_for_room {
-            let room = self.node.shared.admission.enter(payload.cost());
-            admitted = timeout_at(deadline, room).await.ok();
+        if admitted.is_none() && self.waits_for_admission {
+            let entering = self.node.shared.admission.enter(payload.cost());
+            admitted = timeout_at(deadline, entering).await.ok();
             began = Instant::now();
         }
         let Some(_admitted) = admitted else {
@@ -193,12 +197,13 @@ impl Raft {
             } else {
                 deadline
             };
-            let asked = self.node.metrics.clock.at(began.into_std());
+            let requested_at = self.node.metrics.clock.at(began.into_std());
             let only_in = self.only_in;
-            let propose = |ticket| Proposal { payload: payload.clone(), ticket, asked, only_in };
+            let propose =
+                |ticket| Proposal { payload: payload.clone(), ticket, requested_at, only_in };
             let answered = match refusal.take() {
                 Some(refusal) => Err(refusal),
-                None => self.ask(attempt_ends, propose).await,
+                None => self.send_request(attempt_ends, propose).await,
             };
             let refusal = match answered {
                 Ok(answered) => {
@@ -209,7 +214,7 @@ impl Raft {
                 Err(refusal) => refusal,
             };
             let is_dropped = refusal == Refusal::Dropped;
-            let is_full = refusal == Refusal::Overloaded && self.waits_for_room;
+            let is_full = refusal == Refusal::Overloaded && self.waits_for_admission;
             if !(is_full || is_dropped && is_repeatable)
                 && let Some(error) = self.refused(&refusal, &payload, is_doubtful)
             {

@@ -20,7 +20,7 @@ use crate::driver::running::Running;
 use crate::error::{Halted, ReadError, WriteError};
 use crate::handle::events::Events;
 use crate::metrics::Metrics;
-use crate::shared::input::{HostEvent, Inspect};
+use crate::shared::input::{Input, Inspect};
 use crate::shared::input_queue::Request;
 use crate::shared::pending::{Refusal, RequestResult, Response};
 use crate::telemetry::event_log::EventRecord;
@@ -59,14 +59,14 @@ pub struct Raft {
     pub(crate) node: Arc<Running>,
     pub(crate) operation_timeout: Duration,
     /// Whether proposals wait when too many are pending; otherwise they fail at once.
-    pub(crate) waits_for_room: bool,
+    pub(crate) waits_for_admission: bool,
     /// Proposals are refused unless this node is the leader in this term.
     pub(crate) only_in: Option<Term>,
 }
 
 impl Consistency {
     /// The read mode of the core; `None` for stale reads, which do not involve it.
-    const fn of_core(self) -> Option<raft_core::ReadMode> {
+    const fn read_mode(self) -> Option<raft_core::ReadMode> {
         match self {
             Self::Linearizable => Some(raft_core::ReadMode::Linearizable),
             Self::Lease => Some(raft_core::ReadMode::Lease),
@@ -78,8 +78,8 @@ impl Consistency {
 
 impl Raft {
     /// Creates a handle on a running group.
-    pub(crate) const fn of(node: Arc<Running>, operation_timeout: Duration) -> Self {
-        Self { node, operation_timeout, waits_for_room: true, only_in: None }
+    pub(crate) const fn new(node: Arc<Running>, operation_timeout: Duration) -> Self {
+        Self { node, operation_timeout, waits_for_admission: true, only_in: None }
     }
 
     /// The id of this node.
@@ -118,7 +118,7 @@ impl Raft {
 
     /// A handle whose proposals fail at once if too many are pending.
     pub(crate) fn without_waiting(&self) -> Self {
-        Self { waits_for_room: false, ..self.clone() }
+        Self { waits_for_admission: false, ..self.clone() }
     }
 
     /// Runs a query on the state machine of this node, with this consistency.
@@ -181,7 +181,7 @@ impl Raft {
             // The caller may have dropped its future.
             let _ = answer.send(look(applied));
         };
-        self.node.events.push(HostEvent::Inspect(Inspect(Box::new(inspect))));
+        self.node.inputs.push(Input::Inspect(Inspect(Box::new(inspect))));
         match timeout_at(self.deadline(), seen).await {
             // A stopping node drops pending requests.
             Ok(seen) => seen.map_err(|_| ReadError::Stopped),
@@ -211,12 +211,12 @@ impl Raft {
         let deadline = self.deadline();
         let timed_out = ReadError::TimedOut { after: self.operation_timeout };
         loop {
-            let asked = query.clone();
-            let read = |ticket| match consistency.of_core() {
-                Some(consistency) => HostEvent::Read { ticket, query: asked, consistency },
-                None => HostEvent::StaleRead { ticket, query: asked },
+            let query = query.clone();
+            let read = |ticket| match consistency.read_mode() {
+                Some(consistency) => Input::Read { ticket, query, consistency },
+                None => Input::StaleRead { ticket, query },
             };
-            let no_leader = match self.ask(deadline, read).await {
+            let no_leader = match self.send_request(deadline, read).await {
                 Ok(answered) => return Ok(answered),
                 Err(Refusal::Overloaded) => return Err(ReadError::Overloaded),
                 Err(Refusal::LeaseDisabled) => return Err(ReadError::LeaseDisabled),
@@ -240,7 +240,7 @@ impl Raft {
     }
 
     /// Sends a request to the main loop and waits for its result, at most until the deadline.
-    pub(crate) async fn ask<R: Request>(
+    pub(crate) async fn send_request<R: Request>(
         &self,
         deadline: Instant,
         request: impl FnOnce(Ticket) -> R,
@@ -273,8 +273,8 @@ impl Raft {
 
     /// The deadline of a request made at `requested_at`. A limit beyond the range of the clock,
     /// such as [`Duration::MAX`], means no limit.
-    pub(crate) fn deadline_from(&self, asked: Instant) -> Instant {
-        asked.checked_add(self.operation_timeout).unwrap_or(asked + NO_LIMIT)
+    pub(crate) fn deadline_from(&self, requested_at: Instant) -> Instant {
+        requested_at.checked_add(self.operation_timeout).unwrap_or(requested_at + NO_LIMIT)
     }
 
     /// A watch channel with the status of the node: updated when role, term or leader change, and
@@ -407,7 +407,7 @@ impl Raft {
     /// The current status, fetched from the main loop; `None` if the node stopped.
     pub async fn status_now(&self) -> Option<Status> {
         let (sender, receiver) = oneshot::channel();
-        self.node.events.push(HostEvent::Status(sender));
+        self.node.inputs.push(Input::Status(sender));
         receiver.await.ok()
     }
 
@@ -493,14 +493,14 @@ impl Raft {
             .map_err(|_| SnapshotError::io("no entry is applied yet"))?
             .map_err(SnapshotError::io)?;
         let (answer, taken) = oneshot::channel();
-        self.node.events.push(HostEvent::Snapshot(answer));
+        self.node.inputs.push(Input::Snapshot(answer));
         taken.await.unwrap_or_else(|_| Err(SnapshotError::Io("the node stopped".into())))
     }
 
     /// Frees disk space in the background: takes a snapshot of the applied state, and deletes the
     /// log up to it, except for the entries that followers still need.
     pub fn compact_log(&self) {
-        self.node.events.push(HostEvent::Compact);
+        self.node.inputs.push(Input::Compact);
     }
 
     /// Subscribes to the events of this node, such as changes of role and membership with their
@@ -527,7 +527,7 @@ impl Raft {
             let deadline = Instant::now() + self.node.timeouts.handover_timeout;
             let _ = timeout_at(deadline, self.transfer_leadership(None)).await;
         }
-        self.node.events.push(HostEvent::Stop);
+        self.node.inputs.push(Input::Stop);
         let mut ended = self.node.ended.clone();
         // An error means that the node has stopped already.
         let _ = ended.wait_for(Option::is_some).await;
@@ -555,11 +555,11 @@ impl<'a> PendingRequest<'a> {
     ) -> Result<Self, Refusal> {
         let ticket = node.shared.tickets.open(deadline, context.waker().clone());
         let ticket = ticket.ok_or(Refusal::Overloaded)?;
-        let asked = Self { node: Some(node), ticket, is_proposal: R::IS_PROPOSAL };
-        if !request(ticket).send(&node.events) {
+        let pending = Self { node: Some(node), ticket, is_proposal: R::IS_PROPOSAL };
+        if !request(ticket).send(&node.inputs) {
             return Err(Refusal::Stopped { accepted: false });
         }
-        Ok(asked)
+        Ok(pending)
     }
 
     /// The result, or `Pending` until the task of this context is woken. Not to be called in the
@@ -577,7 +577,7 @@ impl<'a> PendingRequest<'a> {
     fn leave(&mut self) -> Option<&'a Running> {
         let node = self.node.take()?;
         if self.is_proposal {
-            node.events.caller_left();
+            node.inputs.caller_left();
         }
         Some(node)
     }
@@ -588,7 +588,7 @@ impl Drop for PendingRequest<'_> {
         if let Some(node) = self.leave()
             && node.shared.tickets.forget(self.ticket)
         {
-            node.events.push(HostEvent::Forget(self.ticket));
+            node.inputs.push(Input::Forget(self.ticket));
         }
     }
 }

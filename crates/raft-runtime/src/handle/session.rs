@@ -79,7 +79,7 @@ impl Serials {
     }
 
     /// Waits until this serial is within the window.
-    async fn wait_for_room(&self, serial: u64) {
+    async fn wait_for_window(&self, serial: u64) {
         loop {
             // The waiter is registered before the check, so that no change in between is missed.
             let moved = self.moved.notified();
@@ -118,10 +118,10 @@ impl Raft {
     /// tag.
     pub async fn propose_marked(
         &self,
-        mark: SessionTag,
+        tag: SessionTag,
         command: impl Into<Bytes>,
     ) -> Result<Bytes, WriteError> {
-        let payload = Payload::in_session(mark, command);
+        let payload = Payload::in_session(tag, command);
         Ok(self.submit(payload, Instant::now(), true).await?.bytes)
     }
 }
@@ -188,15 +188,15 @@ impl Request {
     /// [`WriteError`]. Unless the session ended, the request can be sent again.
     pub async fn send(&self) -> Result<Bytes, WriteError> {
         let Session { raft, client, serials } = &self.session;
-        let asked = Instant::now();
-        let deadline = raft.deadline_from(asked);
-        let room = timeout_at(deadline, serials.wait_for_room(self.serial)).await;
-        room.map_err(|_| WriteError::Overloaded)?;
+        let requested_at = Instant::now();
+        let deadline = raft.deadline_from(requested_at);
+        let in_window = timeout_at(deadline, serials.wait_for_window(self.serial)).await;
+        in_window.map_err(|_| WriteError::Overloaded)?;
         let (client, serial, answered) = (*client, self.serial, serials.answered());
-        let mark = SessionTag { client, serial, answered };
-        let payload = Payload::in_session(mark, self.command.clone());
+        let tag = SessionTag { client, serial, answered };
+        let payload = Payload::in_session(tag, self.command.clone());
         let is_doubtful = self.is_sent.swap(true, Ordering::Relaxed);
-        Ok(raft.submit(payload, asked, is_doubtful).await?.bytes)
+        Ok(raft.submit(payload, requested_at, is_doubtful).await?.bytes)
     }
 }
 

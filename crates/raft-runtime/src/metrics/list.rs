@@ -73,7 +73,7 @@ impl Metrics {
             ("inbox_control", network.inbox_control),
             ("inbox_bulk", network.inbox_bulk),
         ];
-        fills(
+        add_usage(
             Family::gauge(
                 "raft_queue_bytes",
                 "Bytes in each queue: requests in progress (admission), uncommitted entries, \
@@ -83,7 +83,7 @@ impl Metrics {
                 "raft_queue_bytes_max",
                 "Limit of each queue; beyond it requests are refused or peers are not read.",
             ),
-            queues.map(|(queue, fill)| ([("queue", queue)], fill)),
+            queues.map(|(queue, usage)| ([("queue", queue)], usage)),
         )
     }
 }
@@ -96,13 +96,13 @@ fn troubles(troubles: &[Trouble]) -> Family {
 }
 
 /// Adds the usage and the limit of each queue to two families, with the same labels.
-fn fills<'a, const N: usize>(
+fn add_usage<'a, const N: usize>(
     level: Family,
     limit: Family,
     queues: impl IntoIterator<Item = ([(&'static str, &'a str); N], Usage)>,
 ) -> [Family; 2] {
-    queues.into_iter().fold([level, limit], |[level, limit], (labels, fill)| {
-        [level.with(&labels, fill.bytes), limit.with(&labels, fill.bytes_max)]
+    queues.into_iter().fold([level, limit], |[level, limit], (labels, usage)| {
+        [level.with(&labels, usage.bytes), limit.with(&labels, usage.bytes_max)]
     })
 }
 
@@ -225,7 +225,7 @@ fn connections(peers: &[Peer]) -> Vec<Family> {
         let labels = |class| [("peer", peer.name.as_str()), ("class", class)];
         [(labels("control"), peer.link.queued_control), (labels("bulk"), peer.link.queued_bulk)]
     });
-    let queues = fills(
+    let queues = add_usage(
         Family::gauge("raft_peer_queue_bytes", "Bytes of messages queued for a peer."),
         Family::gauge(
             "raft_peer_queue_bytes_max",

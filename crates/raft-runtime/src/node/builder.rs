@@ -11,15 +11,15 @@ use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
 use raft_storage::{Applier, SnapshotCompression, Storage};
 use tokio::sync::{oneshot, watch};
 
-use crate::driver::executor::NodeRuntime;
-use crate::driver::group_loop::HostLoop;
-use crate::driver::registry::Groups;
+use crate::driver::executor::Executor;
+use crate::driver::group_loop::GroupLoop;
+use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
 use crate::node::group_host::GroupHost;
 use crate::node::open::{CompareTypes, Recover, open_storage, read_log, recover};
-use crate::node::resources::{NodeParts, Opened, close_group, events_of};
+use crate::node::resources::{Opened, Resources, close_group, new_queue};
 use crate::shared::admission::Admission;
 
 impl Raft {
@@ -202,16 +202,18 @@ impl Builder {
         let restored = (GroupId::ZERO, restored, storage.verifies_payloads());
         let recovered = recover(&opened, restored, state, &settings.config)?;
 
-        let (groups, group) = (Arc::new(Groups::default()), events_of(GroupId::ZERO));
-        groups.add(group.id, Arc::clone(&group.events));
-        groups.update_roster(&*transport, group.id, recovered.node.peer_list());
+        let (registry, group) = (Arc::new(Registry::default()), new_queue(GroupId::ZERO));
+        registry.add(group.id, Arc::clone(&group.inputs));
+        registry.update_peer_list(&*transport, group.id, recovered.node.peer_list());
         // A single group limits its log with its own snapshots.
         let log_bytes_max = u64::MAX;
-        let (parts, network) =
-            NodeParts::start(opened, storage, transport, groups, self.inbox, log_bytes_max)?;
-        let (raft, group, ended) = parts.group(group, recovered, &settings);
-        parts.transport.handle_requests(leader_requests(&parts.groups, settings.operation_timeout));
-        Ok(Host { raft, result: run(group, parts, network, ended)? })
+        let (resources, executor) =
+            Resources::start(opened, storage, transport, registry, self.inbox, log_bytes_max)?;
+        let (raft, group, ended) = resources.group(group, recovered, &settings);
+        resources
+            .transport
+            .handle_requests(leader_requests(&resources.registry, settings.operation_timeout));
+        Ok(Host { raft, result: run(group, resources, executor, ended)? })
     }
 
     /// Opens the storage, and prepares the transport, so that peers can fetch snapshots and learn
@@ -243,13 +245,13 @@ impl Builder {
         self.settings.admission_bytes_max = bytes_max / GROUPS_TO_FILL_A_NODE;
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
         let (opened, transport) = self.open(&mut *storage)?;
-        let groups = Arc::new(Groups::default());
+        let registry = Arc::new(Registry::default());
         let log_bytes_max = self.settings.config.snapshots.pinned_bytes_max;
-        let (parts, network) =
-            NodeParts::start(opened, storage, transport, groups, self.inbox, log_bytes_max)?;
+        let (resources, executor) =
+            Resources::start(opened, storage, transport, registry, self.inbox, log_bytes_max)?;
         let timeout = self.settings.operation_timeout;
-        parts.transport.handle_requests(leader_requests(&parts.groups, timeout));
-        GroupHost::run(parts, network, self.settings)
+        resources.transport.handle_requests(leader_requests(&resources.registry, timeout));
+        GroupHost::run(resources, executor, self.settings)
     }
 
     /// Builds the node and runs it in the background; returns its handle.
@@ -296,19 +298,19 @@ const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Runs the only group of a node in a new thread, because closing the node may block. The receiver
 /// gets the reason when it has stopped.
 fn run(
-    group: Box<HostLoop>,
-    parts: NodeParts,
-    network: NodeRuntime,
+    group: Box<GroupLoop>,
+    resources: Resources,
+    executor: Executor,
     ended: watch::Sender<Option<End>>,
 ) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
     let (sender, result) = oneshot::channel();
     let work = move || {
-        let (group, outcome) = network.run(group.run_guarded());
+        let (group, outcome) = executor.run(group.run_guarded());
         let end = close_group(group, outcome, |group| {
-            parts.transport.stop();
-            drop(network);
+            resources.transport.stop();
+            drop(executor);
             group.application.stop();
-            parts.stop();
+            resources.stop();
         });
         // The receivers may have been dropped.
         let _ = sender.send(end.outcome.clone());

@@ -18,13 +18,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::driver::executor::NodeRuntime;
-use crate::driver::snapshot_thread::{self, GroupEvents};
+use crate::driver::executor::Executor;
+use crate::driver::snapshot_thread::{self, GroupQueue};
 use crate::error::{ChangeError, Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::node::builder::{Builder, GroupSettings, Host};
 use crate::node::open::{CompareTypes, Recover, read_log, recover};
-use crate::node::resources::{NodeParts, Opened, close_group, events_of};
+use crate::node::resources::{Opened, Resources, close_group, new_queue};
 
 impl Host {
     /// Does what [`GroupHost::builder`] does.
@@ -84,7 +84,7 @@ impl Host {
 /// [`SnapshotPolicy::pinned_bytes_max`]: raft_core::SnapshotPolicy::pinned_bytes_max
 #[derive(Clone)]
 pub struct GroupHost {
-    parts: Arc<NodeParts>,
+    resources: Arc<Resources>,
     /// The groups on the disk.
     stored: Arc<Mutex<BTreeSet<GroupId>>>,
     settings: Arc<GroupSettings>,
@@ -107,32 +107,32 @@ impl GroupHost {
 
     /// Drives the runtime of the node in a new thread, until the node is shut down.
     pub(crate) fn run(
-        parts: NodeParts,
-        network: NodeRuntime,
+        resources: Resources,
+        executor: Executor,
         settings: GroupSettings,
     ) -> Result<Self, StartError> {
-        let stored = parts.disk.with_storage(|storage| storage.groups());
+        let stored = resources.disk.with_storage(|storage| storage.groups());
         let stored = stored.ok_or(StartError::Stopped)?.into_iter().collect();
-        let (stop, mut asked) = watch::channel(false);
+        let (stop, mut stop_requested) = watch::channel(false);
         let (ended, stopped) = watch::channel(false);
-        let (parts, runtime) = (Arc::new(parts), network.handle().clone());
-        let theirs = Arc::clone(&parts);
+        let (resources, runtime) = (Arc::new(resources), executor.handle().clone());
+        let shared = Arc::clone(&resources);
         let work = move || {
-            network.run(async move {
-                if asked.wait_for(|is_asked| *is_asked).await.is_err() {
+            executor.run(async move {
+                if stop_requested.wait_for(|is_requested| *is_requested).await.is_err() {
                     // All handles were dropped, and the groups keep running.
                     pending::<()>().await;
                 }
             });
-            theirs.transport.stop();
-            drop(network);
-            theirs.stop();
+            shared.transport.stop();
+            drop(executor);
+            shared.stop();
             ended.send_replace(true);
         };
         let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
         thread.map_err(|error| StartError::System(error.to_string()))?;
         let stored = Arc::new(Mutex::new(stored));
-        Ok(Self { parts, stored, settings: Arc::new(settings), runtime, stop, stopped })
+        Ok(Self { resources, stored, settings: Arc::new(settings), runtime, stop, stopped })
     }
 
     /// The id of this node.
@@ -161,7 +161,7 @@ impl GroupHost {
             return Ok(());
         }
         let config = self.first_config(members)?;
-        let Opened { identity, clock, .. } = self.parts.opened.clone();
+        let Opened { identity, clock, .. } = self.resources.opened.clone();
         self.create_from(id, move |restored| {
             let incarnation = identity.peer.incarnation;
             let mut node = RaftNode::new(config, incarnation, restored, clock.now())
@@ -190,13 +190,13 @@ impl GroupHost {
             return Ok(());
         }
         let membership = Membership::bootstrap(self.first_config(members)?.initial_members());
-        let is_running = self.parts.groups.contains(id);
+        let is_running = self.resources.registry.contains(id);
         // This check comes first, because a snapshot written for a group that cannot be created
         // would be left behind.
         if self.with_storage(move |storage| read_new(storage, id, is_running))??.is_none() {
             return Ok(());
         }
-        let first = bootstrap_group(&self.parts.opened.manager, id, &membership, machine);
+        let first = bootstrap_group(&self.resources.opened.manager, id, &membership, machine);
         let (_, write) = first.map_err(|error| StartError::Snapshot(error.to_string()))?;
         self.create_from(id, |_| Ok(Some(write)))
     }
@@ -216,7 +216,7 @@ impl GroupHost {
         id: GroupId,
         first: impl FnOnce(Restored) -> Result<Option<Persist>, StartError> + Send + 'static,
     ) -> Result<(), StartError> {
-        let is_running = self.parts.groups.contains(id);
+        let is_running = self.resources.registry.contains(id);
         let create = move |storage: &mut dyn Storage| {
             let Some(restored) = read_new(storage, id, is_running)? else { return Ok(()) };
             let batch: Vec<_> = first(restored)?.map(|persist| (id, persist)).into_iter().collect();
@@ -231,7 +231,11 @@ impl GroupHost {
     /// The groups that run here, in the order of their ids.
     pub(crate) fn running(&self) -> impl Iterator<Item = Raft> + use<> {
         let timeout = self.settings.operation_timeout;
-        self.parts.groups.running().into_iter().map(move |running| Raft::of(running, timeout))
+        self.resources
+            .registry
+            .running()
+            .into_iter()
+            .map(move |running| Raft::new(running, timeout))
     }
 
     fn stored(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
@@ -266,10 +270,10 @@ impl GroupHost {
     /// the disk is full or has failed: the group has stopped, and the call can be repeated.
     pub async fn remove(&self, id: GroupId) -> Result<(), StartError> {
         if !self.use_storage(move |storage, me| has_left(storage, id, me)).await?? {
-            let Some(running) = self.parts.groups.get(id) else {
+            let Some(running) = self.resources.registry.get(id) else {
                 return Err(StartError::StillMember { group: id, error: None });
             };
-            let group = Raft::of(running, self.settings.operation_timeout);
+            let group = Raft::new(running, self.settings.operation_timeout);
             match group.remove_member(self.id()).await {
                 Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {}
                 Err(error) => {
@@ -290,8 +294,8 @@ impl GroupHost {
     ///
     /// [`StartError`] if the disk failed or the node has stopped.
     pub async fn force_remove(&self, id: GroupId) -> Result<(), StartError> {
-        if let Some(running) = self.parts.groups.get(id) {
-            Raft::of(running, self.settings.operation_timeout).shutdown().await;
+        if let Some(running) = self.resources.registry.get(id) {
+            Raft::new(running, self.settings.operation_timeout).shutdown().await;
         }
         let host = self.clone();
         // The deletion continues if the caller drops this future.
@@ -304,17 +308,17 @@ impl GroupHost {
         // The lock is held until the end, so that a second call waits and the group is not created
         // meanwhile.
         let mut stored = self.stored();
-        let events = events_of(id).events;
-        drop(events.close());
+        let inputs = new_queue(id).inputs;
+        drop(inputs.close());
         // A closed queue in the registry keeps the group from being started meanwhile.
-        if !self.parts.groups.add(id, events) {
+        if !self.resources.registry.add(id, inputs) {
             return Err(StartError::AlreadyRunning { group: id });
         }
         let deleted = self.delete_data(id);
         if deleted.is_ok() {
             stored.remove(&id);
         }
-        self.parts.groups.remove(id);
+        self.resources.registry.remove(id);
         deleted
     }
 
@@ -322,7 +326,7 @@ impl GroupHost {
         let removed = self.with_storage(move |storage| storage.remove_group(id))?;
         removed.map_err(StartError::Storage)?;
         let (answer, removed) = oneshot::channel();
-        self.parts.snapshots.jobs.submit(snapshot_thread::Job::RemoveGroup(id, answer));
+        self.resources.snapshots.jobs.submit(snapshot_thread::Job::RemoveGroup(id, answer));
         let removed = removed.blocking_recv().map_err(|_| StartError::Stopped)?;
         removed.map_err(|error| StartError::Snapshot(error.to_string()))
     }
@@ -354,7 +358,7 @@ impl GroupHost {
         &self,
         work: impl FnOnce(&mut dyn Storage) -> T + Send + 'static,
     ) -> Result<T, StartError> {
-        self.parts.disk.with_storage(work).ok_or(StartError::Stopped)
+        self.resources.disk.with_storage(work).ok_or(StartError::Stopped)
     }
 }
 
@@ -417,13 +421,13 @@ impl GroupBuilder {
     pub fn start(self) -> Result<Raft, StartError> {
         let Self { host, id, recover, compare_types } = self;
         let state = recover.ok_or(StartError::Missing("state machine"))?;
-        let (group, groups) = (events_of(id), Arc::clone(&host.parts.groups));
-        if !groups.add(id, Arc::clone(&group.events)) {
+        let (group, registry) = (new_queue(id), Arc::clone(&host.resources.registry));
+        if !registry.add(id, Arc::clone(&group.inputs)) {
             return Err(StartError::AlreadyRunning { group: id });
         }
         let result = host.start(group, state, compare_types);
         if result.is_err() {
-            groups.remove(id);
+            registry.remove(id);
         }
         result
     }
@@ -432,7 +436,7 @@ impl GroupBuilder {
 impl GroupHost {
     fn start(
         &self,
-        group: GroupEvents,
+        group: GroupQueue,
         state: Recover,
         compare_types: Option<CompareTypes>,
     ) -> Result<Raft, StartError> {
@@ -445,10 +449,10 @@ impl GroupHost {
         let none: [(u64, Bytes); 0] = [];
         let mut settings = (*self.settings).clone();
         settings.config = settings.config.with_group(none);
-        let recovered = recover(&self.parts.opened, restored, state, &settings.config)?;
-        let (roster, transport) = (recovered.node.peer_list(), &*self.parts.transport);
-        self.parts.groups.update_roster(transport, id, roster);
-        let (raft, group, ended) = self.parts.group(group, recovered, &settings);
+        let recovered = recover(&self.resources.opened, restored, state, &settings.config)?;
+        let (peer_list, transport) = (recovered.node.peer_list(), &*self.resources.transport);
+        self.resources.registry.update_peer_list(transport, id, peer_list);
+        let (raft, group, ended) = self.resources.group(group, recovered, &settings);
         let host = self.clone();
         self.runtime.spawn(async move {
             let (mut group, outcome) = group.run_guarded().await;

@@ -14,7 +14,7 @@ use crate::handle::raft::Raft;
 use crate::node::group_host::GroupHost;
 
 /// Maximum number of groups that change at the same time.
-const TOGETHER: usize = 32;
+const CONCURRENCY: usize = 32;
 
 /// The groups that run on a node, counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,7 +103,7 @@ impl GroupHost {
     {
         let (mut begun, mut results) = (JoinSet::new(), Vec::new());
         for group in self.running() {
-            if begun.len() >= TOGETHER {
+            if begun.len() >= CONCURRENCY {
                 results.extend(begun.join_next().await.and_then(Result::ok));
             }
             let (id, doing) = (group.group(), work(self.id(), group));

@@ -14,18 +14,18 @@ use tokio::sync::{Notify, watch};
 use crate::clock::Clock;
 use crate::driver::apply::Application;
 use crate::driver::disk_thread::Disk;
-use crate::driver::executor::NodeRuntime;
-use crate::driver::group_loop::HostLoop;
-use crate::driver::registry::Groups;
+use crate::driver::executor::Executor;
+use crate::driver::group_loop::GroupLoop;
+use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
-use crate::driver::snapshot_thread::{GroupEvents, Jobs, Snapshots};
+use crate::driver::snapshot_thread::{GroupQueue, Jobs, Snapshots};
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::metrics::Metrics;
 use crate::node::builder::GroupSettings;
 use crate::shared::admission::Admission;
 use crate::shared::group_state::Shared;
-use crate::shared::input_queue::EventQueue;
+use crate::shared::input_queue::InputQueue;
 use crate::shared::pending::Tickets;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::stages::{StageTimes, Stages};
@@ -45,82 +45,84 @@ pub(crate) struct Recovered {
 }
 
 /// What the groups of a node share.
-pub(crate) struct NodeParts {
+pub(crate) struct Resources {
     pub(crate) opened: Opened,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) snapshots: Snapshots,
     /// The times that proposals spend in each stage, summed over all groups.
     stages: StageTimes,
     /// Runs slow commands. It has no other tasks, because a state machine may hang.
-    pool: NodeRuntime,
+    pool: Executor,
 }
 
 /// Maximum number of threads for slow commands. A state machine that hangs occupies one of them.
 const APPLY_THREADS_MAX: usize = 64;
 
-impl NodeParts {
+impl Resources {
     /// Starts the connections, then the threads.
     pub(crate) fn start(
         opened: Opened,
         storage: Box<dyn Storage>,
         transport: Arc<dyn Transport>,
-        groups: Arc<Groups>,
+        registry: Arc<Registry>,
         inbox: InboxLimits,
         log_bytes_max: u64,
-    ) -> Result<(Self, NodeRuntime), StartError> {
+    ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
-        let inbox = Inbox::new(inbox, Arc::clone(&groups) as _);
-        let network = NodeRuntime::new(transport.home()).map_err(system)?;
-        network.enter(|| transport.start(opened.identity, inbox)).map_err(StartError::Transport)?;
+        let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
+        let executor = Executor::new(transport.home()).map_err(system)?;
+        executor
+            .enter(|| transport.start(opened.identity, inbox))
+            .map_err(StartError::Transport)?;
         let (manager, clock, jobs) = (Arc::clone(&opened.manager), opened.clock, Jobs::new());
-        let (theirs, connections) = (Arc::clone(&groups), Arc::clone(&transport));
+        let (theirs, connections) = (Arc::clone(&registry), Arc::clone(&transport));
         let kept = (Arc::clone(&manager), jobs.clone());
         let disk = Disk::start(storage, theirs, connections, kept, clock, log_bytes_max)
             .map_err(system)?;
-        let (theirs, connections) = (Arc::clone(&groups), Arc::clone(&transport));
+        let (theirs, connections) = (Arc::clone(&registry), Arc::clone(&transport));
         let snapshots =
             Snapshots::start((jobs, clock), manager, theirs, connections).map_err(system)?;
         let mut pool = Builder::new_current_thread();
         pool.thread_name("raft-apply").max_blocking_threads(APPLY_THREADS_MAX);
-        let pool = NodeRuntime::Own(Some(pool.build().map_err(system)?));
+        let pool = Executor::Own(Some(pool.build().map_err(system)?));
         let (disk, stages) = (Arc::new(disk), StageTimes::default());
-        Ok((Self { opened, groups, transport, disk, snapshots, stages, pool }, network))
+        Ok((Self { opened, registry, transport, disk, snapshots, stages, pool }, executor))
     }
 
     /// Prepares a group to run. Returns its handle, its main loop, and the sender that notifies the
     /// handles when the group has stopped.
     pub(crate) fn group(
         &self,
-        group: GroupEvents,
+        group: GroupQueue,
         Recovered { applier, mut node }: Recovered,
         settings: &GroupSettings,
-    ) -> (Raft, Box<HostLoop>, watch::Sender<Option<End>>) {
-        let (id, events) = (group.id, Arc::clone(&group.events));
+    ) -> (Raft, Box<GroupLoop>, watch::Sender<Option<End>>) {
+        let (id, inputs) = (group.id, Arc::clone(&group.inputs));
         let Opened { manager, clock, .. } = &self.opened;
-        let timeouts = Timeouts::of(&settings.config, settings.trace_one_in);
+        let timeouts = Timeouts::new(&settings.config, settings.trace_one_in);
         node.reserve_for(settings.uses_reserve);
         let (shared, status) = share(&node, &applier, settings, self.stages.clone());
-        let disk = self.disk.of_group(id, Arc::clone(&events));
+        let disk = self.disk.for_group(id, Arc::clone(&inputs));
         let (ended_sender, ended) = watch::channel(None);
         let running = Arc::new(Running {
             id: node.id(),
             group: id,
             application_version: settings.application_version,
-            events: Arc::clone(&events),
+            inputs: Arc::clone(&inputs),
             shared: Arc::clone(&shared),
             metrics: Metrics {
                 shared: Arc::clone(&shared),
                 transport: Arc::clone(&self.transport),
-                storage: disk.stats(),
+                storage: disk.state(),
                 snapshots: Arc::clone(manager),
                 clock: *clock,
             },
             ended,
             timeouts,
         });
-        self.groups.started(id, &running);
+        self.registry.started(id, &running);
         let application = Application::new(
             applier,
             group,
@@ -129,13 +131,13 @@ impl NodeParts {
             (Arc::clone(manager), self.snapshots.jobs.clone()),
             (self.pool.handle().clone(), settings.config.limits.apply_backlog_bytes_max),
         );
-        let host_loop = HostLoop {
+        let group_loop = GroupLoop {
             group: id,
-            groups: Arc::clone(&self.groups),
+            registry: Arc::clone(&self.registry),
             stages: Stages::new(shared.stages.clone(), timeouts.sampling, &node),
             node,
             clock: *clock,
-            events,
+            inputs,
             shared,
             transport: Arc::clone(&self.transport),
             disk,
@@ -153,7 +155,7 @@ impl NodeParts {
             panic: None,
             _running: Arc::clone(&running),
         };
-        (Raft::of(running, settings.operation_timeout), Box::new(host_loop), ended_sender)
+        (Raft::new(running, settings.operation_timeout), Box::new(group_loop), ended_sender)
     }
 
     /// Stops the threads, after the network and all groups.
@@ -166,9 +168,9 @@ impl NodeParts {
 /// Closes a group whose loop has ended. `stop` runs after the group has stopped receiving messages,
 /// and before its callers are answered.
 pub(crate) fn close_group(
-    mut group: Box<HostLoop>,
+    mut group: Box<GroupLoop>,
     outcome: Result<(), Halted>,
-    stop: impl FnOnce(&HostLoop),
+    stop: impl FnOnce(&GroupLoop),
 ) -> End {
     let end = End::new(outcome, group.panic.as_deref());
     let (node, id, reason) = (group.node.id(), group.group, &end.reason);
@@ -177,8 +179,8 @@ pub(crate) fn close_group(
     } else {
         tracing::error!(%node, group = %id, reason, "the node stopped");
     }
-    let left = group.events.close();
-    group.groups.remove(id);
+    let left = group.inputs.close();
+    group.registry.remove(id);
     stop(&group);
     group.end(left, &end.reason);
     end
@@ -193,7 +195,7 @@ fn share(
     let status = watch::Sender::new(node.status());
     let shared = Shared {
         tickets: Tickets::new(),
-        admission: Admission::of_group(
+        admission: Admission::for_group(
             settings.admission_bytes_max,
             settings.node_admission.clone(),
         ),
@@ -214,6 +216,6 @@ fn share(
 }
 
 /// Creates the queue of inputs for a group.
-pub(crate) fn events_of(id: GroupId) -> GroupEvents {
-    GroupEvents { id, events: Arc::new(EventQueue::new()) }
+pub(crate) fn new_queue(id: GroupId) -> GroupQueue {
+    GroupQueue { id, inputs: Arc::new(InputQueue::new()) }
 }

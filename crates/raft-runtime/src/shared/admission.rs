@@ -45,7 +45,7 @@ impl Admission {
     }
 
     /// The admission of a group, whose proposals also count for its node.
-    pub(crate) fn of_group(bytes_max: u64, node: Option<Arc<Self>>) -> Self {
+    pub(crate) fn for_group(bytes_max: u64, node: Option<Arc<Self>>) -> Self {
         Self { node, ..Self::new(bytes_max) }
     }
 
@@ -108,7 +108,7 @@ impl Admission {
     }
 
     /// Pending bytes and their limit.
-    pub(crate) fn fill(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         let bytes = self.pending.load(Ordering::Relaxed) & BYTES_MASK;
         Usage { bytes, bytes_max: self.bytes_max }
     }
@@ -175,7 +175,7 @@ mod tests {
         assert!(a.is_some() && b.is_some() && admission.try_enter(1).is_none());
         assert_eq!(admission.pending(), 2);
         drop((a, b));
-        assert_eq!((admission.fill().bytes, admission.pending()), (0, 0));
+        assert_eq!((admission.usage().bytes, admission.pending()), (0, 0));
     }
 
     /// Groups share the limit of their node. A waiting group continues as soon as another one has
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn the_proposals_of_all_groups_count_for_their_node() {
         let node = Arc::new(Admission::new(100));
-        let group = || Admission::of_group(60, Some(Arc::clone(&node)));
+        let group = || Admission::for_group(60, Some(Arc::clone(&node)));
         let [one, other] = [group(), group()];
         let held = one.try_enter(500).expect("alone, it is admitted");
         assert!(one.try_enter(1).is_none() && other.try_enter(50).is_none());
@@ -193,7 +193,7 @@ mod tests {
         assert!(waiting.as_mut().poll(context).is_pending());
         drop(held);
         assert!(waiting.as_mut().poll(context).is_ready());
-        assert_eq!(node.fill().bytes, 0);
+        assert_eq!(node.usage().bytes, 0);
     }
 
     /// A large proposal that waits is not overtaken by smaller ones that came later.

@@ -15,7 +15,7 @@ use crate::error::TransferError;
 
 /// An input of the main loop.
 #[derive(Debug)]
-pub(crate) enum HostEvent {
+pub(crate) enum Input {
     Arrived(Box<TransportEvent>),
     Read {
         ticket: Ticket,
@@ -66,7 +66,7 @@ pub(crate) struct Proposal {
     pub(crate) payload: Payload,
     pub(crate) ticket: Ticket,
     /// When the caller made the request.
-    pub(crate) asked: Time,
+    pub(crate) requested_at: Time,
     /// If set, the proposal is refused unless this node is the leader in this term.
     pub(crate) only_in: Option<Term>,
 }

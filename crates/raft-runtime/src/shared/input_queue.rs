@@ -32,11 +32,11 @@ use raft_net::TransportEvent;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use crate::shared::input::{HostEvent, Proposal};
+use crate::shared::input::{Input, Proposal};
 
 /// The inputs of a group, which its main loop takes.
 #[derive(Debug)]
-pub(crate) struct EventQueue {
+pub(crate) struct InputQueue {
     inner: Mutex<Inner>,
     proposals: Mutex<Proposals>,
     callers: Callers,
@@ -53,13 +53,13 @@ pub(crate) trait Request {
     const IS_PROPOSAL: bool;
 
     /// Queues the request. Returns `false` and drops it if the queue is closed.
-    fn send(self, queue: &EventQueue) -> bool;
+    fn send(self, queue: &InputQueue) -> bool;
 }
 
-impl Request for HostEvent {
+impl Request for Input {
     const IS_PROPOSAL: bool = false;
 
-    fn send(self, queue: &EventQueue) -> bool {
+    fn send(self, queue: &InputQueue) -> bool {
         queue.push(self)
     }
 }
@@ -67,7 +67,7 @@ impl Request for HostEvent {
 impl Request for Proposal {
     const IS_PROPOSAL: bool = true;
 
-    fn send(self, queue: &EventQueue) -> bool {
+    fn send(self, queue: &InputQueue) -> bool {
         queue.propose(self)
     }
 }
@@ -76,7 +76,7 @@ impl Request for Proposal {
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) proposals: Vec<Proposal>,
-    pub(crate) events: Vec<HostEvent>,
+    pub(crate) inputs: Vec<Input>,
     /// Whether the next proposals wait for the callers of these.
     pub(crate) is_awaited: bool,
 }
@@ -94,7 +94,7 @@ struct Proposals {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "different threads set them independently")]
 struct Inner {
-    events: Vec<HostEvent>,
+    inputs: Vec<Input>,
     interest: Interest,
     /// Whether one of the inputs has to be handled at once.
     is_urgent: bool,
@@ -103,7 +103,7 @@ struct Inner {
     /// The cost of the proposals when it last passed zero or [`HELD_BYTES_MAX`].
     proposed_bytes: u64,
     /// Proposals that followers forwarded, and their size in bytes.
-    forwarded: Vec<HostEvent>,
+    forwarded: Vec<Input>,
     forwarded_bytes: u64,
     is_writing: bool,
     /// Whether proposals wait until [`Callers`] is zero.
@@ -138,7 +138,7 @@ enum Urgency {
     Later,
 }
 
-impl EventQueue {
+impl InputQueue {
     pub(crate) const fn new() -> Self {
         let interest = Interest {
             answers: 1,
@@ -147,7 +147,7 @@ impl EventQueue {
             is_any_urgent: true,
         };
         let inner = Inner {
-            events: Vec::new(),
+            inputs: Vec::new(),
             interest,
             is_urgent: false,
             answers: 0,
@@ -199,17 +199,17 @@ impl EventQueue {
     }
 
     /// Adds an input. Returns `false` and drops it if the queue is closed.
-    pub(crate) fn push(&self, event: HostEvent) -> bool {
-        self.extend([event])
+    pub(crate) fn push(&self, input: Input) -> bool {
+        self.extend([input])
     }
 
     /// Like `push`, for several inputs.
-    pub(crate) fn extend(&self, events: impl IntoIterator<Item = HostEvent>) -> bool {
+    pub(crate) fn extend(&self, inputs: impl IntoIterator<Item = Input>) -> bool {
         let mut inner = self.lock();
         if inner.is_closed {
             return false;
         }
-        events.into_iter().for_each(|event| inner.add(event));
+        inputs.into_iter().for_each(|input| inner.add(input));
         wake(inner);
         true
     }
@@ -227,7 +227,7 @@ impl EventQueue {
     }
 
     /// Records that the write of the group has ended, and queues its receipt.
-    pub(crate) fn end_write(&self, receipt: HostEvent) {
+    pub(crate) fn end_write(&self, receipt: Input) {
         let mut inner = self.lock();
         inner.is_writing = false;
         if !inner.is_closed {
@@ -244,9 +244,9 @@ impl EventQueue {
     pub(crate) fn close(&self) -> Vec<Proposal> {
         let mut inner = self.lock();
         inner.is_closed = true;
-        let events = [std::mem::take(&mut inner.events), std::mem::take(&mut inner.forwarded)];
+        let inputs = [std::mem::take(&mut inner.inputs), std::mem::take(&mut inner.forwarded)];
         drop(inner);
-        drop(events);
+        drop(inputs);
         let mut proposals = locked(&self.proposals);
         proposals.is_closed = true;
         std::mem::take(&mut proposals.waiting)
@@ -262,12 +262,12 @@ impl EventQueue {
             let _ = timeout(wait_max, poll_fn(|context| self.poll_work(context))).await;
         }
         let mut inner = self.lock();
-        std::mem::swap(&mut inner.events, &mut taken.events);
+        std::mem::swap(&mut inner.inputs, &mut taken.inputs);
         let takes_proposals = inner.is_urgent || inner.has_due_proposals();
         (inner.is_urgent, inner.answers, taken.is_awaited) = (false, 0, false);
         drop(inner);
         // The core cannot forget a proposal that it does not have yet.
-        if takes_proposals || taken.events.iter().any(|it| matches!(it, HostEvent::Forget(_))) {
+        if takes_proposals || taken.inputs.iter().any(|it| matches!(it, Input::Forget(_))) {
             self.take_proposals(taken);
         }
     }
@@ -276,7 +276,7 @@ impl EventQueue {
     pub(crate) fn take_proposals(&self, taken: &mut Batch) {
         let mut inner = self.lock();
         (inner.proposed_bytes, inner.forwarded_bytes) = (0, 0);
-        taken.events.append(&mut inner.forwarded);
+        taken.inputs.append(&mut inner.forwarded);
         let mut proposals = locked(&self.proposals);
         let count = proposals.waiting.len();
         if taken.proposals.is_empty() {
@@ -317,24 +317,24 @@ impl Inner {
         self
     }
 
-    fn add(&mut self, event: HostEvent) {
-        match urgency(&event) {
+    fn add(&mut self, input: Input) {
+        match urgency(&input) {
             Urgency::Now => self.is_urgent = true,
             Urgency::Answer => self.answers += 1,
             Urgency::Forwarded(bytes) => {
                 self.forwarded_bytes += bytes;
-                return self.forwarded.push(event);
+                return self.forwarded.push(input);
             }
             Urgency::Later => {}
         }
-        self.events.push(event);
+        self.inputs.push(input);
     }
 
     const fn has_work(&self) -> bool {
         self.is_urgent
             || self.answers >= self.interest.answers
             || self.has_due_proposals()
-            || self.interest.is_any_urgent && !self.events.is_empty()
+            || self.interest.is_any_urgent && !self.inputs.is_empty()
     }
 
     const fn has_due_proposals(&self) -> bool {
@@ -352,8 +352,8 @@ fn wake(mut inner: MutexGuard<'_, Inner>) {
     }
 }
 
-fn urgency(event: &HostEvent) -> Urgency {
-    if let HostEvent::Arrived(arrival) = event
+fn urgency(input: &Input) -> Urgency {
+    if let Input::Arrived(arrival) = input
         && let TransportEvent::Message { envelope, room } = &**arrival
     {
         let body = &envelope.message.body;
@@ -364,9 +364,9 @@ fn urgency(event: &HostEvent) -> Urgency {
         let is_acknowledgement = matches!(body, Body::AppendEntriesResponse(response)
             if matches!(response.result, AppendResult::Matched { .. }));
         if is_acknowledgement { Urgency::Answer } else { Urgency::Now }
-    } else if matches!(event, HostEvent::Persisted(..)) {
+    } else if matches!(input, Input::Persisted(..)) {
         Urgency::Answer
-    } else if matches!(event, HostEvent::Forget(_) | HostEvent::Applied(..)) {
+    } else if matches!(input, Input::Forget(_) | Input::Applied(..)) {
         Urgency::Later
     } else {
         Urgency::Now
@@ -385,22 +385,22 @@ mod tests {
     use raft_net::{Inbox, InboxLimits};
 
     use super::*;
-    use crate::driver::registry::Groups;
+    use crate::driver::registry::Registry;
 
     const LEADER: Interest =
         Interest { answers: 2, awaits_write: true, awaits_callers: false, is_any_urgent: false };
 
     fn proposal(bytes: usize) -> Proposal {
         let payload = Payload::command(vec![0; bytes]);
-        Proposal { payload, ticket: Ticket::new(1), asked: Time::ZERO, only_in: None }
+        Proposal { payload, ticket: Ticket::new(1), requested_at: Time::ZERO, only_in: None }
     }
 
-    fn forget() -> HostEvent {
-        HostEvent::Forget(Ticket::new(1))
+    fn forget() -> Input {
+        Input::Forget(Ticket::new(1))
     }
 
     /// How many inputs a loop with this interest takes now; `None` if it waits.
-    fn taken(queue: &EventQueue, interest: Interest) -> Option<usize> {
+    fn taken(queue: &InputQueue, interest: Interest) -> Option<usize> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let mut taken = Batch::default();
@@ -412,7 +412,7 @@ mod tests {
                     () = async { for _ in 0..3 { yield_now().await } } => false,
                 }
             };
-            is_over.then_some(taken.events.len() + taken.proposals.len())
+            is_over.then_some(taken.inputs.len() + taken.proposals.len())
         })
     }
 
@@ -420,7 +420,7 @@ mod tests {
     /// earlier only if they are large.
     #[test]
     fn proposals_wait_for_the_end_of_a_write() {
-        let queue = EventQueue::new();
+        let queue = InputQueue::new();
         queue.begin_write();
         assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
         assert_eq!(taken(&queue, LEADER), None);
@@ -437,16 +437,16 @@ mod tests {
     /// Proposals that followers forward during a write are taken together when it has ended.
     #[test]
     fn forwarded_proposals_wait_for_the_end_of_a_write() {
-        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Groups::default()));
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(Registry::default()));
         let forwarded = |serial| {
             let [node, to] = [2, 1].map(|id| NodeId::new(id).unwrap());
             let from = Peer { node, incarnation: Incarnation::new(1) };
             let body = Body::Propose(Propose { boot: 1, serial, payloads: Vec::new() });
             let message = Message { from, to, term: Term::new(1), epoch: Epoch::ZERO, body };
             let arrival = inbox.admit(Envelope { group: GroupId::ZERO, message }, 100);
-            HostEvent::Arrived(Box::new(arrival))
+            Input::Arrived(Box::new(arrival))
         };
-        let queue = EventQueue::new();
+        let queue = InputQueue::new();
         queue.push(forwarded(1));
         assert_eq!(taken(&queue, LEADER), Some(1));
         queue.begin_write();
@@ -464,7 +464,7 @@ mod tests {
     /// Proposals wait until the last caller of earlier ones has left, or the loop stops waiting.
     #[test]
     fn proposals_wait_for_the_callers_before_them() {
-        let (queue, patient) = (EventQueue::new(), Interest { awaits_callers: true, ..LEADER });
+        let (queue, patient) = (InputQueue::new(), Interest { awaits_callers: true, ..LEADER });
         assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
         assert_eq!(taken(&queue, patient), Some(2));
         queue.caller_left();
@@ -487,10 +487,10 @@ mod tests {
     /// A request to stop, or to forget a proposal, does not overtake one that waits.
     #[test]
     fn requests_of_callers_take_waiting_proposals_along() {
-        let queue = EventQueue::new();
+        let queue = InputQueue::new();
         queue.begin_write();
         queue.propose(proposal(10));
-        queue.push(HostEvent::Stop);
+        queue.push(Input::Stop);
         assert_eq!(taken(&queue, LEADER), Some(2));
         queue.propose(proposal(10));
         queue.push(forget());
@@ -501,12 +501,12 @@ mod tests {
     /// it.
     #[test]
     fn quiet_events_wait_for_an_urgent_one() {
-        let queue = EventQueue::new();
+        let queue = InputQueue::new();
         queue.push(forget());
         assert_eq!(taken(&queue, LEADER), None);
         assert_eq!(taken(&queue, Interest { is_any_urgent: true, ..LEADER }), Some(1));
         queue.push(forget());
-        queue.push(HostEvent::Stop);
+        queue.push(Input::Stop);
         assert_eq!(taken(&queue, LEADER), Some(2));
         queue.push(forget());
         queue.hurry();
@@ -516,11 +516,11 @@ mod tests {
     /// A closed queue takes nothing, and returns the proposals that were left in it.
     #[test]
     fn a_closed_queue_takes_nothing() {
-        let queue = EventQueue::new();
+        let queue = InputQueue::new();
         assert!(queue.push(forget()) && queue.propose(proposal(10)));
         assert_eq!(queue.close().len(), 1);
         assert!(!queue.push(forget()) && !queue.propose(proposal(10)));
         queue.end_write(forget());
-        assert!(queue.lock().events.is_empty() && queue.close().is_empty());
+        assert!(queue.lock().inputs.is_empty() && queue.close().is_empty());
     }
 }

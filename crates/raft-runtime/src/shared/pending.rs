@@ -169,7 +169,7 @@ impl Tickets {
     /// Polls the result of a ticket, and closes the ticket once it is ready.
     pub(crate) fn poll(&self, ticket: Ticket, context: &Context<'_>) -> Poll<RequestResult> {
         let mut slots = self.shard_of(ticket).lock();
-        let slot = slots.of(ticket).expect("only its caller gives a ticket back");
+        let slot = slots.find(ticket).expect("only its caller gives a ticket back");
         if let SlotState::Waiting(waker, _) = &mut slot.state {
             waker.clone_from(context.waker());
             return Poll::Pending;
@@ -192,18 +192,18 @@ impl Tickets {
         // The lock is kept as long as consecutive answers belong to the same shard.
         let mut held: Option<(usize, MutexGuard<'_, Slots>)> = None;
         for (ticket, ended) in answers {
-            let of = shard_number(ticket);
+            let shard_index = shard_number(ticket);
             let mut slots = match held.take() {
-                Some((shard, slots)) if shard == of => slots,
+                Some((shard, slots)) if shard == shard_index => slots,
                 other => {
                     drop(other);
-                    self.shards[of].lock()
+                    self.shards[shard_index].lock()
                 }
             };
-            if let Some(slot) = slots.of(ticket) {
+            if let Some(slot) = slots.find(ticket) {
                 woken.extend(slot.end(ended));
             }
-            held = Some((of, slots));
+            held = Some((shard_index, slots));
         }
         drop(held);
         woken.into_iter().for_each(Waker::wake);
@@ -212,7 +212,7 @@ impl Tickets {
     /// Closes the ticket of a caller that stopped waiting. Returns whether it was still pending.
     pub(crate) fn forget(&self, ticket: Ticket) -> bool {
         let mut slots = self.shard_of(ticket).lock();
-        slots.of(ticket).is_some() && matches!(slots.leave(ticket), SlotState::Waiting(..))
+        slots.find(ticket).is_some() && matches!(slots.leave(ticket), SlotState::Waiting(..))
     }
 
     /// Answers all pending requests.
@@ -256,20 +256,20 @@ impl Tickets {
         &self.shards[shard_number(ticket)]
     }
 
-    fn expire_in(&self, of: usize, now: Time, expired: &mut Vec<Ticket>) {
+    fn expire_in(&self, shard_index: usize, now: Time, expired: &mut Vec<Ticket>) {
         let mut woken = Vec::new();
-        let mut slots = self.shards[of].lock();
+        let mut slots = self.shards[shard_index].lock();
         let mut due = Time::NEVER;
         for (number, slot) in slots.all.iter_mut().enumerate() {
             let SlotState::Waiting(_, deadline) = slot.state else { continue };
             if deadline <= now {
-                expired.push(ticket(of, number, slot.uses));
+                expired.push(ticket(shard_index, number, slot.uses));
                 woken.extend(slot.end(Err(Refusal::TimedOut)));
             } else {
                 due = due.min(deadline);
             }
         }
-        self.due.0[of].store(due.as_nanos(), Ordering::Release);
+        self.due.0[shard_index].store(due.as_nanos(), Ordering::Release);
         slots.shrink();
         drop(slots);
         woken.into_iter().for_each(Waker::wake);
@@ -284,7 +284,7 @@ impl Shard {
 
 impl Slots {
     /// The slot of a ticket; `None` if the ticket is closed.
-    fn of(&mut self, ticket: Ticket) -> Option<&mut Slot> {
+    fn find(&mut self, ticket: Ticket) -> Option<&mut Slot> {
         let slot = self.all.get_mut(slot_number(ticket))?;
         let uses = ticket.get() >> (SLOT_BITS + SHARD_BITS);
         let is_own = slot.uses == uses && !matches!(slot.state, SlotState::Free);
@@ -375,16 +375,16 @@ mod tests {
 
     /// After many callers have left, their slots are removed, and no ticket is reused.
     #[test]
-    fn a_crowd_that_left_leaves_no_slots() {
+    fn callers_that_left_leave_no_slots() {
         let tickets = Tickets::new();
         let first = open(&tickets, Time::NEVER);
         let due = Time::from_nanos(20);
-        let crowd: Vec<Ticket> = (1..1000).map(|_| open(&tickets, due)).collect();
-        assert!(crowd.iter().all(|ticket| tickets.forget(*ticket)));
+        let many: Vec<Ticket> = (1..1000).map(|_| open(&tickets, due)).collect();
+        assert!(many.iter().all(|ticket| tickets.forget(*ticket)));
         assert_eq!(tickets.expire(due), []);
         assert_eq!(tickets.shard_of(first).lock().all.len(), 1);
         let next = open(&tickets, Time::NEVER);
-        assert!(!crowd.contains(&next) && slot_number(next) == 1);
+        assert!(!many.contains(&next) && slot_number(next) == 1);
     }
 
     /// A request expires at its deadline and not before; others stay pending.

@@ -7,7 +7,6 @@
 //! * The wall-clock time is for display only.
 
 use std::collections::VecDeque;
-
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
@@ -141,7 +140,7 @@ impl EventLog {
     /// peer responds.
     pub(crate) fn record_once(&self, what: Event) {
         let mut kept = self.lock();
-        if kept.iter().all(|told| told.what != what) {
+        if kept.iter().all(|record| record.what != what) {
             self.add(&mut kept, what);
         }
     }
@@ -162,14 +161,14 @@ impl EventLog {
 }
 
 /// The event for a message that offers a snapshot.
-pub(crate) fn offered(message: &Message) -> Option<Event> {
+pub(crate) fn event_for_offer(message: &Message) -> Option<Event> {
     let Body::InstallSnapshot(offer) = &message.body else { return None };
     let last_included = offer.snapshot.last_included;
     Some(Event::SnapshotOffered { to: message.to, last_included })
 }
 
 /// The event for a notice of the core; `None` for notices about a single request or message.
-pub(crate) fn of_notice(notice: &Notice) -> Option<Event> {
+pub(crate) fn event_for_notice(notice: &Notice) -> Option<Event> {
     Some(match notice {
         Notice::RoleChanged { term, role, leader, cause } => {
             Event::RoleChanged { term: *term, role: *role, leader: *leader, cause: *cause }

@@ -104,14 +104,14 @@ impl Stages {
     }
 
     /// Records an accepted proposal, which the caller made at `requested_at`.
-    pub(crate) fn take(&mut self, now: Time, asked: Time) {
-        self.times.record(Stage::Queued, now.since(asked), 1);
+    pub(crate) fn accept(&mut self, now: Time, requested_at: Time) {
+        self.times.record(Stage::Queued, now.since(requested_at), 1);
         self.appending.enter(self.accepted..self.accepted + 1, now);
         self.accepted += 1;
     }
 
     /// Records the progress of the log and the commit index.
-    pub(crate) fn look(&mut self, node: &RaftNode, clock: Clock) {
+    pub(crate) fn observe(&mut self, node: &RaftNode, clock: Clock) {
         let (log, commit) = (node.state().log(), node.state().commit_index());
         let (last, committed) = (log.last(), after(commit));
         if last == self.last && self.appending.is_empty() && !self.committing.begins_in(committed) {
@@ -126,8 +126,8 @@ impl Stages {
             if !log.holds(self.last) {
                 // A new leader replaced the end of the log, or a snapshot replaced all of it.
                 first = committed;
-                for trail in [&mut *sending, persisting, committing] {
-                    trail.cut(first);
+                for ranges in [&mut *sending, persisting, committing] {
+                    ranges.cut(first);
                 }
                 traces.cut(first);
             }
@@ -143,7 +143,7 @@ impl Stages {
         committing.leave(committed, |gone, since| {
             times.record_all(Stage::Committed, &gone, since, now);
             self.commit_time.add(now.since(since));
-            traces.tell(Stage::Committed, &gone, now);
+            traces.log_stage(Stage::Committed, &gone, now);
             applying.enter(gone, now);
         });
         // Committed entries are sent only to slow followers, which is not measured.
@@ -157,7 +157,7 @@ impl Stages {
             let (times, traces) = (&self.times, &mut self.traces);
             self.sending.leave(after(last), |gone, since| {
                 times.record_all(Stage::Sent, &gone, since, now);
-                traces.tell(Stage::Sent, &gone, now);
+                traces.log_stage(Stage::Sent, &gone, now);
             });
         }
     }
@@ -168,7 +168,7 @@ impl Stages {
         self.persisting.leave(after(durable), |gone, since| {
             times.record_all(Stage::Durable, &gone, since, at);
             self.write_time.add(at.since(since));
-            traces.tell(Stage::Durable, &gone, at);
+            traces.log_stage(Stage::Durable, &gone, at);
         });
     }
 
@@ -177,7 +177,7 @@ impl Stages {
         let (times, traces) = (&self.times, &mut self.traces);
         self.applying.leave(after(applied), |gone, since| {
             times.record_all(Stage::Applied, &gone, since, at);
-            traces.tell(Stage::Applied, &gone, at);
+            traces.log_stage(Stage::Applied, &gone, at);
         });
     }
 }
@@ -237,11 +237,11 @@ impl PendingRanges {
     }
 
     /// Removes all entries below `end`, and calls `on_leave` for each range with its time.
-    fn leave(&mut self, end: u64, mut tell: impl FnMut(Range<u64>, Time)) {
+    fn leave(&mut self, end: u64, mut on_leave: impl FnMut(Range<u64>, Time)) {
         while let Some(mark) = self.0.front_mut().filter(|mark| mark.numbers.start < end) {
             let gone = mark.numbers.start..mark.numbers.end.min(end);
             mark.numbers.start = gone.end;
-            tell(gone, mark.since);
+            on_leave(gone, mark.since);
             if mark.numbers.is_empty() {
                 self.0.pop_front();
             }
@@ -261,9 +261,9 @@ impl PendingRanges {
 mod tests {
     use super::*;
 
-    fn left(trail: &mut PendingRanges, end: u64) -> Vec<(Range<u64>, u64)> {
+    fn left(ranges: &mut PendingRanges, end: u64) -> Vec<(Range<u64>, u64)> {
         let mut left = Vec::new();
-        trail.leave(end, |gone, since| left.push((gone, since.as_nanos())));
+        ranges.leave(end, |gone, since| left.push((gone, since.as_nanos())));
         left
     }
 
@@ -271,33 +271,33 @@ mod tests {
     /// that were cut are never reported.
     #[test]
     fn numbers_leave_with_the_time_of_their_round() {
-        let mut trail = PendingRanges::default();
-        trail.enter(1..5, Time::from_nanos(10));
-        trail.enter(5..6, Time::from_nanos(10));
-        trail.enter(6..9, Time::from_nanos(20));
-        assert_eq!(trail.0.len(), 2, "one mark a round");
-        assert_eq!(left(&mut trail, 3), [(1..3, 10)]);
-        assert_eq!(left(&mut trail, 3), []);
-        assert_eq!(left(&mut trail, 8), [(3..6, 10), (6..8, 20)]);
-        trail.enter(9..20, Time::from_nanos(30));
-        trail.cut(8);
-        assert!(trail.is_empty() && !trail.begins_in(100));
-        trail.enter(8..20, Time::from_nanos(40));
-        trail.cut(10);
-        assert_eq!(left(&mut trail, 100), [(8..10, 40)]);
+        let mut ranges = PendingRanges::default();
+        ranges.enter(1..5, Time::from_nanos(10));
+        ranges.enter(5..6, Time::from_nanos(10));
+        ranges.enter(6..9, Time::from_nanos(20));
+        assert_eq!(ranges.0.len(), 2, "one mark a round");
+        assert_eq!(left(&mut ranges, 3), [(1..3, 10)]);
+        assert_eq!(left(&mut ranges, 3), []);
+        assert_eq!(left(&mut ranges, 8), [(3..6, 10), (6..8, 20)]);
+        ranges.enter(9..20, Time::from_nanos(30));
+        ranges.cut(8);
+        assert!(ranges.is_empty() && !ranges.begins_in(100));
+        ranges.enter(8..20, Time::from_nanos(40));
+        ranges.cut(10);
+        assert_eq!(left(&mut ranges, 100), [(8..10, 40)]);
     }
 
     /// The memory of a stalled stage is bounded, and no entry is lost.
     #[test]
     fn the_marks_are_bounded() {
-        let mut trail = PendingRanges::default();
+        let mut ranges = PendingRanges::default();
         let rounds = 2 * MARKS_MAX as u64;
         for round in 0..rounds {
-            trail.enter(round..round + 1, Time::from_nanos(round));
+            ranges.enter(round..round + 1, Time::from_nanos(round));
         }
-        assert_eq!(trail.0.len(), MARKS_MAX);
+        assert_eq!(ranges.0.len(), MARKS_MAX);
         let count: u64 =
-            left(&mut trail, rounds).iter().map(|(gone, _)| gone.end - gone.start).sum();
+            left(&mut ranges, rounds).iter().map(|(gone, _)| gone.end - gone.start).sum();
         assert_eq!(count, rounds);
     }
 }

@@ -133,18 +133,18 @@ pub(crate) struct Traces {
     sampling: Sampling,
     node: NodeId,
     /// The spans, by ascending index.
-    open: VecDeque<Followed>,
+    open: VecDeque<OpenSpan>,
 }
 
 #[derive(Debug)]
-struct Followed {
+struct OpenSpan {
     index: u64,
     since: Time,
     span: Span,
 }
 
 /// Maximum number of open spans; further entries are not traced.
-const FOLLOWED_MAX: usize = 1024;
+const OPEN_SPANS_MAX: usize = 1024;
 
 impl Traces {
     pub(crate) const fn new(sampling: Sampling, node: NodeId) -> Self {
@@ -158,39 +158,39 @@ impl Traces {
             return;
         }
         let mut index = entries.start.next_multiple_of(one_in);
-        while index < entries.end && self.open.len() < FOLLOWED_MAX {
+        while index < entries.end && self.open.len() < OPEN_SPANS_MAX {
             if let Some(term) = log.term_at(Index::new(index)) {
                 let (entry, node) = (EntryId::new(term, Index::new(index)), self.node);
                 let trace_id = TraceId::of(cluster, entry);
                 let span = tracing::info_span!(
                     target: TARGET, parent: None, "proposal", %trace_id, %entry, %node,
                 );
-                self.open.push_back(Followed { index, since: now, span });
+                self.open.push_back(OpenSpan { index, since: now, span });
             }
             index += one_in;
         }
-        self.tell(Stage::Appended, entries, now);
+        self.log_stage(Stage::Appended, entries, now);
     }
 
     /// Logs the end of a stage for the traced entries of this range.
-    pub(crate) fn tell(&mut self, stage: Stage, entries: &Range<u64>, at: Time) {
-        let first = self.open.partition_point(|followed| followed.index < entries.start);
-        for followed in self.open.range(first..) {
-            if followed.index >= entries.end {
+    pub(crate) fn log_stage(&mut self, stage: Stage, entries: &Range<u64>, at: Time) {
+        let first = self.open.partition_point(|traced| traced.index < entries.start);
+        for traced in self.open.range(first..) {
+            if traced.index >= entries.end {
                 break;
             }
-            let after_us = at.as_nanos().saturating_sub(followed.since.as_nanos()) / 1_000;
-            tracing::info!(target: TARGET, parent: &followed.span, stage = stage.name(), after_us);
+            let after_us = at.as_nanos().saturating_sub(traced.since.as_nanos()) / 1_000;
+            tracing::info!(target: TARGET, parent: &traced.span, stage = stage.name(), after_us);
         }
         if stage == Stage::Applied {
-            let done = self.open.partition_point(|followed| followed.index < entries.end);
+            let done = self.open.partition_point(|traced| traced.index < entries.end);
             self.open.drain(..done);
         }
     }
 
     /// Drops spans of entries that were removed from the log.
     pub(crate) fn cut(&mut self, first: u64) {
-        self.open.retain(|followed| followed.index < first);
+        self.open.retain(|traced| traced.index < first);
     }
 }
 

@@ -154,7 +154,7 @@ impl fmt::Display for Kind {
 
 #[cfg(test)]
 mod tests {
-    #![expect(dead_code, reason = "serde is told of these types, and nothing reads them")]
+    #![expect(dead_code, reason = "these types are only traced, and nothing reads them")]
 
     use super::*;
 
@@ -217,14 +217,14 @@ mod tests {
         }
         assert_eq!(difference::<first::Command, Longer>(), None);
         assert_eq!(difference::<Longer, first::Command>(), None);
-        let said = difference::<first::Command, Middle>().unwrap();
+        let message = difference::<first::Command, Middle>().unwrap();
         let expected =
             "command: variant 1 is \"Sell\" in the stored data and \"Lose\" in this program";
-        assert_eq!(said, expected);
-        let said = difference::<first::Command, Field>().unwrap();
-        assert!(said.starts_with("command::Name: field 2 is missing in"), "{said}");
-        let said = difference::<first::Command, Narrower>().unwrap();
-        assert!(said.starts_with("command::Sell: it is u64 in"), "{said}");
+        assert_eq!(message, expected);
+        let message = difference::<first::Command, Field>().unwrap();
+        assert!(message.starts_with("command::Name: field 2 is missing in"), "{message}");
+        let message = difference::<first::Command, Narrower>().unwrap();
+        assert!(message.starts_with("command::Sell: it is u64 in"), "{message}");
     }
 
     /// Every variant is visited, also those of an enum inside the last variant of another one.
@@ -255,8 +255,11 @@ mod tests {
             },
         }
         assert_eq!(difference::<first::Command, Wider>(), None);
-        let said = difference::<Wider, first::Command>().unwrap();
-        assert!(said.contains("it is u128 in the stored data and u64 in this program"), "{said}");
+        let message = difference::<Wider, first::Command>().unwrap();
+        assert!(
+            message.contains("it is u128 in the stored data and u64 in this program"),
+            "{message}"
+        );
     }
 
     /// Types with the same name in different modules, such as versions of a command, are
@@ -280,8 +283,8 @@ mod tests {
             V2(first::Command),
         }
         assert_eq!(difference::<Command, Command>(), None);
-        let said = difference::<Other, Command>().unwrap();
-        assert!(said.starts_with("command::V2::Buy: it is u64"), "{said}");
+        let message = difference::<Other, Command>().unwrap();
+        assert!(message.starts_with("command::V2::Buy: it is u64"), "{message}");
     }
 
     /// A type that rejects dummy values, or that recurses without end, stays unknown and is
