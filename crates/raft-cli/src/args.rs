@@ -10,8 +10,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::options::Global;
-use crate::client::options::first_set;
+use crate::client::options::{Global, first_set};
 use crate::commands::auth::{AuthCommand, RoleCommand, UserCommand};
 use crate::commands::check::CheckCommand;
 use crate::commands::completion::CompletionArgs;
@@ -30,7 +29,7 @@ use crate::commands::txn::TxnArgs;
 use crate::commands::wal::WalCommand;
 use crate::commands::watch::WatchArgs;
 use crate::endpoint::Endpoint;
-use crate::output::remark;
+use crate::output::eprint_line;
 use crate::switches;
 
 /// Command-line client for raftd: keys, leases, members, users and backups.
@@ -165,7 +164,7 @@ fn print_settings(matches: &ArgMatches) {
         let values: Vec<_> = values.map(|value| value.to_string_lossy()).collect();
         let is_secret = matches!(option, "user" | "password") && !values.is_empty();
         let text = if is_secret { "(hidden)".to_owned() } else { values.join(",") };
-        remark(format_args!("debug: {name}={text}"));
+        eprint_line(format_args!("debug: {name}={text}"));
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// The header, the hashes and the size of a backup.
 #[derive(Debug)]
-pub(crate) struct Facts {
+pub(crate) struct BackupSummary {
     pub(crate) header: Header,
     /// The SHA-256 at the end of the file; `None` for a copy of etcd's database, which has none.
     pub(crate) hash: Option<Hash>,
@@ -65,9 +65,9 @@ impl From<DatabaseError> for Unusable {
 }
 
 /// Reads and verifies a whole backup.
-pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
+pub(crate) fn read_whole(path: &Path) -> Result<BackupSummary, Unusable> {
     match verify(open(path)?) {
-        Ok((header, hash)) => Ok(Facts::of_raftd(header, hash)),
+        Ok((header, hash)) => Ok(BackupSummary::from_raftd(header, hash)),
         // A database whose first page is damaged is not recognized by its first bytes, so every
         // foreign file is tried as one.
         Err(Fault::Foreign { .. }) => {
@@ -76,7 +76,7 @@ pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
             // truncated or no database.
             let database = Database::open(open(path)?)?;
             let hash = verify_hash(open(path)?)?;
-            Ok(Facts { hash: Some(Hash(hash)), ..read_database(database)? })
+            Ok(BackupSummary { hash: Some(Hash(hash)), ..read_database(database)? })
         }
         Err(fault) => {
             // raftd's format can be verified from a pipe, so the path is checked only if it is a
@@ -91,7 +91,7 @@ pub(crate) fn read_whole(path: &Path) -> Result<Facts, Unusable> {
 
 /// Reads the header and the hash of a backup of raftd. A database has no header and is read
 /// completely.
-pub(crate) fn inspect(path: &Path) -> Result<Facts, Unusable> {
+pub(crate) fn inspect(path: &Path) -> Result<BackupSummary, Unusable> {
     check_path(path)?;
     let mut input = open(path)?;
     let header = match Backup::open(&input) {
@@ -103,7 +103,7 @@ pub(crate) fn inspect(path: &Path) -> Result<Facts, Unusable> {
                 Err(DatabaseError::Hash { is_missing: true }) => None,
                 Err(error) => return Err(error.into()),
             };
-            return Ok(Facts { hash, ..read_database(database)? });
+            return Ok(BackupSummary { hash, ..read_database(database)? });
         }
         Err(fault) => return Err(fault.into()),
     };
@@ -117,22 +117,22 @@ pub(crate) fn inspect(path: &Path) -> Result<Facts, Unusable> {
     let at = expected - HASH_BYTES as u64;
     let read = input.seek(SeekFrom::Start(at)).and_then(|_| input.read_exact(&mut hash.0));
     read.map_err(|error| Fault::Io { at, error })?;
-    Ok(Facts::of_raftd(header, hash))
+    Ok(BackupSummary::from_raftd(header, hash))
 }
 
 fn open(path: &Path) -> Result<File, Fault> {
     File::open(path).map_err(|error| Fault::Io { at: 0, error })
 }
 
-impl Facts {
-    fn of_raftd(header: Header, hash: Hash) -> Self {
+impl BackupSummary {
+    fn from_raftd(header: Header, hash: Hash) -> Self {
         let [a, b, c, d, ..] = hash.0;
         let (short_hash, bytes) = (u32::from_be_bytes([a, b, c, d]), header.file_bytes());
         Self { header, hash: Some(hash), short_hash, bytes }
     }
 }
 
-fn read_database(mut database: Database<File>) -> Result<Facts, Unusable> {
+fn read_database(mut database: Database<File>) -> Result<BackupSummary, Unusable> {
     let contents = Contents::read(&mut database)?;
     let status = status(&mut database)?;
     let mut members = Vec::new();
@@ -151,7 +151,7 @@ fn read_database(mut database: Database<File>) -> Result<Facts, Unusable> {
         server_version: contents.raftd_version,
         members,
     };
-    Ok(Facts { header, hash: None, short_hash: status.hash, bytes: status.bytes })
+    Ok(BackupSummary { header, hash: None, short_hash: status.hash, bytes: status.bytes })
 }
 
 /// Decodes a member from the JSON that etcd stores.

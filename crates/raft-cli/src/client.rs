@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// A client of another cluster, with the same time limits.
-    pub(crate) fn of_another(
+    pub(crate) fn for_other_cluster(
         &self,
         endpoints: Vec<Endpoint>,
         tls: TlsArgs,
@@ -129,10 +129,10 @@ impl Client {
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<(Endpoint, T), CallError> {
-        let patience = Patience::new(self);
+        let budget = TimeBudget::new(self);
         let mut attempts = Vec::new();
         for (number, endpoint) in self.endpoints.iter().enumerate() {
-            let share = patience.share(number);
+            let share = budget.share(number);
             let failure = match self.attempt(endpoint, share, &call).await {
                 Ok(answer) => return Ok((endpoint.clone(), answer)),
                 Err(failure) => failure,
@@ -175,9 +175,9 @@ impl Client {
         effect: Effect,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, CallError> {
-        let patience = Patience::new(self);
-        let Reached { endpoint, connection, mut attempts } = self.reach(&patience, effect).await?;
-        self.ask(connection, patience.left(), &call).await.map_err(|failure| {
+        let budget = TimeBudget::new(self);
+        let Reached { endpoint, connection, mut attempts } = self.reach(&budget, effect).await?;
+        self.call_renewing_token(connection, budget.left(), &call).await.map_err(|failure| {
             attempts.push((endpoint, failure));
             CallError { effect, attempts }
         })
@@ -190,8 +190,8 @@ impl Client {
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, CallError> {
         let Reached { endpoint, connection, .. } =
-            self.reach(&Patience::new(self), Effect::Read).await?;
-        self.ask(connection, Duration::MAX, &call).await.map_err(|failure| {
+            self.reach(&TimeBudget::new(self), Effect::Read).await?;
+        self.call_renewing_token(connection, Duration::MAX, &call).await.map_err(|failure| {
             let attempts = vec![(endpoint, failure)];
             CallError { effect: Effect::Read, attempts }
         })
@@ -199,14 +199,14 @@ impl Client {
 
     /// A connection to the first endpoint that can be reached, for many calls.
     pub(crate) async fn connection(&self) -> Result<Connection, CallError> {
-        Ok(self.reach(&Patience::new(self), Effect::Read).await?.connection)
+        Ok(self.reach(&TimeBudget::new(self), Effect::Read).await?.connection)
     }
 
     /// Connects to one endpoint after the other until a connection is established.
-    async fn reach(&self, patience: &Patience, effect: Effect) -> Result<Reached, CallError> {
+    async fn reach(&self, budget: &TimeBudget, effect: Effect) -> Result<Reached, CallError> {
         let mut attempts = Vec::new();
         for (number, endpoint) in self.endpoints.iter().enumerate() {
-            match self.connect(endpoint, patience.share(number)).await {
+            match self.connect(endpoint, budget.share(number)).await {
                 Ok(connection) => {
                     return Ok(Reached { endpoint: endpoint.clone(), connection, attempts });
                 }
@@ -224,29 +224,29 @@ impl Client {
 
     /// Calls all endpoints concurrently, each with the full time limit. Returns the results in the
     /// order of the endpoints.
-    pub(crate) async fn each<T, C, F>(&self, call: C) -> Vec<Asked<T>>
+    pub(crate) async fn each<T, C, F>(&self, call: C) -> Vec<EndpointResult<T>>
     where
         T: Send + 'static,
         C: Fn(Connection) -> F + Clone + Send + 'static,
         F: Future<Output = Result<T, Status>> + Send + 'static,
     {
-        let ask = |endpoint: &Endpoint| {
+        let spawn = |endpoint: &Endpoint| {
             let (client, endpoint, call) = (self.clone(), endpoint.clone(), call.clone());
             tokio::spawn(async move {
                 let start = Instant::now();
-                let all = client.command_timeout;
-                let connection = client.connect(&endpoint, all).await;
+                let time_max = client.command_timeout;
+                let connection = client.connect(&endpoint, time_max).await;
                 let result = match connection {
                     Ok(connection) => {
-                        answer(all.saturating_sub(start.elapsed()), call(connection)).await
+                        within(time_max.saturating_sub(start.elapsed()), call(connection)).await
                     }
                     Err(failure) => Err(failure),
                 };
-                Asked { endpoint, result, took: start.elapsed() }
+                EndpointResult { endpoint, result, took: start.elapsed() }
             })
         };
         // Collecting starts all tasks before the first one is awaited.
-        let tasks: Vec<_> = self.endpoints.iter().map(ask).collect();
+        let tasks: Vec<_> = self.endpoints.iter().map(spawn).collect();
         let mut answers = Vec::with_capacity(tasks.len());
         for task in tasks {
             answers.push(task.await.expect("a task that asks neither panics nor is cancelled"));
@@ -262,36 +262,42 @@ impl Client {
     ) -> Result<T, Failure> {
         let start = Instant::now();
         let connection = self.connect(endpoint, share).await?;
-        self.ask(connection, share.saturating_sub(start.elapsed()), call).await
+        self.call_renewing_token(connection, share.saturating_sub(start.elapsed()), call).await
     }
 
     /// Makes a call, and repeats it once with a new token if the server rejected the old one.
-    async fn ask<T>(
+    async fn call_renewing_token<T>(
         &self,
         connection: Connection,
-        most: Duration,
+        time_max: Duration,
         call: &impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, Failure> {
-        let (start, again) = (Instant::now(), connection.again());
-        let failure = match answer(most, call(connection)).await {
+        let (start, retry) = (Instant::now(), connection.clone_handle());
+        let failure = match within(time_max, call(connection)).await {
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
         let Some(user) = self.user.as_ref().filter(|_| failure.wants_another_token()) else {
             return Err(failure);
         };
-        let left = || most.saturating_sub(start.elapsed());
-        let connection = again.known_as(user, left()).await?;
-        answer(left(), call(connection)).await
+        let left = || time_max.saturating_sub(start.elapsed());
+        let connection = retry.authenticated(user, left()).await?;
+        within(left(), call(connection)).await
     }
 
     /// Connects before the first request, because only then a failure proves that nothing was sent.
-    async fn connect(&self, endpoint: &Endpoint, all: Duration) -> Result<Connection, Failure> {
+    async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        time_max: Duration,
+    ) -> Result<Connection, Failure> {
         let start = Instant::now();
-        let channel = self.dialer.dial(endpoint, all).await?;
+        let channel = self.dialer.dial(endpoint, time_max).await?;
         let connection = Connection { channel, token: Token(None), limits: self.dialer.limits };
         match &self.user {
-            Some(user) => connection.known_as(user, all.saturating_sub(start.elapsed())).await,
+            Some(user) => {
+                connection.authenticated(user, time_max.saturating_sub(start.elapsed())).await
+            }
             None => Ok(connection),
         }
     }
@@ -305,7 +311,7 @@ struct Reached {
 }
 
 /// The result of a call to one of several endpoints.
-pub(crate) struct Asked<T> {
+pub(crate) struct EndpointResult<T> {
     pub(crate) endpoint: Endpoint,
     pub(crate) result: Result<T, Failure>,
     pub(crate) took: Duration,
@@ -319,7 +325,7 @@ pub(crate) struct Connection {
 }
 
 /// A channel that sends the token with each call.
-type Known = InterceptedService<Channel, Token>;
+type WithToken = InterceptedService<Channel, Token>;
 
 /// The token, as metadata of each call.
 #[derive(Clone)]
@@ -336,11 +342,11 @@ impl Interceptor for Token {
 
 impl Connection {
     /// Returns this connection with a new token, or without one if authentication is disabled.
-    async fn known_as(self, user: &User, most: Duration) -> Result<Self, Failure> {
+    async fn authenticated(self, user: &User, time_max: Duration) -> Result<Self, Failure> {
         let User { name, password } = user.clone();
         let mut service = AuthClient::new(self.channel.clone());
-        let asked = service.authenticate(AuthenticateRequest { name, password });
-        let text = match answer(most, asked).await {
+        let login = service.authenticate(AuthenticateRequest { name, password });
+        let text = match within(time_max, login).await {
             Ok(answer) => answer.into_inner().token,
             Err(Failure::Status(status))
                 if EtcdError::from_status(&status) == Some(EtcdError::AuthNotEnabled) =>
@@ -348,7 +354,7 @@ impl Connection {
                 return Ok(Self { token: Token(None), ..self });
             }
             // The call itself was not sent, so this counts as a failure to connect.
-            Err(Failure::Timeout(most)) => return Err(Failure::DialTimeout(most)),
+            Err(Failure::Timeout(time_max)) => return Err(Failure::DialTimeout(time_max)),
             Err(failure) => return Err(failure),
         };
         let token =
@@ -357,55 +363,55 @@ impl Connection {
     }
 
     /// The service of users and roles.
-    pub(crate) fn auth(self) -> AuthClient<Known> {
+    pub(crate) fn auth(self) -> AuthClient<WithToken> {
         AuthClient::with_interceptor(self.channel, self.token)
     }
 
     /// The key-value service. A range may be as large as the server sends it.
-    pub(crate) fn kv(self) -> KvClient<Known> {
+    pub(crate) fn kv(self) -> KvClient<WithToken> {
         KvClient::with_interceptor(self.channel, self.token)
             .max_encoding_message_size(self.limits.request_bytes_max)
-            .max_decoding_message_size(self.limits.answer_bytes_max)
+            .max_decoding_message_size(self.limits.response_bytes_max)
     }
 
     /// The lease service.
-    pub(crate) fn lease(self) -> LeaseClient<Known> {
+    pub(crate) fn lease(self) -> LeaseClient<WithToken> {
         LeaseClient::with_interceptor(self.channel, self.token)
     }
 
     /// The watch service. An event may be as large as the server sends it.
-    pub(crate) fn watch(self) -> WatchClient<Known> {
+    pub(crate) fn watch(self) -> WatchClient<WithToken> {
         WatchClient::with_interceptor(self.channel, self.token)
-            .max_decoding_message_size(self.limits.answer_bytes_max)
+            .max_decoding_message_size(self.limits.response_bytes_max)
     }
 
     /// The cluster service.
-    pub(crate) fn cluster(self) -> ClusterClient<Known> {
+    pub(crate) fn cluster(self) -> ClusterClient<WithToken> {
         ClusterClient::with_interceptor(self.channel, self.token)
     }
 
     /// The maintenance service.
-    pub(crate) fn maintenance(self) -> MaintenanceClient<Known> {
+    pub(crate) fn maintenance(self) -> MaintenanceClient<WithToken> {
         MaintenanceClient::with_interceptor(self.channel, self.token)
     }
 
     /// raftd's own service about the membership.
-    pub(crate) fn membership(self) -> MembershipClient<Known> {
+    pub(crate) fn membership(self) -> MembershipClient<WithToken> {
         MembershipClient::with_interceptor(self.channel, self.token)
     }
 
     /// raftd's own service for the destination of a mirror.
-    pub(crate) fn mirror(self) -> MirrorClient<Known> {
+    pub(crate) fn mirror(self) -> MirrorClient<WithToken> {
         MirrorClient::with_interceptor(self.channel, self.token)
     }
 
     /// The lock service.
-    pub(crate) fn lock(self) -> LockClient<Known> {
+    pub(crate) fn lock(self) -> LockClient<WithToken> {
         LockClient::with_interceptor(self.channel, self.token)
     }
 
     /// The election service.
-    pub(crate) fn election(self) -> ElectionClient<Known> {
+    pub(crate) fn election(self) -> ElectionClient<WithToken> {
         ElectionClient::with_interceptor(self.channel, self.token)
     }
 
@@ -423,18 +429,18 @@ impl Connection {
     }
 
     /// A second handle of the same connection, for a call after this one.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn clone_handle(&self) -> Self {
         Self { channel: self.channel.clone(), token: self.token.clone(), limits: self.limits }
     }
 }
 
 /// The time limit of one command, which is divided among the endpoints.
-struct Patience {
+struct TimeBudget {
     deadline: Instant,
     endpoints: usize,
 }
 
-impl Patience {
+impl TimeBudget {
     fn new(client: &Client) -> Self {
         Self {
             deadline: Instant::now() + client.command_timeout,
@@ -453,12 +459,12 @@ impl Patience {
     }
 }
 
-async fn answer<T>(
-    most: Duration,
+async fn within<T>(
+    time_max: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Failure> {
-    match timeout(most, call).await {
+    match timeout(time_max, call).await {
         Ok(result) => result.map_err(|status| Failure::Status(Box::new(status))),
-        Err(_elapsed) => Err(Failure::Timeout(most)),
+        Err(_elapsed) => Err(Failure::Timeout(time_max)),
     }
 }

@@ -241,7 +241,7 @@ pub(crate) struct CallError {
 
 impl CallError {
     /// Whether another attempt may succeed.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.last().1.is_worth_another_endpoint()
     }
 
@@ -256,7 +256,7 @@ impl CallError {
 
     /// The end of the message, which says whether a write was applied. Only the last attempt
     /// matters, because nothing was sent to the endpoints before it.
-    fn remark(&self) -> &'static str {
+    fn outcome_hint(&self) -> &'static str {
         match (self.effect, self.last().1.outcome()) {
             (Effect::Read, _) => "",
             (Effect::Write, Outcome::NotApplied) => "; the write was not applied",
@@ -281,13 +281,13 @@ impl fmt::Display for CallError {
         let (endpoint, failure) = self.last();
         // An error that no other endpoint would change is printed without the earlier attempts.
         if self.attempts.len() == 1 || !failure.is_worth_another_endpoint() {
-            return write!(formatter, "{endpoint}: {failure}{}", self.remark());
+            return write!(formatter, "{endpoint}: {failure}{}", self.outcome_hint());
         }
         write!(formatter, "none of {} endpoints answered", self.attempts.len())?;
         for (endpoint, failure) in &self.attempts {
             write!(formatter, "\n  {endpoint}: {failure}")?;
         }
-        formatter.write_str(self.remark())
+        formatter.write_str(self.outcome_hint())
     }
 }
 
@@ -473,7 +473,7 @@ mod tests {
         let long_request = "grpc: received message larger than max (9 vs. 8)";
         let long_answer = "Error, decoded message length too large: found 9 bytes";
         let unsent_answer = "trying to send message larger than max (9 vs. 8)";
-        for (failure, remark) in [
+        for (failure, outcome_hint) in [
             (Failure::Dial("refused".to_owned()), sure),
             (Failure::DialTimeout(Duration::from_secs(2)), sure),
             (refused(EtcdError::NoSpace), sure),
@@ -491,7 +491,7 @@ mod tests {
             let text = failure.to_string();
             let attempts = vec![attempt("a:1", failure)];
             let error = CallError { effect: Effect::Write, attempts }.to_string();
-            assert_eq!(error, format!("a:1: {text}{remark}"));
+            assert_eq!(error, format!("a:1: {text}{outcome_hint}"));
         }
     }
 

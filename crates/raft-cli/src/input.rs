@@ -12,7 +12,7 @@ pub(crate) fn read_all(input: &mut dyn Read) -> Result<Vec<u8>, InputError> {
 }
 
 /// Strips the UTF-8 byte-order mark that Windows programs write, and rejects UTF-16.
-pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], InputError> {
+pub(crate) fn without_bom(text: &[u8]) -> Result<&[u8], InputError> {
     match text {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Err(InputError::Utf16),
         _ => Ok(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)),
@@ -156,9 +156,9 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_no_part_of_a_text() {
-        assert_eq!(without_mark(b"\xef\xbb\xbfa").unwrap(), b"a");
-        assert_eq!(without_mark(b"a").unwrap(), b"a");
-        let error = without_mark(b"\xff\xfea\0").unwrap_err();
+        assert_eq!(without_bom(b"\xef\xbb\xbfa").unwrap(), b"a");
+        assert_eq!(without_bom(b"a").unwrap(), b"a");
+        let error = without_bom(b"\xff\xfea\0").unwrap_err();
         assert_eq!(error.to_string(), "encoded as UTF-16, expected UTF-8");
     }
 

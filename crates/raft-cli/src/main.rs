@@ -32,19 +32,19 @@ use crate::commands::{
     snapshot, txn, wal, watch,
 };
 use crate::error::CliError;
-use crate::output::{Report, remark};
+use crate::output::{Report, eprint_line};
 
 /// One thread is enough: a command waits for one answer, or for one answer per endpoint.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let cli = match Cli::load() {
         Ok(cli) => cli,
-        Err(error) => return refuse(&error),
+        Err(error) => return print_parser_error(&error),
     };
     match run(cli).await.and_then(|report| print(&report)) {
         Ok(code) => code,
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             ExitCode::from(error.exit_code())
         }
     }
@@ -86,7 +86,7 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
         Command::Wal(command) => wal::run(format, &command),
         Command::Completion(args) => Ok(completion::run(&args, Cli::command())),
         Command::Manual(args) => manual::run(args, Cli::command()),
-        Command::Version => Ok(Report::of(&output::responses::Version, format)),
+        Command::Version => Ok(Report::new(&output::responses::Version, format)),
     }
 }
 
@@ -112,19 +112,19 @@ fn print(report: &Report) -> Result<ExitCode, CliError> {
         result => result.map_err(CliError::Output)?,
     }
     for problem in &report.problems {
-        complain(problem);
+        print_error(problem);
     }
     Ok(ExitCode::from(report.exit_code.max(u8::from(!report.problems.is_empty()))))
 }
 
 /// Prints an error of the parser. Help and version also come as errors; they go to standard output,
 /// with exit code 0.
-fn refuse(error: &clap::Error) -> ExitCode {
+fn print_parser_error(error: &clap::Error) -> ExitCode {
     // If standard error is closed, the exit code still reports the error.
     let _ = error.print();
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
 }
 
-fn complain(text: &str) {
-    remark(format_args!("error: {text}"));
+fn print_error(text: &str) {
+    eprint_line(format_args!("error: {text}"));
 }

@@ -50,7 +50,7 @@ impl From<WriteOut> for Format {
 }
 
 /// A response that can be printed in every format.
-pub(crate) trait Answer {
+pub(crate) trait Printable {
     /// Lines for scripts.
     fn simple(&self, out: &mut Lines);
     /// The answer as JSON.
@@ -82,7 +82,7 @@ pub(crate) struct Report {
 
 impl Report {
     /// Renders a response. The report has a problem if the response has no form in this format.
-    pub(crate) fn of(answer: &dyn Answer, format: Format) -> Self {
+    pub(crate) fn new(answer: &dyn Printable, format: Format) -> Self {
         let (output, problems) = match render(answer, format) {
             Some(output) => (output, Vec::new()),
             None => (Vec::new(), vec![NO_PROTOBUF.to_owned()]),
@@ -93,11 +93,11 @@ impl Report {
 
     /// Renders a response, and adds these problems.
     pub(crate) fn with_problems(
-        answer: &dyn Answer,
+        answer: &dyn Printable,
         format: Format,
         mut problems: Vec<String>,
     ) -> Self {
-        let mut report = Self::of(answer, format);
+        let mut report = Self::new(answer, format);
         report.problems.append(&mut problems);
         report
     }
@@ -108,7 +108,7 @@ impl Report {
 /// # Errors
 ///
 /// [`CliError::Output`].
-pub(crate) fn say(answer: &dyn Answer, format: Format) -> Result<bool, CliError> {
+pub(crate) fn print_response(answer: &dyn Printable, format: Format) -> Result<bool, CliError> {
     write(&render(answer, format).unwrap_or_default())
 }
 
@@ -117,12 +117,12 @@ pub(crate) fn say(answer: &dyn Answer, format: Format) -> Result<bool, CliError>
 /// # Errors
 ///
 /// [`CliError::Output`].
-pub(crate) fn say_line(text: &str) -> Result<bool, CliError> {
+pub(crate) fn print_line(text: &str) -> Result<bool, CliError> {
     write(format!("{text}\n").as_bytes())
 }
 
 /// Writes a line to standard error.
-pub(crate) fn remark(text: impl fmt::Display) {
+pub(crate) fn eprint_line(text: impl fmt::Display) {
     // If standard error is closed, the exit code still reports errors.
     _ = writeln!(io::stderr().lock(), "{text}");
 }
@@ -131,12 +131,12 @@ fn write(bytes: &[u8]) -> Result<bool, CliError> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        said => said.map(|()| true).map_err(CliError::Output),
+        written => written.map(|()| true).map_err(CliError::Output),
     }
 }
 
 /// Renders a response; `None` if it has no form in this format.
-pub(crate) fn render(answer: &dyn Answer, format: impl Into<Format>) -> Option<Vec<u8>> {
+pub(crate) fn render(answer: &dyn Printable, format: impl Into<Format>) -> Option<Vec<u8>> {
     let Format { write_out, is_hex } = format.into();
     Some(match write_out {
         WriteOut::Simple => {

@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 use tokio::process::Command;
 
-use crate::server::{Asked, Server, Trouble};
+use crate::server::{Fault, Received, Server};
 
 /// How a command ended.
 struct Ended {
@@ -65,17 +65,17 @@ impl Raftctl {
 }
 
 /// Runs a command against a healthy server; returns its requests and its output.
-async fn run(arguments: &[&str]) -> (Vec<Asked>, String) {
+async fn run(arguments: &[&str]) -> (Vec<Received>, String) {
     run_with_input(arguments, b"").await
 }
 
-async fn run_with_input(arguments: &[&str], input: &[u8]) -> (Vec<Asked>, String) {
+async fn run_with_input(arguments: &[&str], input: &[u8]) -> (Vec<Received>, String) {
     let server = Server::start().await;
     let endpoint = server.endpoint();
     let arguments = [&["--endpoints", &endpoint], arguments].concat();
     let ended = Raftctl::new(&arguments).run_with_input(input).await;
     assert_eq!((ended.code, &ended.stderr[..]), (0, ""), "{arguments:?}");
-    (server.asked(), ended.stdout)
+    (server.received(), ended.stdout)
 }
 
 /// Runs a command against several endpoints.
@@ -102,17 +102,20 @@ fn range_of(key: &'static str, range_end: &'static str) -> RangeRequest {
 
 #[tokio::test]
 async fn put_sends_key_value_and_its_options() {
-    let (asked, printed) = run(&["put", "k", "v"]).await;
-    assert_eq!(asked, [Asked::Put(put_of("k", "v"))]);
+    let (received, printed) = run(&["put", "k", "v"]).await;
+    assert_eq!(received, [Received::Put(put_of("k", "v"))]);
     assert_eq!(printed, "OK\n");
 
-    let (asked, printed) = run(&["put", "k", "-5", "--lease", "1f", "--prev-kv"]).await;
-    assert_eq!(asked, [Asked::Put(PutRequest { lease: 0x1f, prev_kv: true, ..put_of("k", "-5") })]);
+    let (received, printed) = run(&["put", "k", "-5", "--lease", "1f", "--prev-kv"]).await;
+    assert_eq!(
+        received,
+        [Received::Put(PutRequest { lease: 0x1f, prev_kv: true, ..put_of("k", "-5") })]
+    );
     assert_eq!(printed, "OK\nk\nstored\n");
 
-    let (asked, _) = run(&["put", "k", "--ignore-value", "--ignore-lease"]).await;
+    let (received, _) = run(&["put", "k", "--ignore-value", "--ignore-lease"]).await;
     let expected = PutRequest { ignore_value: true, ignore_lease: true, ..put_of("k", "") };
-    assert_eq!(asked, [Asked::Put(expected)]);
+    assert_eq!(received, [Received::Put(expected)]);
 }
 
 /// The output of a failed command is not a value.
@@ -122,14 +125,14 @@ async fn put_refuses_an_empty_standard_input() {
     let endpoint = server.endpoint();
     let ended = Raftctl::new(&["--endpoints", &endpoint, "put", "k"]).run_with_input(b"").await;
     assert!(ended.code != 0 && ended.stderr.contains("empty"), "{}", ended.stderr);
-    assert!(server.asked().is_empty());
+    assert!(server.received().is_empty());
 }
 
 #[tokio::test]
 async fn put_without_a_value_stores_its_standard_input_byte_for_byte() {
-    let (asked, _) = run_with_input(&["put", "k"], b"two\nlines\n\xff").await;
+    let (received, _) = run_with_input(&["put", "k"], b"two\nlines\n\xff").await;
     let expected = PutRequest { value: (&b"two\nlines\n\xff"[..]).into(), ..put_of("k", "") };
-    assert_eq!(asked, [Asked::Put(expected)]);
+    assert_eq!(received, [Received::Put(expected)]);
 }
 
 #[tokio::test]
@@ -140,19 +143,19 @@ async fn get_turns_every_way_to_name_keys_into_a_range() {
         (&["get", "a", "--prefix"], "b"),
         (&["get", "a", "--from-key"], "\0"),
     ] {
-        let (asked, printed) = run(arguments).await;
-        assert_eq!(asked, [Asked::Range(range_of("a", range_end))], "{arguments:?}");
+        let (received, printed) = run(arguments).await;
+        assert_eq!(received, [Received::Range(range_of("a", range_end))], "{arguments:?}");
         assert_eq!(printed, "a\nstored\n");
     }
-    let (asked, _) = run(&["get", "", "--prefix"]).await;
-    assert_eq!(asked, [Asked::Range(range_of("\0", "\0"))]);
+    let (received, _) = run(&["get", "", "--prefix"]).await;
+    assert_eq!(received, [Received::Range(range_of("\0", "\0"))]);
 }
 
 #[tokio::test]
 async fn get_passes_on_its_options() {
     let check = async |options: &[&str], expected: RangeRequest| {
-        let (asked, printed) = run(&[&["get", "a"], options].concat()).await;
-        assert_eq!(asked, [Asked::Range(expected)], "{options:?}");
+        let (received, printed) = run(&[&["get", "a"], options].concat()).await;
+        assert_eq!(received, [Received::Range(expected)], "{options:?}");
         printed
     };
     let all = range_of("a", "");
@@ -168,8 +171,8 @@ async fn get_passes_on_its_options() {
 
 #[tokio::test]
 async fn get_joins_the_parts_of_a_stream() {
-    let (asked, printed) = run(&["get", "a", "--stream"]).await;
-    assert_eq!(asked, [Asked::Range(range_of("a", ""))]);
+    let (received, printed) = run(&["get", "a", "--stream"]).await;
+    assert_eq!(received, [Received::Range(range_of("a", ""))]);
     assert_eq!(printed, "a\nstored\na\nstored\n");
     assert_eq!(run(&["get", "a", "--stream", "--count-only"]).await.1, "2\n");
 }
@@ -177,10 +180,10 @@ async fn get_joins_the_parts_of_a_stream() {
 #[tokio::test]
 async fn get_sorts_by_its_options() {
     let check = async |options: &[&str], order: SortOrder, target: SortTarget| {
-        let (asked, _) = run(&[&["get", "a"], options].concat()).await;
+        let (received, _) = run(&[&["get", "a"], options].concat()).await;
         let (sort_order, sort_target) = (order.into(), target.into());
         let expected = RangeRequest { sort_order, sort_target, ..range_of("a", "") };
-        assert_eq!(asked, [Asked::Range(expected)], "{options:?}");
+        assert_eq!(received, [Received::Range(expected)], "{options:?}");
     };
     check(&["--sort-by", "modify"], SortOrder::Ascend, SortTarget::Mod).await;
     check(&["--sort-by=VERSION", "--order=DESCEND"], SortOrder::Descend, SortTarget::Version).await;
@@ -195,16 +198,16 @@ async fn get_sorts_by_its_options() {
 async fn del_sends_a_range_and_prints_how_many() {
     let delete = |range_end: &'static str, prev_kv| {
         let (key, range_end) = ("a".into(), range_end.into());
-        Asked::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv })
+        Received::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv })
     };
-    let (asked, printed) = run(&["del", "a"]).await;
-    assert_eq!((asked, &printed[..]), (vec![delete("", false)], "1\n"));
-    let (asked, printed) = run(&["del", "a", "--prefix", "--prev-kv"]).await;
-    assert_eq!((asked, &printed[..]), (vec![delete("b", true)], "1\na\nstored\n"));
-    let (asked, _) = run(&["del", "a", "--from-key"]).await;
-    assert_eq!(asked, [delete("\0", false)]);
-    let (asked, _) = run(&["del", "a", "c"]).await;
-    assert_eq!(asked, [delete("c", false)]);
+    let (received, printed) = run(&["del", "a"]).await;
+    assert_eq!((received, &printed[..]), (vec![delete("", false)], "1\n"));
+    let (received, printed) = run(&["del", "a", "--prefix", "--prev-kv"]).await;
+    assert_eq!((received, &printed[..]), (vec![delete("b", true)], "1\na\nstored\n"));
+    let (received, _) = run(&["del", "a", "--from-key"]).await;
+    assert_eq!(received, [delete("\0", false)]);
+    let (received, _) = run(&["del", "a", "c"]).await;
+    assert_eq!(received, [delete("c", false)]);
 }
 
 #[tokio::test]
@@ -222,14 +225,14 @@ async fn txn_sends_its_standard_input_as_one_request() {
         success: vec![op(Request::RequestPut(put_of("a", "b c")))],
         failure: vec![op(Request::RequestRange(range_of("a", "")))],
     };
-    let (asked, printed) = run_with_input(&["txn"], input).await;
-    assert_eq!(asked, [Asked::Txn(expected.clone())]);
+    let (received, printed) = run_with_input(&["txn"], input).await;
+    assert_eq!(received, [Received::Txn(expected.clone())]);
     assert_eq!(printed, "SUCCESS\n");
 
     let server = Server::start().await;
     let arguments = ["--endpoints", &server.endpoint(), "txn", "-i"];
     let ended = Raftctl::new(&arguments).run_with_input(input).await;
-    assert_eq!(server.asked(), [Asked::Txn(expected)]);
+    assert_eq!(server.received(), [Received::Txn(expected)]);
     let questions =
         "compares:\nsuccess requests (get, put, del):\nfailure requests (get, put, del):\n";
     assert_eq!((&ended.stdout[..], &ended.stderr[..]), ("SUCCESS\n", questions));
@@ -237,33 +240,33 @@ async fn txn_sends_its_standard_input_as_one_request() {
 
 #[tokio::test]
 async fn compact_sends_a_revision_under_both_of_its_names() {
-    let (asked, printed) = run(&["compact", "7"]).await;
-    assert_eq!(asked, [Asked::Compact(CompactionRequest { revision: 7, physical: false })]);
+    let (received, printed) = run(&["compact", "7"]).await;
+    assert_eq!(received, [Received::Compact(CompactionRequest { revision: 7, physical: false })]);
     assert_eq!(printed, "compacted revision 7\n");
-    let (asked, _) = run(&["compaction", "7", "--physical"]).await;
-    assert_eq!(asked, [Asked::Compact(CompactionRequest { revision: 7, physical: true })]);
+    let (received, _) = run(&["compaction", "7", "--physical"]).await;
+    assert_eq!(received, [Received::Compact(CompactionRequest { revision: 7, physical: true })]);
 }
 
 #[tokio::test]
 async fn member_list_is_linearizable_by_default() {
-    let (asked, _) = run(&["member", "list"]).await;
-    assert_eq!(asked, [Asked::MemberList(MemberListRequest { linearizable: true })]);
-    let (asked, printed) = run(&["member", "list", "--consistency=s", "-w", "json"]).await;
-    assert_eq!(asked, [Asked::MemberList(MemberListRequest { linearizable: false })]);
+    let (received, _) = run(&["member", "list"]).await;
+    assert_eq!(received, [Received::MemberList(MemberListRequest { linearizable: true })]);
+    let (received, printed) = run(&["member", "list", "--consistency=s", "-w", "json"]).await;
+    assert_eq!(received, [Received::MemberList(MemberListRequest { linearizable: false })]);
     let header = "{\"header\":{\"cluster_id\":1,\"member_id\":2,\"revision\":3,\"raft_term\":4}}\n";
     assert_eq!(printed, header);
 }
 
 #[tokio::test]
 async fn version_sends_no_request() {
-    let (asked, printed) = run(&["version"]).await;
-    assert_eq!(asked, []);
+    let (received, printed) = run(&["version"]).await;
+    assert_eq!(received, []);
     let expected = format!("raftctl version: {}\nAPI version: 3.7\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(printed, expected);
 }
 
 #[tokio::test]
-async fn status_asks_every_endpoint_and_tells_of_those_that_are_away() {
+async fn status_calls_every_endpoint_and_reports_unreachable_ones() {
     let (one, two) = (Server::start().await, Server::start().await);
     let (_socket, away) = refusing();
     let endpoints = [&one.endpoint()[..], &away, &two.endpoint()];
@@ -275,7 +278,7 @@ async fn status_asks_every_endpoint_and_tells_of_those_that_are_away() {
         assert!(ended.stderr.starts_with(&start), "{}", ended.stderr);
         assert_eq!(ended.code, 1);
     }
-    assert_eq!((one.asked().len(), two.asked().len()), (2, 2));
+    assert_eq!((one.received().len(), two.received().len()), (2, 2));
 }
 
 #[tokio::test]
@@ -287,10 +290,10 @@ async fn status_of_the_cluster_asks_the_members_wherever_they_are() {
         member(0x2f, Vec::new()),
         member(3, vec!["ftp://db3:21".to_owned()]),
     ];
-    let asked_first = Server::start().await.with_members(members);
-    let ended = run_at(&[&asked_first.endpoint()], &["status", "--cluster"]).await;
-    assert_eq!(asked_first.asked(), [Asked::MemberList(MemberListRequest { linearizable: true })]);
-    assert_eq!(other.asked(), [Asked::Status]);
+    let first = Server::start().await.with_members(members);
+    let ended = run_at(&[&first.endpoint()], &["status", "--cluster"]).await;
+    assert_eq!(first.received(), [Received::MemberList(MemberListRequest { linearizable: true })]);
+    assert_eq!(other.received(), [Received::Status]);
     assert!(ended.stdout.starts_with(&format!("http://{}, 2, ", other.endpoint())));
     let expected = "error: member 2f has no client address yet\n\
         error: member 3 at ftp://db3:21: unknown scheme `ftp`, expected host:port, \
@@ -300,14 +303,15 @@ async fn status_of_the_cluster_asks_the_members_wherever_they_are() {
 
 #[tokio::test]
 async fn health_is_a_linearizable_read_and_no_alarm() {
-    let (asked, printed) = run(&["endpoint", "health"]).await;
-    let expected = [Asked::Range(range_of("health", "")), Asked::Alarm(AlarmRequest::default())];
-    assert_eq!(asked, expected);
+    let (received, printed) = run(&["endpoint", "health"]).await;
+    let expected =
+        [Received::Range(range_of("health", "")), Received::Alarm(AlarmRequest::default())];
+    assert_eq!(received, expected);
     assert!(printed.contains(" is healthy: successfully committed proposal: took = "), "{printed}");
 
     // A refusal to read the key also shows that the endpoint works.
     let server = Server::start().await;
-    let server = server.with_trouble(Trouble::Refuse(EtcdError::PermissionDenied.into()));
+    let server = server.with_fault(Fault::Refuse(EtcdError::PermissionDenied.into()));
     assert_eq!(run_at(&[&server.endpoint()], &["endpoint", "health"]).await.code, 0);
 }
 
@@ -315,7 +319,7 @@ async fn health_is_a_linearizable_read_and_no_alarm() {
 async fn one_sick_endpoint_makes_the_exit_code_1_and_hides_no_healthy_one() {
     let alarm = AlarmMember { member_id: 0x2e, alarm: AlarmType::Nospace.into() };
     let full = Server::start().await.with_alarm(alarm);
-    let lost = Server::start().await.with_trouble(Trouble::Refuse(EtcdError::NoLeader.into()));
+    let lost = Server::start().await.with_fault(Fault::Refuse(EtcdError::NoLeader.into()));
     let well = Server::start().await;
     let endpoints = [&full.endpoint()[..], &lost.endpoint(), &well.endpoint()];
     let ended = run_at(&endpoints, &["endpoint", "health"]).await;
@@ -329,36 +333,36 @@ async fn one_sick_endpoint_makes_the_exit_code_1_and_hides_no_healthy_one() {
 }
 
 #[tokio::test]
-async fn a_read_goes_on_to_the_next_endpoint_if_the_first_is_in_trouble() {
+async fn a_read_goes_on_to_the_next_endpoint_if_the_first_fails() {
     let (_socket, away) = refusing();
     let well = Server::start().await;
     let ended = run_at(&[&away, &well.endpoint()], &["get", "a"]).await;
     assert_eq!((ended.code, &ended.stdout[..]), (0, "a\nstored\n"), "{}", ended.stderr);
-    for trouble in [
-        Trouble::Refuse(EtcdError::NoLeader.into()),
-        Trouble::Refuse(Status::unavailable("shutting down")),
-        Trouble::HangUp,
-        Trouble::Hang,
+    for fault in [
+        Fault::Refuse(EtcdError::NoLeader.into()),
+        Fault::Refuse(Status::unavailable("shutting down")),
+        Fault::HangUp,
+        Fault::Hang,
     ] {
-        let text = format!("{trouble:?}");
-        let first = Server::start().await.with_trouble(trouble);
+        let text = format!("{fault:?}");
+        let first = Server::start().await.with_fault(fault);
         let second = Server::start().await;
         let endpoints = [&first.endpoint()[..], &second.endpoint()];
         let ended = run_at(&endpoints, &["get", "a", "--command-timeout", "4s"]).await;
         assert_eq!((ended.code, &ended.stdout[..]), (0, "a\nstored\n"), "{text} {}", ended.stderr);
-        assert_eq!((first.asked().len(), second.asked().len()), (1, 1), "{text}");
+        assert_eq!((first.received().len(), second.received().len()), (1, 1), "{text}");
     }
 }
 
 #[tokio::test]
 async fn a_read_that_is_answered_with_an_error_has_its_answer() {
-    let first = Server::start().await.with_trouble(Trouble::Refuse(EtcdError::Compacted.into()));
+    let first = Server::start().await.with_fault(Fault::Refuse(EtcdError::Compacted.into()));
     let second = Server::start().await;
     let endpoints = [&first.endpoint()[..], &second.endpoint()];
     let ended = run_at(&endpoints, &["get", "a", "--rev", "1"]).await;
     let text = "etcdserver: mvcc: required revision has been compacted (OutOfRange)";
     assert_eq!(ended.stderr, format!("error: {}: {text}\n", endpoints[0]));
-    assert_eq!((ended.code, second.asked().len()), (1, 0));
+    assert_eq!((ended.code, second.received().len()), (1, 0));
 }
 
 #[tokio::test]
@@ -369,33 +373,33 @@ async fn a_write_goes_on_to_the_next_endpoint_only_if_there_is_no_connection() {
     let endpoints = [&away[..], &well.endpoint(), &never.endpoint()];
     let ended = run_at(&endpoints, &["put", "k", "v"]).await;
     assert_eq!((ended.code, &ended.stdout[..]), (0, "OK\n"), "{}", ended.stderr);
-    assert_eq!(well.asked(), [Asked::Put(put_of("k", "v"))]);
-    assert_eq!(never.asked(), []);
+    assert_eq!(well.received(), [Received::Put(put_of("k", "v"))]);
+    assert_eq!(never.received(), []);
 }
 
 #[tokio::test]
 async fn a_write_that_may_have_been_sent_is_never_sent_again() {
     for command in [&["put", "k", "v"][..], &["del", "k"], &["compact", "1"], &["txn"]] {
-        for trouble in [
-            Trouble::Refuse(EtcdError::Timeout.into()),
-            Trouble::Refuse(Status::unavailable("shutting down")),
-            Trouble::HangUp,
+        for fault in [
+            Fault::Refuse(EtcdError::Timeout.into()),
+            Fault::Refuse(Status::unavailable("shutting down")),
+            Fault::HangUp,
         ] {
-            check_sent_once(command, trouble).await;
+            check_sent_once(command, fault).await;
         }
     }
-    check_sent_once(&["put", "k", "v", "--command-timeout", "4s"], Trouble::Hang).await;
+    check_sent_once(&["put", "k", "v", "--command-timeout", "4s"], Fault::Hang).await;
 }
 
 /// Checks that a write which meets a fault at the first endpoint never reaches the second.
-async fn check_sent_once(command: &[&str], trouble: Trouble) {
-    let text = format!("{command:?} {trouble:?}");
-    let first = Server::start().await.with_trouble(trouble);
+async fn check_sent_once(command: &[&str], fault: Fault) {
+    let text = format!("{command:?} {fault:?}");
+    let first = Server::start().await.with_fault(fault);
     let second = Server::start().await;
     let endpoints = format!("{},{}", first.endpoint(), second.endpoint());
     let raftctl = Raftctl::new(&[command, &["--endpoints", &endpoints]].concat());
     let ended = raftctl.run_with_input(b"\nput k v\n\n").await;
-    assert_eq!((first.asked().len(), second.asked().len()), (1, 0), "{text}");
+    assert_eq!((first.received().len(), second.received().len()), (1, 0), "{text}");
     assert_eq!((ended.code, &ended.stdout[..]), (1, ""), "{text}");
     let start = format!("error: {}: ", first.endpoint());
     let end = "; it is unknown whether the write was applied: read before repeating it\n";
@@ -405,14 +409,14 @@ async fn check_sent_once(command: &[&str], trouble: Trouble) {
 
 #[tokio::test]
 async fn a_transaction_that_only_reads_is_a_read() {
-    let first = Server::start().await.with_trouble(Trouble::Refuse(EtcdError::NoLeader.into()));
+    let first = Server::start().await.with_fault(Fault::Refuse(EtcdError::NoLeader.into()));
     let second = Server::start().await;
     let endpoints = format!("{},{}", first.endpoint(), second.endpoint());
     let ended = Raftctl::new(&["txn", "--endpoints", &endpoints])
         .run_with_input(b"mod(\"a\") > 0\n\nget a\n\nget b\n")
         .await;
     assert_eq!((ended.code, &ended.stdout[..]), (0, "SUCCESS\n"), "{}", ended.stderr);
-    assert_eq!((first.asked().len(), second.asked().len()), (1, 1));
+    assert_eq!((first.received().len(), second.received().len()), (1, 1));
 }
 
 #[tokio::test]
@@ -449,7 +453,7 @@ async fn wrong_input_ends_with_2_before_anything_is_sent() {
     }
     let ended = run_at(&["localhost"], &["get", "a"]).await;
     assert!(ended.stderr.contains("no port, expected host:port"), "{}", ended.stderr);
-    assert_eq!(server.asked(), []);
+    assert_eq!(server.received(), []);
 }
 
 #[tokio::test]
@@ -461,7 +465,7 @@ async fn the_environment_stands_in_for_options_ours_before_that_of_etcd() {
             |raftctl: Raftctl, (name, value): &(&str, &str)| raftctl.with_variable(name, value);
         let ended = variables.iter().fold(raftctl, with).run().await;
         assert_eq!(ended.code, 0, "{variables:?} {}", ended.stderr);
-        (ours.asked().len(), theirs.asked().len(), ended.stdout)
+        (ours.received().len(), theirs.received().len(), ended.stdout)
     };
     let (ours_at, theirs_at) = (&ours.endpoint()[..], &theirs.endpoint()[..]);
     let stored = "a\nstored\n".to_owned();
@@ -522,10 +526,10 @@ async fn servers_with_tls_are_verified_and_shown_a_certificate() {
     let keyring = Keyring::open(Tls::mutual(&certificate, &key, &authority)).unwrap();
     let server = Server::start_with(Some(keyring)).await;
     let endpoint = format!("--endpoints=https://{}", server.endpoint());
-    let believed = format!("--cacert={authority}");
+    let trusted = format!("--cacert={authority}");
     let (shown, key) = (format!("--cert={certificate}"), format!("--key={key}"));
     for arguments in [
-        &["get", "k", &endpoint, &believed, &shown, &key][..],
+        &["get", "k", &endpoint, &trusted, &shown, &key][..],
         &["get", "k", &endpoint, "--insecure-skip-tls-verify", &shown, &key],
     ] {
         let ended = Raftctl::new(arguments).run().await;
@@ -533,15 +537,15 @@ async fn servers_with_tls_are_verified_and_shown_a_certificate() {
     }
     let by_variable = Raftctl::new(&["get", "k", &endpoint, &shown, &key]);
     assert_eq!(by_variable.with_variable("ETCDCTL_CACERT", &authority).run().await.code, 0);
-    assert_eq!(server.asked().len(), 3);
+    assert_eq!(server.received().len(), 3);
 
-    let stranger = Raftctl::new(&["get", "k", &endpoint, &believed]).run().await;
-    assert_eq!(stranger.code, 1);
+    let without_certificate = Raftctl::new(&["get", "k", &endpoint, &trusted]).run().await;
+    assert_eq!(without_certificate.code, 1);
     let other = tempfile::tempdir().unwrap();
     let other = format!("--cacert={}", certify(other.path()).unwrap()[0]);
     let wary = Raftctl::new(&["get", "k", &endpoint, &other, &shown, &key]).run().await;
     assert!(wary.stderr.contains("has an invalid signature"), "{}", wary.stderr);
     let nowhere = Raftctl::new(&["get", "k", &endpoint, "--cacert=/nowhere"]).run().await;
     assert!(nowhere.stderr.contains("cannot read /nowhere: No such file"), "{}", nowhere.stderr);
-    assert_eq!(server.asked().len(), 3);
+    assert_eq!(server.received().len(), 3);
 }

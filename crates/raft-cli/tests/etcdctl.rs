@@ -15,7 +15,7 @@ use raft_api::v3electionpb::CampaignRequest;
 use raft_api::v3lockpb::LockRequest;
 use tokio::task::spawn_blocking;
 
-use crate::server::{Asked, Server};
+use crate::server::{Received, Server};
 
 fn raftctl(endpoints: &str, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
@@ -33,11 +33,11 @@ async fn run(mut command: Command) -> (i32, String, String) {
 }
 
 /// Runs a command that succeeds; returns its requests and its output.
-async fn ask(words: &[&str]) -> (Vec<Asked>, String) {
+async fn ask(words: &[&str]) -> (Vec<Received>, String) {
     let server = Server::start().await;
     let (code, stdout, stderr) = run(raftctl(&server.endpoint(), words)).await;
     assert_eq!((code, &stderr[..]), (0, ""), "{words:?}");
-    (server.asked(), stdout)
+    (server.received(), stdout)
 }
 
 /// Starts a command that runs until it is stopped, and waits for lines that it prints.
@@ -61,7 +61,7 @@ async fn a_write_goes_to_the_next_endpoint_if_the_first_one_says_nothing() {
     let endpoints = format!("{silent},{}", well.endpoint());
     let ended = run(raftctl(&endpoints, &["--command-timeout=60s", "put", "k", "v"])).await;
     assert_eq!(ended, (0, "OK\n".to_owned(), String::new()));
-    assert_eq!(well.asked().len(), 1);
+    assert_eq!(well.received().len(), 1);
     let (code, _, stderr) = run(raftctl(&silent, &["--dial-timeout=300ms", "put", "k", "v"])).await;
     let expected =
         format!("error: {silent}: cannot connect within 300ms; the write was not applied\n");
@@ -105,17 +105,17 @@ async fn all_alarms_are_disarmed_one_by_one() {
     assert_eq!(ended, (0, listed, String::new()));
     let action = AlarmAction::Deactivate.into();
     let disarm = AlarmRequest { action, member_id: 7, alarm: AlarmType::Nospace.into() };
-    let list = Asked::Alarm(AlarmRequest::default());
-    assert_eq!(server.asked(), [list.clone(), list, Asked::Alarm(disarm)]);
+    let list = Received::Alarm(AlarmRequest::default());
+    assert_eq!(server.received(), [list.clone(), list, Received::Alarm(disarm)]);
 }
 
 #[tokio::test]
 async fn endpoints_are_defragmented_and_hashed() {
-    let (asked, printed) = ask(&["defrag"]).await;
-    assert_eq!(asked, [Asked::Defragment]);
+    let (received, printed) = ask(&["defrag"]).await;
+    assert_eq!(received, [Received::Defragment]);
     assert!(printed.starts_with("Finished defragmenting etcd member[127.0.0.1:"), "{printed}");
-    let (asked, printed) = ask(&["endpoint", "hashkv", "--rev=3"]).await;
-    assert_eq!(asked, [Asked::HashKv(HashKvRequest { revision: 3 })]);
+    let (received, printed) = ask(&["endpoint", "hashkv", "--rev=3"]).await;
+    assert_eq!(received, [Received::HashKv(HashKvRequest { revision: 3 })]);
     assert!(printed.ends_with(", 77, 3\n"), "{printed}");
 }
 
@@ -126,9 +126,9 @@ async fn a_downgrade_is_asked_step_by_step() {
         (&["downgrade", "enable", "3.5"], DowngradeAction::Enable, "3.5"),
         (&["downgrade", "cancel"], DowngradeAction::Cancel, ""),
     ] {
-        let (asked, printed) = ask(words).await;
+        let (received, printed) = ask(words).await;
         let request = DowngradeRequest { action: action.into(), version: version.to_owned() };
-        assert_eq!(asked, [Asked::Downgrade(request)]);
+        assert_eq!(received, [Received::Downgrade(request)]);
         assert_eq!(printed, format!("Downgrade {} success, cluster version 3.6.0\n", words[1]));
     }
 }
@@ -142,9 +142,9 @@ async fn a_lock_is_held_while_a_command_runs_and_ends_with_its_exit_code() {
     assert_eq!(run(command).await, (3, "l 3\n".to_owned(), String::new()));
     let id = 0x1ea5e;
     let lock = LockRequest { name: "l".into(), lease: id };
-    let grant = Asked::Grant(LeaseGrantRequest { ttl: 10, id: 0 });
-    let revoke = Asked::Revoke(LeaseRevokeRequest { id });
-    assert_eq!(server.asked(), [grant, Asked::Lock(lock), revoke]);
+    let grant = Received::Grant(LeaseGrantRequest { ttl: 10, id: 0 });
+    let revoke = Received::Revoke(LeaseRevokeRequest { id });
+    assert_eq!(server.received(), [grant, Received::Lock(lock), revoke]);
 }
 
 #[tokio::test]
@@ -159,9 +159,9 @@ async fn a_leader_resigns_when_it_is_stopped() {
     assert_eq!(ended.expect("it was started").code(), Some(0));
     let id = 0x1ea5e;
     let campaign = CampaignRequest { name: "e".into(), lease: id, value: "me".into() };
-    let asked = server.asked();
-    assert_eq!(asked[1], Asked::Campaign(campaign));
-    assert_eq!(asked.last(), Some(&Asked::Revoke(LeaseRevokeRequest { id })));
+    let received = server.received();
+    assert_eq!(received[1], Received::Campaign(campaign));
+    assert_eq!(received.last(), Some(&Received::Revoke(LeaseRevokeRequest { id })));
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn a_watch_runs_its_command_after_each_event() {
             progress_notify,
             ..WatchCreateRequest::default()
         };
-        assert_eq!(server.asked(), [Asked::Watch(create)]);
+        assert_eq!(server.received(), [Received::Watch(create)]);
     }
 }
 
@@ -197,14 +197,14 @@ async fn a_mirror_copies_keys_and_then_changes() {
     let destination = copy.endpoint();
     let words = ["make-mirror", "--prefix=a/", "--dest-prefix=b/", &destination];
     let mut mirror = raftctl(&source.endpoint(), &words).spawn().expect("the program was built");
-    let mut asked = copy.asked();
-    while asked.len() < 2 {
+    let mut received = copy.received();
+    while received.len() < 2 {
         tokio::task::yield_now().await;
-        asked = copy.asked();
+        received = copy.received();
     }
     mirror.kill().and_then(|()| mirror.wait()).expect("it runs");
-    for asked in &asked {
-        let Asked::Txn(txn) = asked else { panic!("{asked:?}") };
+    for received in &received {
+        let Received::Txn(txn) = received else { panic!("{received:?}") };
         let put = PutRequest { key: "b/".into(), value: "stored".into(), ..PutRequest::default() };
         assert_eq!(txn.success[0].request, Some(Request::RequestPut(put)));
     }
@@ -218,7 +218,7 @@ async fn a_mirror_copies_keys_and_then_changes() {
     let start_revision = 4;
     let changes =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
-    assert_eq!(source.asked(), [Asked::Range(all), Asked::Watch(changes)]);
+    assert_eq!(source.received(), [Received::Range(all), Received::Watch(changes)]);
 }
 
 /// A check deletes its keys afterwards, so those of others must not be among them.
@@ -233,7 +233,9 @@ async fn a_check_does_not_begin_where_there_are_keys() {
         let (code, _, stderr) =
             run(raftctl(&server.endpoint(), &["check", check, "--prefix="])).await;
         assert_eq!(code, 2, "{stderr}");
-        let [Asked::Range(range)] = &server.asked()[..] else { panic!("{:?}", server.asked()) };
+        let [Received::Range(range)] = &server.received()[..] else {
+            panic!("{:?}", server.received())
+        };
         assert_eq!((&range.key[..], range.limit), (&b"mine/"[..], 1));
     }
 }
@@ -241,8 +243,8 @@ async fn a_check_does_not_begin_where_there_are_keys() {
 #[tokio::test]
 async fn every_shell_gets_its_completions() {
     for shell in ["bash", "zsh", "fish", "powershell"] {
-        let (asked, printed) = ask(&["completion", shell]).await;
-        assert_eq!(asked, []);
+        let (received, printed) = ask(&["completion", shell]).await;
+        assert_eq!(received, []);
         assert!(printed.contains("raftctl") && printed.contains("make-mirror"), "{shell}");
     }
 }

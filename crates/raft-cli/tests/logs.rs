@@ -55,15 +55,15 @@ fn a_sound_log_is_shown() {
     assert!(out.starts_with("n1: clean\n") && out.contains("\ngroup 0: entries "), "{out}");
 
     let (status, out, _) = run(&["wal", "verify", "n1", "-w", "json"], directory.path());
-    let verdict: Value = serde_json::from_str(&out).expect("one document");
-    assert_eq!((status, &verdict["verdict"]), (0, &Value::from("clean")));
+    let summary: Value = serde_json::from_str(&out).expect("one document");
+    assert_eq!((status, &summary["verdict"]), (0, &Value::from("clean")));
 
     let (status, out, errors) = run(&["wal", "dump", "n1", "-w", "json"], directory.path());
     assert_eq!((status, errors.as_str()), (0, ""));
     let lines: Vec<Value> =
         out.lines().map(|line| serde_json::from_str(line).expect("a document")).collect();
     let records = lines.iter().filter(|line| line["record"].is_string()).count() as u64;
-    assert_eq!(verdict["records"], records, "every record is shown");
+    assert_eq!(summary["records"], records, "every record is shown");
     let (_, text, _) = run(&["wal", "dump", "n1"], directory.path());
     assert_eq!(text.lines().count(), lines.len());
 }

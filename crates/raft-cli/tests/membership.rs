@@ -12,9 +12,9 @@ use raft_api::membership::change::Kind;
 use raft_api::membership::{Add, Change, ChangeRequest, Readmit, TransferLeadershipRequest};
 use tokio::process::Command;
 
-use crate::server::{Asked, NEW, Server, Trouble};
+use crate::server::{Fault, NEW, Received, Server};
 
-const LIST: Asked = Asked::MemberList(MemberListRequest { linearizable: true });
+const LIST: Received = Received::MemberList(MemberListRequest { linearizable: true });
 
 fn members() -> Vec<Member> {
     let member = |id: u64, name: &str| Member {
@@ -27,25 +27,25 @@ fn members() -> Vec<Member> {
 }
 
 /// Runs a command; returns its requests, exit code, output and errors.
-async fn run_at(server: &Server, arguments: &[&str]) -> (Vec<Asked>, i32, String, String) {
+async fn run_at(server: &Server, arguments: &[&str]) -> (Vec<Received>, i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
     command.env_clear().args(["--endpoints", &server.endpoint()]).args(arguments);
     let Output { status, stdout, stderr } = command.output().await.expect("the program was built");
     let text = |bytes| String::from_utf8(bytes).expect("it prints text");
-    (server.asked(), status.code().expect("it ended by itself"), text(stdout), text(stderr))
+    (server.received(), status.code().expect("it ended by itself"), text(stdout), text(stderr))
 }
 
 /// Runs a command that succeeds; returns its requests and its output.
-async fn run(arguments: &[&str]) -> (Vec<Asked>, String) {
+async fn run(arguments: &[&str]) -> (Vec<Received>, String) {
     let server = Server::start().await.with_members(members());
-    let (asked, code, stdout, stderr) = run_at(&server, arguments).await;
+    let (received, code, stdout, stderr) = run_at(&server, arguments).await;
     assert_eq!((code, &stderr[..]), (0, ""), "{arguments:?}");
-    (asked, stdout)
+    (received, stdout)
 }
 
-fn change(kind: Kind) -> Asked {
+fn change(kind: Kind) -> Received {
     let changes = vec![Change { kind: Some(kind) }];
-    Asked::Change(ChangeRequest { changes, availability_at_risk: false })
+    Received::Change(ChangeRequest { changes, availability_at_risk: false })
 }
 
 fn urls() -> Vec<String> {
@@ -57,9 +57,9 @@ const URLS: &str = "--peer-urls=http://a:1,http://b:1";
 /// A member is added in one call, and the output has the settings to start it with.
 #[tokio::test]
 async fn add_prints_what_to_start_the_member_with() {
-    let (asked, printed) = run(&["member", "add", "n3", URLS]).await;
+    let (received, printed) = run(&["member", "add", "n3", URLS]).await;
     let request = MemberAddRequest { peer_urls: urls(), is_learner: false };
-    assert_eq!(asked, [Asked::MemberAdd(request.clone())]);
+    assert_eq!(received, [Received::MemberAdd(request.clone())]);
     let expected = "Member              abc added to cluster                1\n\n\
         ETCD_NAME=\"n3\"\n\
         ETCD_INITIAL_CLUSTER=\"n1=http://h1:2380,n2=http://h2:2380,n2=http://h15:2380,\
@@ -67,39 +67,43 @@ async fn add_prints_what_to_start_the_member_with() {
         ETCD_INITIAL_ADVERTISE_PEER_URLS=\"http://a:1,http://b:1\"\n\
         ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n";
     assert_eq!(printed, expected);
-    let (asked, printed) = run(&["member", "add", "n3", URLS, "--learner", "-w", "json"]).await;
-    assert_eq!(asked, [Asked::MemberAdd(MemberAddRequest { is_learner: true, ..request })]);
+    let (received, printed) = run(&["member", "add", "n3", URLS, "--learner", "-w", "json"]).await;
+    assert_eq!(received, [Received::MemberAdd(MemberAddRequest { is_learner: true, ..request })]);
     assert!(printed.contains("\"member\":{\"ID\":2748,\"peerURLs\":[\"http://a:1\""), "{printed}");
 }
 
 /// Members are named by id or by name; commands that etcd also has use etcd's API.
 #[tokio::test]
-async fn what_etcd_can_do_is_asked_in_its_words() {
-    for (arguments, expected, said) in [
+async fn changes_that_etcd_has_use_its_api() {
+    for (arguments, expected, message) in [
         (
             &["member", "remove", "n1"][..],
-            Asked::MemberRemove(MemberRemoveRequest { id: 1 }),
+            Received::MemberRemove(MemberRemoveRequest { id: 1 }),
             "Member                1 removed from cluster                1\n",
         ),
         (
             &["member", "update", "f", URLS],
-            Asked::MemberUpdate(MemberUpdateRequest { id: 0xf, peer_urls: urls() }),
+            Received::MemberUpdate(MemberUpdateRequest { id: 0xf, peer_urls: urls() }),
             "Member                f updated in cluster                1\n",
         ),
         (
             &["member", "promote", "2"],
-            Asked::MemberPromote(MemberPromoteRequest { id: 2 }),
+            Received::MemberPromote(MemberPromoteRequest { id: 2 }),
             "Member                2 promoted in cluster                1\n",
         ),
     ] {
-        let (asked, printed) = run(arguments).await;
-        assert_eq!((&asked[..], &printed[..]), (&[LIST, expected][..], said), "{arguments:?}");
+        let (received, printed) = run(arguments).await;
+        assert_eq!(
+            (&received[..], &printed[..]),
+            (&[LIST, expected][..], message),
+            "{arguments:?}"
+        );
     }
 }
 
 /// Commands that etcd does not have use raftd's own service.
 #[tokio::test]
-async fn what_etcd_cannot_do_is_asked_of_raftd() {
+async fn other_changes_use_the_service_of_raftd() {
     let readmit = |incarnation: &str| {
         change(Kind::Readmit(Readmit { id: 1, incarnation: incarnation.to_owned() }))
     };
@@ -108,17 +112,17 @@ async fn what_etcd_cannot_do_is_asked_of_raftd() {
         (&["member", "readmit", "1"], readmit("")),
         (&["member", "readmit", "n1", "--incarnation=5eed"], readmit("5eed")),
     ] {
-        let (asked, _) = run(arguments).await;
-        assert_eq!(asked, [LIST, expected], "{arguments:?}");
+        let (received, _) = run(arguments).await;
+        assert_eq!(received, [LIST, expected], "{arguments:?}");
     }
-    let (asked, _) = run(&["member", "remove", "n1", "--availability-at-risk"]).await;
+    let (received, _) = run(&["member", "remove", "n1", "--availability-at-risk"]).await;
     let changes = vec![Change { kind: Some(Kind::Remove(1)) }];
-    let forced = Asked::Change(ChangeRequest { changes, availability_at_risk: true });
-    assert_eq!(asked, [LIST, forced]);
+    let forced = Received::Change(ChangeRequest { changes, availability_at_risk: true });
+    assert_eq!(received, [LIST, forced]);
 
-    let (asked, printed) = run(&["member", "replace", "n1", "--name=n9", URLS]).await;
+    let (received, printed) = run(&["member", "replace", "n1", "--name=n9", URLS]).await;
     let add = Add { peer_urls: urls(), promotion: 0, replaces: 1 };
-    assert_eq!(asked, [LIST, change(Kind::Add(add))]);
+    assert_eq!(received, [LIST, change(Kind::Add(add))]);
     let line = format!("Member {NEW:16x} added in the place of another to cluster {:16x}\n", 1);
     assert!(printed.starts_with(&line), "{printed}");
     assert!(printed.contains("ETCD_NAME=\"n9\"") && !printed.contains("n1="), "{printed}");
@@ -127,16 +131,16 @@ async fn what_etcd_cannot_do_is_asked_of_raftd() {
 /// `transfer-leader` may be asked of any member, `move-leader` goes to the leader.
 #[tokio::test]
 async fn leadership_is_moved_by_either_command() {
-    let (asked, printed) = run(&["transfer-leader", "n1"]).await;
+    let (received, printed) = run(&["transfer-leader", "n1"]).await;
     let request = TransferLeadershipRequest { target: 1 };
-    assert_eq!(asked, [LIST, Asked::Status, Asked::TransferLeadership(request)]);
+    assert_eq!(received, [LIST, Received::Status, Received::TransferLeadership(request)]);
     assert_eq!(printed, "Leadership transferred from 2 to 1\n");
-    let (asked, _) = run(&["transfer-leader"]).await;
+    let (received, _) = run(&["transfer-leader"]).await;
     let request = TransferLeadershipRequest { target: 0 };
-    assert_eq!(asked, [Asked::Status, Asked::TransferLeadership(request)]);
-    let (asked, printed) = run(&["move-leader", "1", "-w", "json"]).await;
+    assert_eq!(received, [Received::Status, Received::TransferLeadership(request)]);
+    let (received, printed) = run(&["move-leader", "1", "-w", "json"]).await;
     let request = MoveLeaderRequest { target_id: 1 };
-    assert_eq!(asked, [LIST, Asked::Status, Asked::MoveLeader(request)]);
+    assert_eq!(received, [LIST, Received::Status, Received::MoveLeader(request)]);
     assert_eq!(printed, "{\"from\":2,\"to\":1}\n");
 }
 
@@ -145,32 +149,35 @@ async fn leadership_is_moved_by_either_command() {
 #[tokio::test]
 async fn a_command_that_fails_says_what_became_of_it() {
     let server = Server::start().await.with_members(members());
-    let (asked, code, _, said) = run_at(&server, &["member", "remove", "zebra"]).await;
-    assert_eq!((asked, code), (vec![LIST], 1));
+    let (received, code, _, message) = run_at(&server, &["member", "remove", "zebra"]).await;
+    assert_eq!((received, code), (vec![LIST], 1));
     let expected = "error: no member is called zebra; use an id instead: 1 n1, 2 n2, f \
                     n2\n";
-    assert_eq!(said, expected);
-    let (_, code, _, said) = run_at(&server, &["member", "remove", "n2"]).await;
-    assert!(code == 1 && said.starts_with("error: several members are called n2; "), "{said}");
-
-    let trouble = Trouble::Refuse(EtcdError::PeerUrlExist.into());
-    let server = Server::start().await.with_trouble(trouble);
-    let (_, code, _, said) = run_at(&server, &["member", "add", "n3", URLS]).await;
-    assert_eq!(code, 1);
-    assert!(said.contains("etcdserver: Peer URLs already exists"), "{said}");
-    assert!(said.ends_with("; nothing was changed\n"), "{said}");
-
-    let trouble = Trouble::Refuse(EtcdError::Timeout.into());
-    let server = Server::start().await.with_trouble(trouble);
-    let (_, _, _, said) = run_at(&server, &["member", "add", "n3", URLS]).await;
+    assert_eq!(message, expected);
+    let (_, code, _, message) = run_at(&server, &["member", "remove", "n2"]).await;
     assert!(
-        said.contains("unknown whether the change was made: check `raftctl member list`"),
-        "{said}"
+        code == 1 && message.starts_with("error: several members are called n2; "),
+        "{message}"
+    );
+
+    let fault = Fault::Refuse(EtcdError::PeerUrlExist.into());
+    let server = Server::start().await.with_fault(fault);
+    let (_, code, _, message) = run_at(&server, &["member", "add", "n3", URLS]).await;
+    assert_eq!(code, 1);
+    assert!(message.contains("etcdserver: Peer URLs already exists"), "{message}");
+    assert!(message.ends_with("; nothing was changed\n"), "{message}");
+
+    let fault = Fault::Refuse(EtcdError::Timeout.into());
+    let server = Server::start().await.with_fault(fault);
+    let (_, _, _, message) = run_at(&server, &["member", "add", "n3", URLS]).await;
+    assert!(
+        message.contains("unknown whether the change was made: check `raftctl member list`"),
+        "{message}"
     );
 
     let server = Server::start().await;
     for wrong in [&["member", "add", "n3"][..], &["member", "add", URLS], &["member", "remove"]] {
-        let (asked, code, _, _) = run_at(&server, wrong).await;
-        assert_eq!((asked.len(), code), (0, 2), "{wrong:?}");
+        let (received, code, _, _) = run_at(&server, wrong).await;
+        assert_eq!((received.len(), code), (0, 2), "{wrong:?}");
     }
 }

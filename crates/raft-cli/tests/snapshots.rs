@@ -9,7 +9,7 @@ use flate2::read::GzDecoder;
 use raft_api::tonic::Status;
 use tokio::process::Command;
 
-use crate::server::{Asked, Server, Trouble};
+use crate::server::{Fault, Received, Server};
 
 /// An intact backup with two keys at revision 5.
 const SOUND: &[u8] = include_bytes!("../../raft-backup/tests/golden/backup-v1");
@@ -60,7 +60,7 @@ async fn a_backup_is_saved_as_it_was_sent() {
     let server = Server::start().await.with_backup(&[&SOUND[..100], &SOUND[100..]], None);
     let ended = save(&server, directory.path(), &[]).await;
     assert_eq!(ended, (0, "Snapshot saved at backup\n".to_owned(), String::new()));
-    assert_eq!(server.asked(), [Asked::Snapshot]);
+    assert_eq!(server.received(), [Received::Snapshot]);
     assert_eq!(fs::read(directory.path().join("backup")).expect("it was saved"), SOUND);
     assert_eq!(files(directory.path()), ["backup"]);
 }
@@ -93,7 +93,7 @@ async fn another_file_is_not_overwritten() {
     let (code, stdout, stderr) = save(&server, directory.path(), &[]).await;
     assert_eq!((code, &stdout[..]), (2, ""));
     assert!(stderr.contains("backup already exists"), "{stderr}");
-    assert_eq!(server.asked(), []);
+    assert_eq!(server.received(), []);
     assert_eq!(fs::read(directory.path().join("backup")).expect("it is there"), b"mine");
     assert_eq!(files(directory.path()), ["backup"]);
 }
@@ -127,17 +127,17 @@ async fn what_is_not_a_whole_backup_is_not_saved() {
 /// A server that refuses or hangs is passed over for the next one; with a time limit the command
 /// ends, and nothing is left.
 #[tokio::test]
-async fn a_server_in_trouble_is_passed_over() {
+async fn a_failing_server_is_skipped() {
     let directory = tempfile::tempdir().expect("a directory");
-    let trouble = |trouble| async { Server::start().await.with_trouble(trouble) };
-    let hangs = trouble(Trouble::Hang).await.endpoint();
+    let fault = |fault| async { Server::start().await.with_fault(fault) };
+    let hangs = fault(Fault::Hang).await.endpoint();
     let limited = ["--command-timeout=500ms", "snapshot", "save", "backup"];
     let arguments = [&["--endpoints", &hangs][..], &limited].concat();
     let (code, _, stderr) = run(&arguments, directory.path()).await;
     assert_eq!(code, 1, "{stderr}");
     assert_eq!(files(directory.path()), [""; 0]);
 
-    let refuses = trouble(Trouble::Refuse(Status::unavailable("no"))).await;
+    let refuses = fault(Fault::Refuse(Status::unavailable("no"))).await;
     let well = Server::start().await.with_backup(&[SOUND], None);
     let endpoints = [refuses.endpoint(), well.endpoint()].join(",");
     let arguments = ["--endpoints", &endpoints, "snapshot", "save", "backup"];
@@ -158,7 +158,7 @@ async fn verify_tells_good_from_damaged_and_from_unreadable() {
     assert_eq!(verify(SOUND).await, (0, good, String::new()));
     let mut damaged = SOUND.to_vec();
     damaged[300] = 9;
-    for (bytes, status, said) in [
+    for (bytes, status, message) in [
         (&damaged[..], 2, "error: f: damaged at byte 512: invalid SHA-256"),
         (&SOUND[..500], 2, "error: f: damaged at byte 500: unexpected end of the file"),
         (b"", 2, "error: f: damaged at byte 0: unexpected end of the file"),
@@ -166,7 +166,7 @@ async fn verify_tells_good_from_damaged_and_from_unreadable() {
     ] {
         let (code, stdout, stderr) = verify(bytes).await;
         assert_eq!((code, &stdout[..]), (status, ""), "{stderr}");
-        assert!(stderr.starts_with(said), "{stderr}");
+        assert!(stderr.starts_with(message), "{stderr}");
     }
     let (code, _, stderr) = run(&["snapshot", "verify", "nowhere"], path).await;
     assert_eq!(code, 3);
@@ -287,8 +287,11 @@ async fn a_pipe_is_verified_or_named() {
         let mut raftctl = Command::new(env!("CARGO_BIN_EXE_raftctl"));
         raftctl.env_clear().args(["snapshot", command, "/dev/stdin"]).stdin(reader);
         let Output { status, stderr, .. } = raftctl.output().await.unwrap();
-        let said = String::from_utf8(stderr).unwrap();
-        assert!(status.code() == Some(code) && (code == 0 || said.contains("a pipe")), "{said}");
+        let message = String::from_utf8(stderr).unwrap();
+        assert!(
+            status.code() == Some(code) && (code == 0 || message.contains("a pipe")),
+            "{message}"
+        );
     }
 }
 

@@ -19,7 +19,7 @@ use crate::client::options::Global;
 use crate::client::tls::{self, TlsArgs};
 use crate::endpoint::{Endpoint, Scheme};
 use crate::error::{Failure, innermost};
-use crate::output::remark;
+use crate::output::eprint_line;
 
 /// The settings for opening connections.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub(crate) struct Dialer {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) request_bytes_max: usize,
-    pub(crate) answer_bytes_max: usize,
+    pub(crate) response_bytes_max: usize,
 }
 
 impl Dialer {
@@ -60,7 +60,7 @@ impl Dialer {
             keepalive_timeout: global.keepalive_timeout,
             limits: Limits {
                 request_bytes_max: limit(global.max_request_bytes),
-                answer_bytes_max: limit(global.max_recv_bytes),
+                response_bytes_max: limit(global.max_recv_bytes),
             },
             is_debug: global.debug,
         }
@@ -72,32 +72,36 @@ impl Dialer {
     }
 
     /// Connects, and waits for the first bytes of the server.
-    pub(crate) async fn dial(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
-        let connected = self.resolve_and_connect(to, most).await;
+    pub(crate) async fn dial(&self, to: &Endpoint, time_max: Duration) -> Result<Channel, Failure> {
+        let connected = self.resolve_and_connect(to, time_max).await;
         if self.is_debug {
             match &connected {
-                Ok(_) => remark(format_args!("debug: {to}: connected")),
-                Err(failure) => remark(format_args!("debug: {to}: {failure}")),
+                Ok(_) => eprint_line(format_args!("debug: {to}: connected")),
+                Err(failure) => eprint_line(format_args!("debug: {to}: {failure}")),
             }
         }
         connected
     }
 
     /// The lookup of a name counts towards the time of the command, not towards `--dial-timeout`.
-    async fn resolve_and_connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, Failure> {
+    async fn resolve_and_connect(
+        &self,
+        to: &Endpoint,
+        time_max: Duration,
+    ) -> Result<Channel, Failure> {
         let start = Instant::now();
         if let Some(address) = address(to) {
-            let resolved = raft_net::resolve(&address, most).await;
+            let resolved = raft_net::resolve(&address, time_max).await;
             resolved.map_err(|error| Failure::Dial(error.to_string()))?;
         }
-        let left = most.saturating_sub(start.elapsed()).min(self.dial_timeout);
+        let left = time_max.saturating_sub(start.elapsed()).min(self.dial_timeout);
         match timeout(left, self.connect(to, left)).await {
             Ok(connected) => connected.map_err(Failure::Dial),
-            Err(_elapsed) => Err(Failure::DialTimeout(most.min(self.dial_timeout))),
+            Err(_elapsed) => Err(Failure::DialTimeout(time_max.min(self.dial_timeout))),
         }
     }
 
-    async fn connect(&self, to: &Endpoint, most: Duration) -> Result<Channel, String> {
+    async fn connect(&self, to: &Endpoint, time_max: Duration) -> Result<Channel, String> {
         let scheme = self.tls.scheme(to);
         let mut target = Target::from_shared(to.uri(scheme)).map_err(|error| reason(&error))?;
         if !self.keepalive_time.is_zero() {
@@ -108,7 +112,7 @@ impl Dialer {
         }
         match scheme {
             Scheme::Https => {
-                tls::connect(&self.tls, target, most).await.map_err(|error| error.to_string())
+                tls::connect(&self.tls, target, time_max).await.map_err(|error| error.to_string())
             }
             Scheme::Http => over_tcp(target, address(to).unwrap_or_default()).await,
             Scheme::Unix => over_socket(target, to.socket().unwrap_or_default()).await,
@@ -117,50 +121,50 @@ impl Dialer {
 }
 
 /// The host and port of an endpoint; `None` for a unix socket.
-fn address(of: &Endpoint) -> Option<String> {
-    let uri = of.socket().is_none().then(|| of.uri(Scheme::Http))?;
+fn address(endpoint: &Endpoint) -> Option<String> {
+    let uri = endpoint.socket().is_none().then(|| endpoint.uri(Scheme::Http))?;
     uri.strip_prefix("http://").map(str::to_owned)
 }
 
 async fn over_tcp(target: Target, address: String) -> Result<Channel, String> {
-    let (spoken, speech) = watch::channel(None);
+    let (sender, first_read) = watch::channel(None);
     let connector = service_fn(move |_: http::Uri| {
-        let (address, spoken) = (address.clone(), spoken.clone());
-        async move { raft_net::connect(&address).await.map(|stream| heard(stream, spoken)) }
+        let (address, sender) = (address.clone(), sender.clone());
+        async move { raft_net::connect(&address).await.map(|stream| observed(stream, sender)) }
     });
-    speaking(target.connect_with_connector(connector).await, speech).await
+    wait_for_first_read(target.connect_with_connector(connector).await, first_read).await
 }
 
 async fn over_socket(target: Target, path: &str) -> Result<Channel, String> {
-    let (spoken, speech) = watch::channel(None);
+    let (sender, first_read) = watch::channel(None);
     let path = path.to_owned();
     let connector = service_fn(move |_: http::Uri| {
-        let (path, spoken) = (path.clone(), spoken.clone());
-        async move { UnixStream::connect(path).await.map(|stream| heard(stream, spoken)) }
+        let (path, sender) = (path.clone(), sender.clone());
+        async move { UnixStream::connect(path).await.map(|stream| observed(stream, sender)) }
     });
-    speaking(target.connect_with_connector(connector).await, speech).await
+    wait_for_first_read(target.connect_with_connector(connector).await, first_read).await
 }
 
 /// The length of the first read: 0 if the server closed the connection, `None` before the read.
-type Spoken = Option<usize>;
+type FirstRead = Option<usize>;
 
 /// Wraps a stream so that it reports the length of its first read.
-fn heard<S: AsyncRead + AsyncWrite>(
+fn observed<S: AsyncRead + AsyncWrite>(
     stream: S,
-    spoken: watch::Sender<Spoken>,
+    sender: watch::Sender<FirstRead>,
 ) -> TokioIo<InspectReader<S, impl FnMut(&[u8])>> {
     let report = move |bytes: &[u8]| {
-        spoken.send_if_modified(|spoken| spoken.is_none() && spoken.replace(bytes.len()).is_none());
+        sender.send_if_modified(|len| len.is_none() && len.replace(bytes.len()).is_none());
     };
     TokioIo::new(InspectReader::new(stream, report))
 }
 
-async fn speaking(
+async fn wait_for_first_read(
     connected: Result<Channel, transport::Error>,
-    mut speech: watch::Receiver<Spoken>,
+    mut first_read: watch::Receiver<FirstRead>,
 ) -> Result<Channel, String> {
     let channel = connected.map_err(|error| reason(&error))?;
-    match speech.wait_for(Option::is_some).await.as_deref() {
+    match first_read.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(1..)) => Ok(channel),
         Ok(_) | Err(_) => Err("the server closed the connection".to_owned()),
     }

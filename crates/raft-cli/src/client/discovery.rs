@@ -5,9 +5,8 @@
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
-use std::fs;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::io;
+use std::{fs, io};
 
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, Question, RCODE, TYPE};
@@ -18,7 +17,7 @@ use tokio::time::timeout;
 use crate::client::options::Global;
 use crate::endpoint::Endpoint;
 use crate::error::DiscoveryError;
-use crate::output::remark;
+use crate::output::eprint_line;
 
 /// The endpoints of the domain that the options name, if they name one.
 pub(crate) async fn endpoints(global: &Global) -> Result<Option<Vec<Endpoint>>, DiscoveryError> {
@@ -34,7 +33,9 @@ pub(crate) async fn endpoints(global: &Global) -> Result<Option<Vec<Endpoint>>, 
     let error = |reason| DiscoveryError { domain: domain.to_owned(), reason };
     for url in resolver.urls(&format!("{suffix}._tcp.{domain}")).await.map_err(error)? {
         if url.starts_with("http:") && !global.insecure_discovery {
-            remark(format_args!("warning: endpoint {url} ignored: --insecure-discovery=false"));
+            eprint_line(format_args!(
+                "warning: endpoint {url} ignored: --insecure-discovery=false"
+            ));
         } else {
             // A target that is not a valid host name is skipped.
             found.extend(url.parse::<Endpoint>());
@@ -109,7 +110,7 @@ impl Resolver {
             return Err(problems.join("; "));
         }
         for problem in problems {
-            remark(format_args!("warning: --discovery-srv: {problem}"));
+            eprint_line(format_args!("warning: --discovery-srv: {problem}"));
         }
         Ok(urls)
     }
@@ -143,26 +144,26 @@ impl Resolver {
 
 /// The addresses in the SRV records of a name, best first. A name without records has none.
 async fn lookup(resolver: &Resolver, name: &str) -> Result<Vec<String>, String> {
-    let Resolver { servers, answer_time_max: most, attempts, .. } = resolver;
+    let Resolver { servers, answer_time_max: time_max, attempts, .. } = resolver;
     // The standard library seeds its hashers with random numbers of the system.
     let [first, second, ..] = RandomState::new().build_hasher().finish().to_ne_bytes();
     let id = u16::from_ne_bytes([first, second]);
     let mut query = Packet::new_query(id);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
-    let asked = Name::new(name).map_err(|error| format!("invalid name {name}: {error}"))?;
+    let queried = Name::new(name).map_err(|error| format!("invalid name {name}: {error}"))?;
     let kind = QTYPE::TYPE(TYPE::SRV);
-    query.questions.push(Question::new(asked.clone(), kind, CLASS::IN.into(), false));
+    query.questions.push(Question::new(queried.clone(), kind, CLASS::IN.into(), false));
     let query = query.build_bytes_vec().map_err(|error| error.to_string())?;
     let mut problems = Vec::new();
     for server in servers.repeat(*attempts) {
-        let answer = match timeout(*most, ask(server, &query)).await {
+        let answer = match timeout(*time_max, ask(server, &query)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
                 problems.push(format!("{server}: {error}"));
                 continue;
             }
             Err(_elapsed) => {
-                problems.push(format!("{server}: no answer within {most:?}"));
+                problems.push(format!("{server}: no answer within {time_max:?}"));
                 continue;
             }
         };
@@ -171,7 +172,7 @@ async fn lookup(resolver: &Resolver, name: &str) -> Result<Vec<String>, String> 
                 problems.push(format!("{server}: {:?}", packet.rcode()));
             }
             Ok(packet)
-                if packet.id() == id && packet.questions.iter().all(|q| q.qname == asked) =>
+                if packet.id() == id && packet.questions.iter().all(|q| q.qname == queried) =>
             {
                 return Ok(addresses(&packet));
             }

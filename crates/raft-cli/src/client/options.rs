@@ -3,14 +3,14 @@
 use core::error::Error;
 use core::fmt;
 use core::time::Duration;
+use std::env;
+use std::ffi::OsString;
 
 use clap::Args;
 
 use crate::client::tls::TlsArgs;
 use crate::endpoint::{Endpoint, parse_listed};
 use crate::output::{Format, WriteOut};
-use std::env;
-use std::ffi::OsString;
 
 /// Options of all commands.
 #[derive(Args, Debug)]

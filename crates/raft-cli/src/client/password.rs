@@ -5,19 +5,19 @@ use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::client::User;
-use crate::input::{InputError, without_mark};
-use crate::output::remark;
+use crate::input::{InputError, without_bom};
+use crate::output::eprint_line;
 
 /// Asks for a password: one line of the input, without its end.
 pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, InputError> {
-    let quiet = Quiet::begin();
+    let quiet = EchoOff::begin();
     if quiet.is_some() {
-        tell(prompt);
+        print_prompt(prompt);
     }
     let line = read(input);
     if quiet.is_some() {
         // The terminal did not echo the user's newline.
-        tell("\n");
+        print_prompt("\n");
     }
     line
 }
@@ -41,7 +41,7 @@ pub(crate) fn user(
 fn read(input: &mut dyn BufRead) -> Result<String, InputError> {
     let mut line = Vec::new();
     input.take(PASSWORD_BYTES_MAX).read_until(b'\n', &mut line).map_err(InputError::Read)?;
-    let text = str::from_utf8(without_mark(&line)?);
+    let text = str::from_utf8(without_bom(&line)?);
     let text = text.map_err(|error| InputError::Read(io::Error::other(error)))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
@@ -79,7 +79,7 @@ fn first_word(line: &str) -> String {
     let mut words = line.split_whitespace();
     let first = words.next().unwrap_or_default();
     if words.next().is_some() {
-        remark(format_args!(
+        eprint_line(format_args!(
             "warning: as with etcdctl, the password ends at its first blank; leave out \
              --interactive=false to keep the whole line"
         ));
@@ -87,15 +87,15 @@ fn first_word(line: &str) -> String {
     first.to_owned()
 }
 
-fn tell(text: &str) {
+fn print_prompt(text: &str) {
     // A closed standard error is not a failure.
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
 /// Turns off the echo of the terminal until it is dropped.
-struct Quiet(Termios);
+struct EchoOff(Termios);
 
-impl Quiet {
+impl EchoOff {
     fn begin() -> Option<Self> {
         let before = io::stdin().is_terminal().then(|| tcgetattr(io::stdin()).ok()).flatten()?;
         let mut quiet = before.clone();
@@ -105,7 +105,7 @@ impl Quiet {
     }
 }
 
-impl Drop for Quiet {
+impl Drop for EchoOff {
     fn drop(&mut self) {
         // An error is ignored, because a terminal that is gone needs no echo.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);

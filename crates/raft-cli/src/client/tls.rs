@@ -3,11 +3,10 @@
 //! An endpoint with `https://` speaks TLS, one with `http://` does not. An endpoint without a
 //! scheme uses TLS if a certificate or CA is given, or `--insecure-transport=false`.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use clap::Args;
 use http::Uri;

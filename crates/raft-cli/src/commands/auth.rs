@@ -17,8 +17,7 @@ use raft_api::etcdserverpb::{
 };
 use tonic::{Response, Status};
 
-use crate::client::password;
-use crate::client::{Client, Connection};
+use crate::client::{Client, Connection, password};
 use crate::error::CliError;
 use crate::input::InputError;
 use crate::output::responses::{Done, Names, RoleShown, UserDetail, UserShown, shown_range};
@@ -194,16 +193,16 @@ impl KeyArgs {
 
 /// Calls a method of the Auth service that makes a change, and prints the confirmation.
 macro_rules! change {
-    ($client:expr, $format:expr, $method:ident($request:expr), $($said:tt)*) => {{
+    ($client:expr, $format:expr, $method:ident($request:expr), $($message:tt)*) => {{
         let call =
             async |to: Connection| to.auth().$method($request).await.map(Response::into_inner);
         let header = $client.change_users(call).await?.header;
-        Ok(Report::of(&Done { header, said: format!($($said)*) }, $format))
+        Ok(Report::new(&Done { header, message: format!($($message)*) }, $format))
     }};
 }
 
 /// Calls a method of the Auth service that changes nothing.
-macro_rules! ask {
+macro_rules! read {
     ($client:expr, $method:ident($request:expr)) => {{
         let call =
             async |to: Connection| to.auth().$method($request).await.map(Response::into_inner);
@@ -220,14 +219,14 @@ pub(crate) async fn auth(
     match command {
         AuthCommand::Enable => {
             let header = client.change_users(enable).await?.header;
-            let said = "Authentication Enabled".to_owned();
-            Ok(Report::of(&Done { header, said }, format))
+            let message = "Authentication Enabled".to_owned();
+            Ok(Report::new(&Done { header, message }, format))
         }
         AuthCommand::Disable => {
             change!(client, format, auth_disable(AuthDisableRequest {}), "Authentication Disabled")
         }
         AuthCommand::Status => {
-            Ok(Report::of(&ask!(client, auth_status(AuthStatusRequest {})), format))
+            Ok(Report::new(&read!(client, auth_status(AuthStatusRequest {})), format))
         }
     }
 }
@@ -235,17 +234,17 @@ pub(crate) async fn auth(
 /// Enables authentication; like etcdctl, it first grants the role root to root if that is missing.
 async fn enable(to: Connection) -> Result<AuthEnableResponse, Status> {
     let is = |status: &Status, error| EtcdError::from_status(status) == Some(error);
-    match to.again().auth().auth_enable(AuthEnableRequest {}).await {
+    match to.clone_handle().auth().auth_enable(AuthEnableRequest {}).await {
         Err(status) if is(&status, EtcdError::RootRoleNotExist) => {}
         answer => return answer.map(Response::into_inner),
     }
     let root = || "root".to_owned();
-    match to.again().auth().role_add(AuthRoleAddRequest { name: root() }).await {
+    match to.clone_handle().auth().role_add(AuthRoleAddRequest { name: root() }).await {
         Err(status) if !is(&status, EtcdError::RoleAlreadyExist) => return Err(status),
         Ok(_) | Err(_) => {}
     }
     let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
-    to.again().auth().user_grant_role(grant).await?;
+    to.clone_handle().auth().user_grant_role(grant).await?;
     to.auth().auth_enable(AuthEnableRequest {}).await.map(Response::into_inner)
 }
 
@@ -263,21 +262,21 @@ pub(crate) async fn user(
             change!(client, format, user_delete(request.clone()), "User {name} deleted")
         }
         UserCommand::Get(UserGetArgs { name, detail }) => {
-            let response = ask!(client, user_get(AuthUserGetRequest { name: name.clone() }));
+            let response = read!(client, user_get(AuthUserGetRequest { name: name.clone() }));
             if !detail {
-                return Ok(Report::of(&UserShown { name, response }, format));
+                return Ok(Report::new(&UserShown { name, response }, format));
             }
             let mut roles = Vec::with_capacity(response.roles.len());
             for role in response.roles {
-                let response = ask!(client, role_get(AuthRoleGetRequest { role: role.clone() }));
+                let response = read!(client, role_get(AuthRoleGetRequest { role: role.clone() }));
                 roles.push(RoleShown { name: role, response });
             }
-            Ok(Report::of(&UserDetail { name, header: response.header, roles }, format))
+            Ok(Report::new(&UserDetail { name, header: response.header, roles }, format))
         }
         UserCommand::List => {
-            let answer = ask!(client, user_list(AuthUserListRequest {}));
+            let answer = read!(client, user_list(AuthUserListRequest {}));
             let names = Names { header: answer.header, what: "users", list: answer.users };
-            Ok(Report::of(&names, format))
+            Ok(Report::new(&names, format))
         }
         UserCommand::Passwd(PasswdArgs { name, interactive }) => {
             let password = password::ask_new(&name, interactive, input)?;
@@ -344,13 +343,13 @@ pub(crate) async fn role(
             change!(client, format, role_delete(request.clone()), "Role {name} deleted")
         }
         RoleCommand::Get(NameArgs { name }) => {
-            let response = ask!(client, role_get(AuthRoleGetRequest { role: name.clone() }));
-            Ok(Report::of(&RoleShown { name, response }, format))
+            let response = read!(client, role_get(AuthRoleGetRequest { role: name.clone() }));
+            Ok(Report::new(&RoleShown { name, response }, format))
         }
         RoleCommand::List => {
-            let answer = ask!(client, role_list(AuthRoleListRequest {}));
+            let answer = read!(client, role_list(AuthRoleListRequest {}));
             let names = Names { header: answer.header, what: "roles", list: answer.roles };
-            Ok(Report::of(&names, format))
+            Ok(Report::new(&names, format))
         }
         RoleCommand::GrantPermission(GrantArgs { role, permission, keys }) => {
             let KeyRange { key, range_end } = keys.range();
@@ -370,8 +369,8 @@ pub(crate) async fn role(
                 end => format!("range {}", shown_range(keys.key.as_bytes(), end)),
             };
             let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
-            let said = format!("Permission of {range} is revoked from role {role}");
-            change!(client, format, role_revoke_permission(request.clone()), "{said}")
+            let message = format!("Permission of {range} is revoked from role {role}");
+            change!(client, format, role_revoke_permission(request.clone()), "{message}")
         }
     }
 }

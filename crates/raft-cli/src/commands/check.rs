@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::client::{Client, Connection};
-use crate::commands::lease::keep_alive::Stop;
+use crate::commands::lease::keep_alive::StopSignals;
 use crate::commands::maintenance::defragment;
 use crate::error::CliError;
-use crate::output::{Report, say_line};
+use crate::output::{Report, print_line};
 use crate::range::KeyRange;
 
 /// The commands.
@@ -129,7 +129,7 @@ pub(crate) async fn run(client: &Client, command: CheckCommand) -> Result<Report
             };
             let work = async || Ok(plan.run(client).await);
             let stats = plan.clean_after(client, args.common, work).await?;
-            Ok(judge(&stats, rate))
+            Ok(evaluate(&stats, rate))
         }
         CheckCommand::Datascale(args) => datascale(client, args).await,
     }
@@ -148,7 +148,7 @@ async fn datascale(client: &Client, args: DatascaleArgs) -> Result<Report, CliEr
     };
     let work = async || {
         let before = memory(&first).await?;
-        say_line(&format!(
+        print_line(&format!(
             "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, \
              {} concurrent clients].",
             plan.writes, plan.clients
@@ -158,7 +158,7 @@ async fn datascale(client: &Client, args: DatascaleArgs) -> Result<Report, CliEr
     };
     let (stats, used) = plan.clean_after(client, args.common, work).await?;
     let mut output = String::new();
-    if stats.tell_errors(&mut output) {
+    if stats.write_errors(&mut output) {
         return Ok(Report { output: output.into(), exit_code: 1, ..Report::default() });
     }
     output = format!("PASS: Approximate system memory used : {used:.2} MB.\n");
@@ -195,11 +195,11 @@ impl Plan {
         args: CommonArgs,
         work: impl AsyncFnOnce() -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let mut stop = Stop::new()?;
+        let mut stop = StopSignals::new()?;
         self.expect_nothing(client).await?;
         let done = tokio::select! {
             done = work() => done,
-            () = stop.asked() => Err(CliError::Interrupted { what: "the keys were deleted" }),
+            () = stop.received() => Err(CliError::Interrupted { what: "the keys were deleted" }),
         };
         self.clean(client, args).await?;
         done
@@ -264,7 +264,7 @@ impl Plan {
                 ..PutRequest::default()
             };
             let sent = Instant::now();
-            match connection.again().kv().put(request).await {
+            match connection.clone_handle().kv().put(request).await {
                 Ok(_) => stats.delays.push(sent.elapsed().as_secs_f64()),
                 Err(error) => *stats.errors.entry(error.message().to_owned()).or_default() += 1,
             }
@@ -284,10 +284,10 @@ impl Plan {
         }
         if args.auto_defrag {
             for endpoint in client.endpoints() {
-                say_line(&format!("Defragmenting {:?}", endpoint.to_string()))?;
+                print_line(&format!("Defragmenting {:?}", endpoint.to_string()))?;
                 let one = client.with_endpoints(vec![endpoint.clone()]);
                 one.change(async |to: Connection| defragment(to).await).await?;
-                say_line(&format!("Defragmented {:?}", endpoint.to_string()))?;
+                print_line(&format!("Defragmented {:?}", endpoint.to_string()))?;
             }
         }
         Ok(())
@@ -296,10 +296,10 @@ impl Plan {
 
 async fn compact(client: &Client, header: Option<ResponseHeader>) -> Result<(), CliError> {
     let revision = header.map_or(0, |header| header.revision);
-    say_line(&format!("Compacting with revision {revision}"))?;
+    print_line(&format!("Compacting with revision {revision}"))?;
     let request = CompactionRequest { revision, physical: true };
     client.write(async |to: Connection| to.kv().compact(request).await).await?;
-    say_line(&format!("Compacted with revision {revision}"))?;
+    print_line(&format!("Compacted with revision {revision}"))?;
     Ok(())
 }
 
@@ -323,7 +323,7 @@ impl Stats {
         }
     }
 
-    fn tell_errors(&self, output: &mut String) -> bool {
+    fn write_errors(&self, output: &mut String) -> bool {
         if !self.errors.is_empty() {
             output.push_str("FAIL: too many errors\n");
         }
@@ -347,29 +347,29 @@ impl Stats {
 }
 
 /// Compares the results with the limits, and reports them in the words of etcdctl.
-fn judge(stats: &Stats, rate: f64) -> Report {
+fn evaluate(stats: &Stats, rate: f64) -> Report {
     let mut output = String::new();
-    let mut is_good = !stats.tell_errors(&mut output);
-    let mut say = |is_met: bool, good: String, bad: String| {
+    let mut is_good = !stats.write_errors(&mut output);
+    let mut add_result = |is_met: bool, good: String, bad: String| {
         is_good &= is_met;
         output.push_str(&if is_met { good } else { bad });
         output.push('\n');
     };
     let reached = stats.count() / stats.seconds.max(1.0);
     let shown = reached.ceil();
-    say(
+    add_result(
         reached / rate > 0.9,
         format!("PASS: Throughput is {shown} writes/s"),
         format!("FAIL: Throughput too low: {shown} writes/s"),
     );
     let slowest = stats.delays.iter().copied().fold(0.0, f64::max);
-    say(
+    add_result(
         slowest <= 0.5,
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
     let deviation = stats.deviation();
-    say(
+    add_result(
         deviation <= 0.1,
         format!("PASS: Stddev is {deviation:.6}s"),
         format!("Stddev too high: {deviation:.6}s"),
@@ -385,9 +385,9 @@ const PERF_SECONDS: u32 = 60;
 mod tests {
     use super::*;
 
-    fn judged(delays: Vec<f64>, errors: &[(&str, u64)]) -> (String, u8) {
+    fn evaluated(delays: Vec<f64>, errors: &[(&str, u64)]) -> (String, u8) {
         let errors = errors.iter().map(|&(error, count)| (error.to_owned(), count)).collect();
-        let report = judge(&Stats { delays, errors, seconds: 60.0 }, 1.0);
+        let report = evaluate(&Stats { delays, errors, seconds: 60.0 }, 1.0);
         (String::from_utf8(report.output).unwrap(), report.exit_code)
     }
 
@@ -395,11 +395,11 @@ mod tests {
     fn a_fast_cluster_passes_and_a_slow_or_failing_one_does_not() {
         let good = "PASS: Throughput is 1 writes/s\nPASS: Slowest request took 0.010000s\n\
                     PASS: Stddev is 0.000000s\nPASS\n";
-        assert_eq!(judged(vec![0.01; 60], &[]), (good.to_owned(), 0));
-        let (said, code) = judged(vec![0.6; 30], &[("full", 30)]);
+        assert_eq!(evaluated(vec![0.01; 60], &[]), (good.to_owned(), 0));
+        let (output, code) = evaluated(vec![0.6; 30], &[("full", 30)]);
         let bad = "FAIL: too many errors\nFAIL: ERROR(full) -> 30\n\
                    FAIL: Throughput too low: 1 writes/s\n\
                    Slowest request took too long: 0.600000s\nPASS: Stddev is 0.000000s\nFAIL\n";
-        assert_eq!((&said[..], code), (bad, 1));
+        assert_eq!((&output[..], code), (bad, 1));
     }
 }

@@ -12,11 +12,11 @@ use tokio::time::sleep;
 use tonic::Response;
 
 use crate::client::{Client, Connection};
-use crate::commands::lease::keep_alive::{PAUSE, Stop, persist, with_lease};
+use crate::commands::lease::keep_alive::{PAUSE, StopSignals, call_until_answered, with_lease};
 use crate::commands::lock::show_key;
 use crate::error::CliError;
 use crate::output::responses::{Got, Shape};
-use crate::output::{Format, Report, say};
+use crate::output::{Format, Report, print_response};
 
 /// Take part in an election, or watch it.
 #[derive(Args, Debug)]
@@ -44,11 +44,11 @@ pub(crate) async fn run(
     args: &ElectArgs,
 ) -> Result<Report, CliError> {
     let name = Bytes::copy_from_slice(args.name.as_bytes());
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignals::new()?;
     let Some(proposal) = &args.proposal else {
         return tokio::select! {
             ended = observe(client, format, &name) => ended,
-            () = stop.asked() => Ok(Report::default()),
+            () = stop.received() => Ok(Report::default()),
         };
     };
     let value = Bytes::copy_from_slice(proposal.as_bytes());
@@ -58,14 +58,14 @@ pub(crate) async fn run(
             to.election().campaign(request.clone()).await.map(Response::into_inner)
         };
         let elected = tokio::select! {
-            elected = persist(client, call) => elected?,
-            () = stop.asked() => {
+            elected = call_until_answered(client, call) => elected?,
+            () = stop.received() => {
                 return Err(CliError::Interrupted { what: "the election was not won" });
             }
         };
         let key = elected.leader.map(|leader| leader.key).unwrap_or_default();
         if show_key(client, format, key).await? {
-            stop.asked().await;
+            stop.received().await;
         }
         Ok(Report::default())
     })
@@ -83,7 +83,7 @@ async fn observe(client: &Client, format: Format, name: &Bytes) -> Result<Report
         let call = async |to: Connection| {
             to.election().observe(request.clone()).await.map(Response::into_inner)
         };
-        let mut leaders = persist(client, call).await?;
+        let mut leaders = call_until_answered(client, call).await?;
         // A broken stream is followed by another one, which begins with the present leader.
         while let Ok(Some(leader)) = leaders.message().await {
             let Some(kv) = leader.kv else { continue };
@@ -94,7 +94,7 @@ async fn observe(client: &Client, format: Format, name: &Bytes) -> Result<Report
             last = Some(seen);
             let response =
                 RangeResponse { header: leader.header, kvs: vec![kv], more: false, count: 1 };
-            if !say(&Got { response, shape: Shape::Pairs }, format)? {
+            if !print_response(&Got { response, shape: Shape::Pairs }, format)? {
                 return Ok(Report::default());
             }
         }

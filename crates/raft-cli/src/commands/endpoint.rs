@@ -10,7 +10,7 @@ use raft_api::etcdserverpb::{
 };
 use tonic::{Code, Response, Status};
 
-use crate::client::{Asked, Client, Connection};
+use crate::client::{Client, Connection, EndpointResult};
 use crate::commands::kv::Consistency;
 use crate::commands::member;
 use crate::endpoint::Endpoint;
@@ -84,14 +84,17 @@ pub(crate) async fn status(
     args: &StatusArgs,
 ) -> Result<Report, CliError> {
     let Targets { client, mut problems } = targets(client, args.cluster).await?;
-    let statuses = answered(client.each(ask_status).await, &mut problems);
+    let statuses = collect_responses(client.each(request_status).await, &mut problems);
     Ok(Report::with_problems(&Statuses(statuses), format, problems))
 }
 
 /// Returns the responses with their endpoints, and adds the failures to `problems`.
-fn answered<T>(asked: Vec<Asked<T>>, problems: &mut Vec<String>) -> Vec<(Endpoint, T)> {
-    let mut answers = Vec::with_capacity(asked.len());
-    for Asked { endpoint, result, .. } in asked {
+fn collect_responses<T>(
+    results: Vec<EndpointResult<T>>,
+    problems: &mut Vec<String>,
+) -> Vec<(Endpoint, T)> {
+    let mut answers = Vec::with_capacity(results.len());
+    for EndpointResult { endpoint, result, .. } in results {
         match result {
             Ok(answer) => answers.push((endpoint, answer)),
             Err(failure) => problems.push(format!("{endpoint}: {failure}")),
@@ -100,7 +103,7 @@ fn answered<T>(asked: Vec<Asked<T>>, problems: &mut Vec<String>) -> Vec<(Endpoin
     answers
 }
 
-async fn ask_status(to: Connection) -> Result<raft_api::etcdserverpb::StatusResponse, Status> {
+async fn request_status(to: Connection) -> Result<raft_api::etcdserverpb::StatusResponse, Status> {
     to.maintenance().status(StatusRequest {}).await.map(Response::into_inner)
 }
 
@@ -111,36 +114,37 @@ async fn hash(
     revision: i64,
 ) -> Result<Report, CliError> {
     let Targets { client, mut problems } = targets(client, is_for_all).await?;
-    let ask = move |to: Connection| async move {
+    let call = move |to: Connection| async move {
         to.maintenance().hash_kv(HashKvRequest { revision }).await.map(Response::into_inner)
     };
-    let hashes = answered(client.each(ask).await, &mut problems);
+    let hashes = collect_responses(client.each(call).await, &mut problems);
     Ok(Report::with_problems(&Hashes(hashes), format, problems))
 }
 
 async fn health(client: &Client, format: Format, is_for_all: bool) -> Result<Report, CliError> {
     let Targets { client, mut problems } = targets(client, is_for_all).await?;
-    let judge = |Asked { endpoint, result, took }: Asked<Vec<AlarmMember>>| {
-        let error = match result {
-            Ok(alarms) if alarms.is_empty() => None,
-            Ok(alarms) => Some(format!("active alarms: {}", alarm_names(&alarms))),
-            Err(failure) => Some(failure.to_string()),
+    let to_health =
+        |EndpointResult { endpoint, result, took }: EndpointResult<Vec<AlarmMember>>| {
+            let error = match result {
+                Ok(alarms) if alarms.is_empty() => None,
+                Ok(alarms) => Some(format!("active alarms: {}", alarm_names(&alarms))),
+                Err(failure) => Some(failure.to_string()),
+            };
+            Health { endpoint, took, error }
         };
-        Health { endpoint, took, error }
-    };
-    let healths: Vec<_> = client.each(ask_health).await.into_iter().map(judge).collect();
-    let sick = healths.iter().filter(|health| health.error.is_some()).count();
-    if sick > 0 {
-        problems.push(format!("{sick} of {} endpoints are not healthy", healths.len()));
+    let healths: Vec<_> = client.each(request_health).await.into_iter().map(to_health).collect();
+    let unhealthy = healths.iter().filter(|health| health.error.is_some()).count();
+    if unhealthy > 0 {
+        problems.push(format!("{unhealthy} of {} endpoints are not healthy", healths.len()));
     }
     Ok(Report::with_problems(&Healths(healths), format, problems))
 }
 
 /// A linearizable read shows that the node reaches a leader and the leader a quorum. The key need
 /// not exist, and a denied permission also counts as healthy.
-async fn ask_health(to: Connection) -> Result<Vec<AlarmMember>, Status> {
+async fn request_health(to: Connection) -> Result<Vec<AlarmMember>, Status> {
     let key = Bytes::from_static(b"health");
-    let read = to.again().kv().range(RangeRequest { key, ..RangeRequest::default() }).await;
+    let read = to.clone_handle().kv().range(RangeRequest { key, ..RangeRequest::default() }).await;
     match read {
         Ok(_) => {}
         Err(status) if status.code() == Code::PermissionDenied => {}

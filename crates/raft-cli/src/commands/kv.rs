@@ -203,7 +203,7 @@ pub(crate) async fn put(
         PutRequest { value: value.into(), ..args.without_value() }
     };
     let call = async |to: Connection| to.kv().put(request.clone()).await.map(Response::into_inner);
-    Ok(Report::of(&client.write(call).await?, format))
+    Ok(Report::new(&client.write(call).await?, format))
 }
 
 /// Runs `get`.
@@ -220,7 +220,7 @@ pub(crate) async fn get(
         to.kv().range(request.clone()).await.map(Response::into_inner)
     };
     let response = client.read(call).await?;
-    Ok(Report::of(&Got { response, shape: args.shape() }, format))
+    Ok(Report::new(&Got { response, shape: args.shape() }, format))
 }
 
 /// Joins the parts of `RangeStream`, of which the last has the header and the count.
@@ -245,7 +245,7 @@ pub(crate) async fn del(
     let call = async |to: Connection| {
         to.kv().delete_range(request.clone()).await.map(Response::into_inner)
     };
-    Ok(Report::of(&client.write(call).await?, format))
+    Ok(Report::new(&client.write(call).await?, format))
 }
 
 /// Runs `compact`.
@@ -257,7 +257,7 @@ pub(crate) async fn compact(
     let request = CompactionRequest { revision: args.revision, physical: args.physical };
     let call = async |to: Connection| to.kv().compact(request).await.map(Response::into_inner);
     let response = client.write(call).await?;
-    Ok(Report::of(&Compacted { revision: args.revision, response }, format))
+    Ok(Report::new(&Compacted { revision: args.revision, response }, format))
 }
 
 impl PutArgs {

@@ -45,13 +45,13 @@ pub(crate) async fn transfer(
         Some(word) => member::find(client, &word).await?.id,
         None => 0,
     };
-    let from = client.read(ask_leader).await?;
+    let from = client.read(request_leader).await?;
     let request = TransferLeadershipRequest { target };
     let call = async |to: Connection| {
         to.membership().transfer_leadership(request).await.map(Response::into_inner)
     };
     let to = client.change(call).await?.leader;
-    Ok(Report::of(&Moved { from, to }, format))
+    Ok(Report::new(&Moved { from, to }, format))
 }
 
 /// Runs `move-leader`.
@@ -62,9 +62,9 @@ pub(crate) async fn move_leader(
 ) -> Result<Report, CliError> {
     let target_id = member::find(client, &args.member).await?.id;
     let mut leader = None;
-    for asked in client.each(ask_whether_leader).await {
-        if let Ok(Some(id)) = asked.result {
-            leader = Some((id, asked.endpoint));
+    for called in client.each(id_if_leader).await {
+        if let Ok(Some(id)) = called.result {
+            leader = Some((id, called.endpoint));
         }
     }
     let Some((from, endpoint)) = leader else { return Err(CliError::NoLeaderAmongEndpoints) };
@@ -73,15 +73,15 @@ pub(crate) async fn move_leader(
         to.maintenance().move_leader(request).await.map(Response::into_inner)
     };
     client.with_endpoints(vec![endpoint]).change(call).await?;
-    Ok(Report::of(&Moved { from, to: target_id }, format))
+    Ok(Report::new(&Moved { from, to: target_id }, format))
 }
 
-async fn ask_leader(to: Connection) -> Result<u64, Status> {
+async fn request_leader(to: Connection) -> Result<u64, Status> {
     Ok(to.maintenance().status(StatusRequest {}).await?.into_inner().leader)
 }
 
 /// The id of the member if it leads.
-async fn ask_whether_leader(to: Connection) -> Result<Option<u64>, Status> {
+async fn id_if_leader(to: Connection) -> Result<Option<u64>, Status> {
     let status = to.maintenance().status(StatusRequest {}).await?.into_inner();
     let own = status.header.map_or(0, |header| header.member_id);
     Ok(Some(own).filter(|own| *own != 0 && *own == status.leader))

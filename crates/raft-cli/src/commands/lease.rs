@@ -17,7 +17,7 @@ use crate::client::{Client, Connection};
 use crate::commands::kv::parse_lease;
 use crate::error::{CallError, CliError};
 use crate::output::responses::{Done, TimeLeft};
-use crate::output::{Format, Report, say};
+use crate::output::{Format, Report, print_response};
 
 /// The commands.
 #[derive(Debug, Subcommand)]
@@ -83,11 +83,11 @@ pub(crate) async fn run(
 ) -> Result<Report, CliError> {
     match command {
         LeaseCommand::Grant(GrantArgs { ttl, id }) => {
-            Ok(Report::of(&grant(client, ttl, id).await?, format))
+            Ok(Report::new(&grant(client, ttl, id).await?, format))
         }
         LeaseCommand::Revoke(LeaseArgs { id }) => {
             let header = revoke(client, id).await?.header;
-            Ok(Report::of(&Done { header, said: format!("lease {id:016x} revoked") }, format))
+            Ok(Report::new(&Done { header, message: format!("lease {id:016x} revoked") }, format))
         }
         LeaseCommand::Timetolive(LeftArgs { lease: LeaseArgs { id }, keys }) => {
             let request = LeaseTimeToLiveRequest { id, keys };
@@ -95,13 +95,13 @@ pub(crate) async fn run(
                 to.lease().lease_time_to_live(request).await.map(Response::into_inner)
             };
             let response = client.read(call).await?;
-            Ok(Report::of(&TimeLeft { response, has_keys: keys }, format))
+            Ok(Report::new(&TimeLeft { response, has_keys: keys }, format))
         }
         LeaseCommand::List => {
             let call = async |to: Connection| {
                 to.lease().lease_leases(LeaseLeasesRequest {}).await.map(Response::into_inner)
             };
-            Ok(Report::of(&client.read(call).await?, format))
+            Ok(Report::new(&client.read(call).await?, format))
         }
         LeaseCommand::KeepAlive(args) => keep_alive(client, format, &args).await,
     }
@@ -129,13 +129,13 @@ pub(crate) async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeRespon
 
 async fn keep_alive(client: &Client, format: Format, args: &KeepArgs) -> Result<Report, CliError> {
     let (mut report, once) = (Report::default(), args.once);
-    let told = |renewed: &LeaseKeepAliveResponse| {
+    let on_renewal = |renewed: &LeaseKeepAliveResponse| {
         if once {
-            report = Report::of(renewed, format);
+            report = Report::new(renewed, format);
         }
-        Ok(!once && say(renewed, format)?)
+        Ok(!once && print_response(renewed, format)?)
     };
-    keep(client, args.lease.id, told).await?;
+    keep(client, args.lease.id, on_renewal).await?;
     Ok(report)
 }
 
@@ -144,7 +144,7 @@ async fn keep_alive(client: &Client, format: Format, args: &KeepArgs) -> Result<
 pub(crate) async fn keep(
     client: &Client,
     id: i64,
-    mut told: impl FnMut(&LeaseKeepAliveResponse) -> Result<bool, CliError>,
+    mut on_renewal: impl FnMut(&LeaseKeepAliveResponse) -> Result<bool, CliError>,
 ) -> Result<(), CliError> {
     let mut until = Instant::now();
     loop {
@@ -152,7 +152,7 @@ pub(crate) async fn keep(
         let renewed = match client.read(async |to: Connection| renew(to, id).await).await {
             Ok(renewed) => renewed,
             // The lease has not expired yet, so there is time to find another endpoint.
-            Err(error) if error.is_passing() && Instant::now() < until => {
+            Err(error) if error.is_transient() && Instant::now() < until => {
                 sleep(PAUSE).await;
                 continue;
             }
@@ -163,7 +163,7 @@ pub(crate) async fn keep(
         if renewed.ttl <= 0 {
             return Err(CliError::Expired { lease: id });
         }
-        if !told(&renewed)? {
+        if !on_renewal(&renewed)? {
             return Ok(());
         }
         sleep(ttl / 3).await;

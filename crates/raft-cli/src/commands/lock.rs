@@ -16,10 +16,10 @@ use tokio::process::Command;
 use tonic::Response;
 
 use crate::client::{Client, Connection};
-use crate::commands::lease::keep_alive::{Stop, persist, with_lease};
+use crate::commands::lease::keep_alive::{StopSignals, call_until_answered, with_lease};
 use crate::error::CliError;
 use crate::output::responses::{Got, Shape};
-use crate::output::{Format, Report, say};
+use crate::output::{Format, Report, print_response};
 
 /// Take a lock, and hold it while a command runs or until interrupted.
 #[derive(Args, Debug)]
@@ -49,7 +49,7 @@ pub(crate) async fn run(
     args: LockArgs,
 ) -> Result<Report, CliError> {
     let LockArgs { name, command, ttl } = args;
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignals::new()?;
     // A running command would outlive raftctl, so raftctl waits for it even if the lease is lost.
     let is_running = Cell::new(false);
     with_lease(client, ttl, &is_running, async |lease| {
@@ -57,8 +57,8 @@ pub(crate) async fn run(
         let call =
             async |to: Connection| to.lock().lock(request.clone()).await.map(Response::into_inner);
         let lock = tokio::select! {
-            locked = persist(client, call) => locked?,
-            () = stop.asked() => {
+            locked = call_until_answered(client, call) => locked?,
+            () = stop.received() => {
                 return Err(CliError::Interrupted { what: "the lock was not taken" });
             }
         };
@@ -67,7 +67,7 @@ pub(crate) async fn run(
             return execute(program, arguments, &lock).await;
         }
         if show_key(client, format, lock.key).await? {
-            stop.asked().await;
+            stop.received().await;
         }
         Ok(Report::default())
     })
@@ -84,7 +84,7 @@ pub(crate) async fn show_key(
     let call =
         async |to: Connection| to.kv().range(request.clone()).await.map(Response::into_inner);
     let response = client.read(call).await?;
-    say(&Got { response, shape: Shape::Pairs }, format)
+    print_response(&Got { response, shape: Shape::Pairs }, format)
 }
 
 async fn execute(

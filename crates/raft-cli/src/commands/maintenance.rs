@@ -8,7 +8,7 @@ use raft_api::etcdserverpb::{
 };
 use tonic::{Response, Status};
 
-use crate::client::{Asked, Client, Connection};
+use crate::client::{Client, Connection, EndpointResult};
 use crate::commands::endpoint::{Targets, targets};
 use crate::error::CliError;
 use crate::output::responses::Downgraded;
@@ -59,14 +59,14 @@ pub(crate) async fn alarm(
 ) -> Result<Report, CliError> {
     let listed = client.read(async |to: Connection| list(to).await).await?;
     match command {
-        AlarmCommand::List => Ok(Report::of(&listed, format)),
+        AlarmCommand::List => Ok(Report::new(&listed, format)),
         AlarmCommand::Disarm => {
             let mut disarmed = AlarmResponse::default();
             for alarm in listed.alarms {
                 let call = async |to: Connection| disarm(to, alarm).await;
                 disarmed.alarms.append(&mut client.change(call).await?.alarms);
             }
-            Ok(Report::of(&disarmed, format))
+            Ok(Report::new(&disarmed, format))
         }
     }
 }
@@ -90,7 +90,7 @@ pub(crate) async fn defrag(client: &Client, args: &DefragArgs) -> Result<Report,
     // meanwhile.
     for endpoint in client.endpoints() {
         let one = client.with_endpoints(vec![endpoint.clone()]);
-        for Asked { endpoint, result, took } in one.each(defragment).await {
+        for EndpointResult { endpoint, result, took } in one.each(defragment).await {
             match result {
                 Ok(()) => lines.push(format!(
                     "Finished defragmenting etcd member[{endpoint}]. took {took:?}\n"
@@ -125,5 +125,5 @@ pub(crate) async fn downgrade(
         to.maintenance().downgrade(request.clone()).await.map(Response::into_inner)
     };
     let response = client.change(call).await?;
-    Ok(Report::of(&Downgraded { action, response }, format))
+    Ok(Report::new(&Downgraded { action, response }, format))
 }

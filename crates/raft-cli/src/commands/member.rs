@@ -154,7 +154,7 @@ pub(crate) async fn run(
 ) -> Result<Report, CliError> {
     match command {
         MemberCommand::List(args) => {
-            Ok(Report::of(&members(client, args.consistency).await?, format))
+            Ok(Report::new(&members(client, args.consistency).await?, format))
         }
         MemberCommand::Show => show(client, format).await,
         MemberCommand::Add(args) => add(client, format, args).await,
@@ -202,7 +202,7 @@ pub(crate) async fn find(client: &Client, word: &str) -> Result<Member, CliError
 async fn show(client: &Client, format: Format) -> Result<Report, CliError> {
     let call =
         async |to: Connection| to.membership().show(ShowRequest {}).await.map(Response::into_inner);
-    Ok(Report::of(&Shown(client.read(call).await?), format))
+    Ok(Report::new(&Shown(client.read(call).await?), format))
 }
 
 async fn add(client: &Client, format: Format, args: AddArgs) -> Result<Report, CliError> {
@@ -221,20 +221,21 @@ async fn add(client: &Client, format: Format, args: AddArgs) -> Result<Report, C
         members: answer.members,
         start: Some(start),
     };
-    Ok(Report::of(&changed, format))
+    Ok(Report::new(&changed, format))
 }
 
 async fn remove(client: &Client, format: Format, args: RemoveArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
     if args.availability_at_risk {
-        return own(client, format, Kind::Remove(id), (id, "removed from"), true).await;
+        return change_and_report(client, format, Kind::Remove(id), (id, "removed from"), true)
+            .await;
     }
     let request = MemberRemoveRequest { id };
     let call =
         async |to: Connection| to.cluster().member_remove(request).await.map(Response::into_inner);
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::of(&Changed { id, what: "removed from", header, members, start: None }, format))
+    Ok(Report::new(&Changed { id, what: "removed from", header, members, start: None }, format))
 }
 
 async fn update(client: &Client, format: Format, args: UpdateArgs) -> Result<Report, CliError> {
@@ -245,7 +246,7 @@ async fn update(client: &Client, format: Format, args: UpdateArgs) -> Result<Rep
     };
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::of(&Changed { id, what: "updated in", header, members, start: None }, format))
+    Ok(Report::new(&Changed { id, what: "updated in", header, members, start: None }, format))
 }
 
 async fn promote(client: &Client, format: Format, args: PromoteArgs) -> Result<Report, CliError> {
@@ -255,18 +256,25 @@ async fn promote(client: &Client, format: Format, args: PromoteArgs) -> Result<R
         async |to: Connection| to.cluster().member_promote(request).await.map(Response::into_inner);
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::of(&Changed { id, what: "promoted in", header, members, start: None }, format))
+    Ok(Report::new(&Changed { id, what: "promoted in", header, members, start: None }, format))
 }
 
 async fn demote(client: &Client, format: Format, args: DemoteArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
-    own(client, format, Kind::Demote(id), (id, "demoted in"), args.availability_at_risk).await
+    change_and_report(
+        client,
+        format,
+        Kind::Demote(id),
+        (id, "demoted in"),
+        args.availability_at_risk,
+    )
+    .await
 }
 
 async fn readmit(client: &Client, format: Format, args: ReadmitArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
     let readmit = Readmit { id, incarnation: args.incarnation.unwrap_or_default() };
-    own(client, format, Kind::Readmit(readmit), (id, "readmitted to"), false).await
+    change_and_report(client, format, Kind::Readmit(readmit), (id, "readmitted to"), false).await
 }
 
 async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<Report, CliError> {
@@ -280,11 +288,11 @@ async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<R
     let name = args.name.unwrap_or_else(|| old.name.clone());
     let start = Some(Start::new(&name, &member, &members, Some(old.id)));
     let what = "added in the place of another to";
-    Ok(Report::of(&Changed { id, what, header, members, start }, format))
+    Ok(Report::new(&Changed { id, what, header, members, start }, format))
 }
 
 /// Makes a change that etcd does not have, through raftd's own service.
-async fn own(
+async fn change_and_report(
     client: &Client,
     format: Format,
     kind: Kind,
@@ -292,7 +300,7 @@ async fn own(
     availability_at_risk: bool,
 ) -> Result<Report, CliError> {
     let (header, members) = listed(change(client, kind, availability_at_risk).await?);
-    Ok(Report::of(&Changed { id, what, header, members, start: None }, format))
+    Ok(Report::new(&Changed { id, what, header, members, start: None }, format))
 }
 
 async fn change(

@@ -24,13 +24,12 @@ use raft_api::prost::Message as _;
 use tokio::time::sleep;
 use tonic::Response;
 
-use crate::client::password;
 use crate::client::tls::TlsArgs;
-use crate::client::{Client, Connection};
+use crate::client::{Client, Connection, password};
 use crate::commands::watch::{Progress, follow};
 use crate::endpoint::{Endpoint, parse_listed};
 use crate::error::{CallError, CliError};
-use crate::output::{Report, say_line};
+use crate::output::{Report, print_line};
 use crate::range::KeyRange;
 
 /// Copy all keys to another cluster, then every change.
@@ -113,7 +112,7 @@ pub(crate) async fn run(
             "make-mirror needs a destination, such as db4:2379".to_owned(),
         ));
     }
-    let destination = client.of_another(destination, tls, user.transpose()?);
+    let destination = client.for_other_cluster(destination, tls, user.transpose()?);
     if args.same_revisions {
         // The future is boxed, because all commands share one future, which is as large as the
         // largest of them.
@@ -146,7 +145,7 @@ pub(crate) async fn run(
 async fn report(copied: &Cell<u64>) -> Result<(), CliError> {
     loop {
         sleep(REPORT_INTERVAL).await;
-        if !say_line(&copied.get().to_string())? {
+        if !print_line(&copied.get().to_string())? {
             return Ok(());
         }
     }

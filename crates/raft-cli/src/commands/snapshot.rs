@@ -9,7 +9,6 @@
 //! The crates `raft-backup` and `raft-etcd` define the two formats.
 
 mod draft;
-
 mod restore;
 
 use core::time::Duration;
@@ -24,14 +23,13 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Streaming};
 
 use self::draft::{Draft, with_suffix};
-
 use self::restore::RestoreArgs;
-use crate::backup_file::{Facts, Unusable, inspect, read_whole};
+use crate::backup_file::{BackupSummary, Unusable, inspect, read_whole};
 use crate::client::{Client, Connection};
 use crate::endpoint::Endpoint;
 use crate::error::{CallError, CliError, Failure};
 use crate::output::responses::{Action, Described};
-use crate::output::{Format, Report, human_bytes, remark};
+use crate::output::{Format, Report, eprint_line, human_bytes};
 
 /// The commands about backups.
 #[derive(Debug, Subcommand)]
@@ -123,16 +121,16 @@ pub(crate) async fn run(
         SnapshotCommand::Verify(args) => describe(Action::Verified, &args.file, read_whole)?,
         SnapshotCommand::Inspect(args) => describe(Action::Inspected, &args.file, inspect)?,
     };
-    Ok(Report::of(&described, format))
+    Ok(Report::new(&described, format))
 }
 
 fn describe(
     action: Action,
     file: &Path,
-    read: impl FnOnce(&Path) -> Result<Facts, Unusable>,
+    read: impl FnOnce(&Path) -> Result<BackupSummary, Unusable>,
 ) -> Result<Described, CliError> {
-    let facts = read(file).map_err(|error| CliError::Backup { file: file.into(), error })?;
-    Ok(Described { action, file: file.into(), facts, version: String::new() })
+    let summary = read(file).map_err(|error| CliError::Backup { file: file.into(), error })?;
+    Ok(Described { action, file: file.into(), summary, version: String::new() })
 }
 
 /// Begins a backup at the first endpoint that has a quorum, or else at the first that answers.
@@ -159,7 +157,7 @@ async fn begin(
         }
     }
     if is_unconfirmed(&backup) {
-        remark(format_args!(
+        eprint_line(format_args!(
             "warning: {endpoint} has no quorum, so the backup may lack acknowledged writes"
         ));
     }
@@ -185,8 +183,8 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
             ended.map_err(|_elapsed| CliError::NotSaved { file: file.clone(), limit })??
         }
     };
-    let facts = match read_whole(draft.settle()?) {
-        Ok(facts) => facts,
+    let summary = match read_whole(draft.settle()?) {
+        Ok(summary) => summary,
         Err(error @ Unusable::Etcd(DatabaseError::Lost(_))) => {
             let file = with_suffix(file, ".damaged");
             draft.publish(&file)?;
@@ -195,7 +193,7 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
         Err(error) => return Err(CliError::NoBackup { endpoint, error }),
     };
     draft.publish(file)?;
-    Ok(Described { action: Action::Saved, file: file.into(), facts, version })
+    Ok(Described { action: Action::Saved, file: file.into(), summary, version })
 }
 
 /// The number of bytes that were received, and the failure that ended the stream.
@@ -219,7 +217,7 @@ async fn receive(
         draft.write(&response.blob)?;
         received += response.blob.len() as u64;
         version = response.version;
-        progress.tell(received, response.remaining_bytes);
+        progress.update(received, response.remaining_bytes);
     }
 }
 
@@ -230,21 +228,21 @@ const SILENCE_MAX: Duration = Duration::from_mins(2);
 /// A progress line on standard error, if that is a terminal.
 struct Progress {
     is_shown: bool,
-    told: Option<Instant>,
+    printed_at: Option<Instant>,
 }
 
 impl Progress {
     fn new() -> Self {
-        Self { is_shown: io::stderr().is_terminal(), told: None }
+        Self { is_shown: io::stderr().is_terminal(), printed_at: None }
     }
 
-    fn tell(&mut self, received: u64, remaining: u64) {
+    fn update(&mut self, received: u64, remaining: u64) {
         let now = Instant::now();
-        let is_due = self.told.is_none_or(|told| now - told > PROGRESS_INTERVAL);
+        let is_due = self.printed_at.is_none_or(|printed_at| now - printed_at > PROGRESS_INTERVAL);
         if !self.is_shown || !is_due {
             return;
         }
-        self.told = Some(now);
+        self.printed_at = Some(now);
         let all = received.saturating_add(remaining);
         let percent = (u128::from(received) * 100).checked_div(all.into()).unwrap_or(100);
         let size = |bytes: u64| human_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -256,7 +254,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.told.is_some() {
+        if self.printed_at.is_some() {
             let _ = io::stderr().lock().write_all(b"\r\x1b[K");
         }
     }

@@ -64,7 +64,7 @@ pub(crate) async fn run(
     let call = async |to: Connection| to.kv().txn(request.clone()).await.map(Response::into_inner);
     let response =
         if is_read(&request) { client.read(call).await? } else { client.write(call).await? };
-    Ok(Report::of(&response, format))
+    Ok(Report::new(&response, format))
 }
 
 /// A transaction without writes in either branch may be repeated.

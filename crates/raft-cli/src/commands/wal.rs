@@ -66,7 +66,7 @@ fn check(directory: &Path, format: Format) -> Result<Report, CliError> {
         found.report.missing.iter().map(|damage| missing(damage, &found)).collect();
     problems.extend(torn(&found));
     let inspected = Inspected { directory: directory.into(), found };
-    let mut report = Report::of(&inspected, format);
+    let mut report = Report::new(&inspected, format);
     report.problems.extend(problems);
     report.exit_code = exit_code;
     Ok(report)
@@ -75,8 +75,8 @@ fn check(directory: &Path, format: Format) -> Result<Report, CliError> {
 /// Describes entries whose payload is damaged while their headers are intact.
 fn missing(damage: &Corruption, found: &Inspection) -> String {
     let is_open = damage.lost.iter().any(|(group, range)| {
-        let holes = found.groups.get(group).map(|log| log.holes.as_slice());
-        holes.unwrap_or_default().iter().any(|hole| range.contains(&hole.id.index))
+        let entries = found.groups.get(group).map(|log| log.holes.as_slice());
+        entries.unwrap_or_default().iter().any(|entry| range.contains(&entry.id.index))
     });
     let remedy = if is_open {
         "at the next start, copies are fetched from other members, if there are any"

@@ -17,7 +17,7 @@ use crate::client::options::variable;
 use crate::error::CliError;
 use crate::output::quote::quoted;
 use crate::output::responses::event_name;
-use crate::output::{Format, Report, say, say_line};
+use crate::output::{Format, Report, print_line, print_response};
 use crate::range::KeyRange;
 
 pub(crate) use follow::{Progress, follow};
@@ -92,10 +92,10 @@ async fn watch(
     follow(client, request, progress, async |response| {
         // etcdctl prints this line about progress in all formats.
         let revision = response.header.map_or(0, |header| header.revision);
-        if follow::is_progress(response) && !say_line(&format!("progress notify: {revision}"))? {
+        if follow::is_progress(response) && !print_line(&format!("progress notify: {revision}"))? {
             return Ok(false);
         }
-        if !say(response, format)? {
+        if !print_response(response, format)? {
             return Ok(false);
         }
         for event in &response.events {

@@ -25,7 +25,7 @@ use serde_json::Value;
 use crate::endpoint::Endpoint;
 use crate::output::json::{self, Object};
 use crate::output::quote::escaped;
-use crate::output::{Answer, Fields, Lines, Table, human_bytes, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, human_bytes, line, number, text};
 
 pub(crate) use backups::{Action, Described};
 pub(crate) use leases::TimeLeft;
@@ -53,7 +53,7 @@ pub(crate) enum Shape {
     Count,
 }
 
-impl Answer for Got {
+impl Printable for Got {
     fn simple(&self, out: &mut Lines) {
         match self.shape {
             Shape::Pairs => simple_pairs(&self.response.kvs, out),
@@ -82,7 +82,7 @@ impl Answer for Got {
     }
 }
 
-impl Answer for PutResponse {
+impl Printable for PutResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, "OK");
         simple_pairs(self.prev_kv.as_slice(), out);
@@ -107,7 +107,7 @@ impl Answer for PutResponse {
     }
 }
 
-impl Answer for DeleteRangeResponse {
+impl Printable for DeleteRangeResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, self.deleted.to_string());
         simple_pairs(&self.prev_kvs, out);
@@ -132,7 +132,7 @@ impl Answer for DeleteRangeResponse {
     }
 }
 
-impl Answer for TxnResponse {
+impl Printable for TxnResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, if self.succeeded { "SUCCESS" } else { "FAILURE" });
         for response in self.responses.iter().filter_map(|op| op.response.as_ref()) {
@@ -169,7 +169,7 @@ impl Answer for TxnResponse {
 }
 
 /// Shows an operation's answer as the answer it would be outside of a transaction.
-fn with_answer<T>(response: &Response, show: impl FnOnce(&dyn Answer) -> T) -> T {
+fn with_answer<T>(response: &Response, show: impl FnOnce(&dyn Printable) -> T) -> T {
     match response {
         Response::ResponseRange(response) => {
             // Both a count and a read that found nothing come without keys; only the count is
@@ -191,7 +191,7 @@ pub(crate) struct Compacted {
     pub(crate) response: CompactionResponse,
 }
 
-impl Answer for Compacted {
+impl Printable for Compacted {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("compacted revision {}", self.revision));
     }
@@ -214,7 +214,7 @@ impl Answer for Compacted {
     }
 }
 
-impl Answer for MemberListResponse {
+impl Printable for MemberListResponse {
     fn simple(&self, out: &mut Lines) {
         for cells in member_rows(self) {
             line(out, cells.join(", "));
@@ -276,7 +276,7 @@ fn member_rows(list: &MemberListResponse) -> Vec<Vec<String>> {
 #[derive(Debug)]
 pub(crate) struct Statuses(pub(crate) Vec<(Endpoint, StatusResponse)>);
 
-impl Answer for Statuses {
+impl Printable for Statuses {
     fn simple(&self, out: &mut Lines) {
         self.0.iter().for_each(|(at, status)| line(out, status_row(at, status).join(", ")));
     }
@@ -383,14 +383,14 @@ pub(crate) struct Health {
     pub(crate) error: Option<String>,
 }
 
-impl Answer for Healths {
+impl Printable for Healths {
     fn simple(&self, out: &mut Lines) {
         for Health { endpoint, took, error } in &self.0 {
-            let judgement = match error {
+            let state = match error {
                 None => format!("healthy: successfully committed proposal: took = {took:?}"),
                 Some(error) => format!("unhealthy: failed to commit proposal: {error}"),
             };
-            line(out, format!("{endpoint} is {judgement}"));
+            line(out, format!("{endpoint} is {state}"));
         }
     }
 
@@ -434,7 +434,7 @@ impl Answer for Healths {
 #[derive(Debug)]
 pub(crate) struct Version;
 
-impl Answer for Version {
+impl Printable for Version {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("raftctl version: {VERSION}"));
         line(out, format!("API version: {API_VERSION}"));

@@ -52,7 +52,7 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// A request that the server has received.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Asked {
+pub(crate) enum Received {
     Range(RangeRequest),
     Put(PutRequest),
     DeleteRange(DeleteRangeRequest),
@@ -88,7 +88,7 @@ struct Backup {
 
 /// What the server does instead of answering.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum Fault {
     /// Answers with an error.
     Refuse(Status),
     /// Never answers.
@@ -103,8 +103,8 @@ pub(crate) struct Server(Arc<Shared>);
 
 struct Shared {
     address: SocketAddr,
-    asked: Mutex<Vec<Asked>>,
-    troubles: Mutex<VecDeque<Trouble>>,
+    received: Mutex<Vec<Received>>,
+    faults: Mutex<VecDeque<Fault>>,
     members: Mutex<Vec<Member>>,
     alarms: Mutex<Vec<AlarmMember>>,
     value: Mutex<Bytes>,
@@ -125,8 +125,8 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let server = Self(Arc::new(Shared {
             address: listener.local_addr().expect("it is bound"),
-            asked: Mutex::default(),
-            troubles: Mutex::default(),
+            received: Mutex::default(),
+            faults: Mutex::default(),
             members: Mutex::default(),
             alarms: Mutex::default(),
             value: Mutex::new(Bytes::from_static(b"stored")),
@@ -139,8 +139,8 @@ impl Server {
     }
 
     /// Makes the next request end with this fault.
-    pub(crate) fn with_trouble(self, trouble: Trouble) -> Self {
-        lock(&self.0.troubles).push_back(trouble);
+    pub(crate) fn with_fault(self, fault: Fault) -> Self {
+        lock(&self.0.faults).push_back(fault);
         self
     }
 
@@ -176,8 +176,8 @@ impl Server {
     }
 
     /// All received requests, in order.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
-        lock(&self.0.asked).clone()
+    pub(crate) fn received(&self) -> Vec<Received> {
+        lock(&self.0.received).clone()
     }
 
     async fn serve(self, listener: TcpListener) {
@@ -225,14 +225,14 @@ impl Server {
     }
 
     /// Records a request, then injects the next fault, if there is one.
-    async fn note(&self, asked: Asked) -> Result<(), Status> {
-        lock(&self.0.asked).push(asked);
-        let trouble = lock(&self.0.troubles).pop_front();
-        match trouble {
+    async fn note(&self, received: Received) -> Result<(), Status> {
+        lock(&self.0.received).push(received);
+        let fault = lock(&self.0.faults).pop_front();
+        match fault {
             None => Ok(()),
-            Some(Trouble::Refuse(status)) => Err(status),
-            Some(Trouble::Hang) => std::future::pending().await,
-            Some(Trouble::HangUp) => {
+            Some(Fault::Refuse(status)) => Err(status),
+            Some(Fault::Hang) => std::future::pending().await,
+            Some(Fault::HangUp) => {
                 self.0.hang_up.notify_one();
                 std::future::pending().await
             }
@@ -247,7 +247,7 @@ impl Kv for Server {
         request: Request<RangeRequest>,
     ) -> Result<Response<RangeResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::Range(request.clone())).await?;
+        self.note(Received::Range(request.clone())).await?;
         let kvs = if request.count_only { Vec::new() } else { vec![self.kv(&request.key)] };
         Ok(Response::new(RangeResponse { header: Some(HEADER), kvs, more: false, count: 1 }))
     }
@@ -267,7 +267,7 @@ impl Kv for Server {
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::Put(request.clone())).await?;
+        self.note(Received::Put(request.clone())).await?;
         let prev_kv = request.prev_kv.then(|| self.kv(&request.key));
         Ok(Response::new(PutResponse { header: Some(HEADER), prev_kv }))
     }
@@ -277,13 +277,13 @@ impl Kv for Server {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::DeleteRange(request.clone())).await?;
+        self.note(Received::DeleteRange(request.clone())).await?;
         let prev_kvs = if request.prev_kv { vec![self.kv(&request.key)] } else { Vec::new() };
         Ok(Response::new(DeleteRangeResponse { header: Some(HEADER), deleted: 1, prev_kvs }))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.note(Asked::Txn(request.into_inner())).await?;
+        self.note(Received::Txn(request.into_inner())).await?;
         Ok(Response::new(TxnResponse {
             header: Some(HEADER),
             succeeded: true,
@@ -295,7 +295,7 @@ impl Kv for Server {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        self.note(Asked::Compact(request.into_inner())).await?;
+        self.note(Received::Compact(request.into_inner())).await?;
         Ok(Response::new(CompactionResponse { header: Some(HEADER) }))
     }
 }
@@ -306,7 +306,7 @@ impl Cluster for Server {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        self.note(Asked::MemberList(request.into_inner())).await?;
+        self.note(Received::MemberList(request.into_inner())).await?;
         let members = lock(&self.0.members).clone();
         Ok(Response::new(MemberListResponse { header: Some(HEADER), members }))
     }
@@ -317,7 +317,7 @@ impl Cluster for Server {
     ) -> Result<Response<MemberAddResponse>, Status> {
         let request = request.into_inner();
         let peer_urls = request.peer_urls.clone();
-        self.note(Asked::MemberAdd(request)).await?;
+        self.note(Received::MemberAdd(request)).await?;
         let member = Member { id: NEW, peer_urls, is_learner: true, ..Member::default() };
         let mut members = lock(&self.0.members).clone();
         members.push(member.clone());
@@ -329,7 +329,7 @@ impl Cluster for Server {
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        self.note(Asked::MemberRemove(request.into_inner())).await?;
+        self.note(Received::MemberRemove(request.into_inner())).await?;
         let members = lock(&self.0.members).clone();
         Ok(Response::new(MemberRemoveResponse { header: Some(HEADER), members }))
     }
@@ -338,7 +338,7 @@ impl Cluster for Server {
         &self,
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
-        self.note(Asked::MemberUpdate(request.into_inner())).await?;
+        self.note(Received::MemberUpdate(request.into_inner())).await?;
         let members = lock(&self.0.members).clone();
         Ok(Response::new(MemberUpdateResponse { header: Some(HEADER), members }))
     }
@@ -347,7 +347,7 @@ impl Cluster for Server {
         &self,
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
-        self.note(Asked::MemberPromote(request.into_inner())).await?;
+        self.note(Received::MemberPromote(request.into_inner())).await?;
         let members = lock(&self.0.members).clone();
         Ok(Response::new(MemberPromoteResponse { header: Some(HEADER), members }))
     }
@@ -373,7 +373,7 @@ impl Membership for Server {
         &self,
         request: Request<ChangeRequest>,
     ) -> Result<Response<ChangeResponse>, Status> {
-        self.note(Asked::Change(request.into_inner())).await?;
+        self.note(Received::Change(request.into_inner())).await?;
         let known = lock(&self.0.members).clone();
         let new = Member { id: NEW, ..Member::default() };
         let state = |member: Member| MemberState {
@@ -393,7 +393,7 @@ impl Membership for Server {
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<TransferLeadershipResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::TransferLeadership(request)).await?;
+        self.note(Received::TransferLeadership(request)).await?;
         Ok(Response::new(TransferLeadershipResponse { leader: request.target.max(1) }))
     }
 }
@@ -404,13 +404,13 @@ impl Maintenance for Server {
         &self,
         request: Request<AlarmRequest>,
     ) -> Result<Response<AlarmResponse>, Status> {
-        self.note(Asked::Alarm(request.into_inner())).await?;
+        self.note(Received::Alarm(request.into_inner())).await?;
         let alarms = lock(&self.0.alarms).clone();
         Ok(Response::new(AlarmResponse { header: Some(HEADER), alarms }))
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        self.note(Asked::Status).await?;
+        self.note(Received::Status).await?;
         Ok(Response::new(StatusResponse {
             header: Some(HEADER),
             version: "3.6.14".to_owned(),
@@ -423,7 +423,7 @@ impl Maintenance for Server {
         &self,
         _: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        self.note(Asked::Defragment).await?;
+        self.note(Received::Defragment).await?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
@@ -435,7 +435,7 @@ impl Maintenance for Server {
         &self,
         request: Request<HashKvRequest>,
     ) -> Result<Response<HashKvResponse>, Status> {
-        self.note(Asked::HashKv(request.into_inner())).await?;
+        self.note(Received::HashKv(request.into_inner())).await?;
         let (header, hash) = (Some(HEADER), 77);
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: 1, hash_revision: 3 }))
     }
@@ -446,7 +446,7 @@ impl Maintenance for Server {
         &self,
         _: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.note(Asked::Snapshot).await?;
+        self.note(Received::Snapshot).await?;
         let Backup { pieces, end } = lock(&self.0.backup).clone();
         let answers = pieces
             .into_iter()
@@ -459,7 +459,7 @@ impl Maintenance for Server {
         &self,
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        self.note(Asked::MoveLeader(request.into_inner())).await?;
+        self.note(Received::MoveLeader(request.into_inner())).await?;
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
 
@@ -467,7 +467,7 @@ impl Maintenance for Server {
         &self,
         request: Request<DowngradeRequest>,
     ) -> Result<Response<DowngradeResponse>, Status> {
-        self.note(Asked::Downgrade(request.into_inner())).await?;
+        self.note(Received::Downgrade(request.into_inner())).await?;
         let (header, version) = (Some(HEADER), "3.6.0".to_owned());
         Ok(Response::new(DowngradeResponse { header, version }))
     }

@@ -22,7 +22,7 @@ use raft_api::v3electionpb::{
 use raft_api::v3lockpb::lock_server::Lock;
 use raft_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use super::{Asked, HEADER, Server, unused};
+use super::{HEADER, Received, Server, unused};
 
 /// The id of every lease.
 const LEASE: i64 = 0x1ea5e;
@@ -36,7 +36,7 @@ impl Lease for Server {
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::Grant(request)).await?;
+        self.note(Received::Grant(request)).await?;
         let (header, error) = (Some(HEADER), String::new());
         Ok(Response::new(LeaseGrantResponse { header, id: LEASE, ttl: request.ttl, error }))
     }
@@ -45,7 +45,7 @@ impl Lease for Server {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.note(Asked::Revoke(request.into_inner())).await?;
+        self.note(Received::Revoke(request.into_inner())).await?;
         Ok(Response::new(LeaseRevokeResponse { header: Some(HEADER) }))
     }
 
@@ -80,7 +80,7 @@ impl Lease for Server {
 impl Lock for Server {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::Lock(request.clone())).await?;
+        self.note(Received::Lock(request.clone())).await?;
         Ok(Response::new(LockResponse { header: Some(HEADER), key: request.name }))
     }
 
@@ -96,7 +96,7 @@ impl Election for Server {
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
         let request = request.into_inner();
-        self.note(Asked::Campaign(request.clone())).await?;
+        self.note(Received::Campaign(request.clone())).await?;
         let leader = LeaderKey { key: request.name, ..LeaderKey::default() };
         Ok(Response::new(CampaignResponse { header: Some(HEADER), leader: Some(leader) }))
     }
@@ -137,12 +137,12 @@ impl Watch for Server {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let first = request.into_inner().message().await?.and_then(|first| first.request_union);
         let Some(RequestUnion::CreateRequest(create)) = first else { return Err(unused()) };
-        self.note(Asked::Watch(create.clone())).await?;
+        self.note(Received::Watch(create.clone())).await?;
         let header = Some(HEADER);
         let created = WatchResponse { header, created: true, ..WatchResponse::default() };
         let event = Event { kv: Some(self.kv(&create.key)), ..Event::default() };
-        let told = WatchResponse { header, events: vec![event], ..WatchResponse::default() };
-        let answers = tokio_stream::iter([Ok(created), Ok(told)]);
+        let changed = WatchResponse { header, events: vec![event], ..WatchResponse::default() };
+        let answers = tokio_stream::iter([Ok(created), Ok(changed)]);
         Ok(Response::new(Box::pin(answers.chain(tokio_stream::pending()))))
     }
 }

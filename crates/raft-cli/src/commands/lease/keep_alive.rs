@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::client::{Client, Connection};
 use crate::commands::lease;
 use crate::error::CliError;
-use crate::output::remark;
+use crate::output::eprint_line;
 
 /// Does `work` with the id of a lease of `ttl` seconds, and revokes it afterwards.
 ///
@@ -28,7 +28,7 @@ pub(crate) async fn with_lease<T>(
         ended = &mut work => ended,
         Err(lost) = lease::keep(client, id, |_| Ok(true)) => {
             if is_unstoppable.get() {
-                remark(format_args!("warning: {lost}"));
+                eprint_line(format_args!("warning: {lost}"));
                 work.await
             } else {
                 Err(lost)
@@ -41,13 +41,13 @@ pub(crate) async fn with_lease<T>(
 }
 
 /// Waits for the answer to a call that may be repeated, at one endpoint after the other.
-pub(crate) async fn persist<T>(
+pub(crate) async fn call_until_answered<T>(
     client: &Client,
     call: impl AsyncFn(Connection) -> Result<T, Status>,
 ) -> Result<T, CliError> {
     loop {
         match client.wait(&call).await {
-            Err(error) if error.is_passing() => sleep(PAUSE).await,
+            Err(error) if error.is_transient() => sleep(PAUSE).await,
             answered => return Ok(answered?),
         }
     }
@@ -57,9 +57,9 @@ pub(crate) async fn persist<T>(
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 
 /// Handlers for SIGINT and SIGTERM, which keep these signals from ending the process.
-pub(crate) struct Stop([Signal; 2]);
+pub(crate) struct StopSignals([Signal; 2]);
 
-impl Stop {
+impl StopSignals {
     pub(crate) fn new() -> Result<Self, CliError> {
         let signals = || -> io::Result<_> {
             Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
@@ -69,7 +69,7 @@ impl Stop {
     }
 
     /// Waits for one of the signals.
-    pub(crate) async fn asked(&mut self) {
+    pub(crate) async fn received(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}

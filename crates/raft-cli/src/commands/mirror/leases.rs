@@ -20,7 +20,7 @@ pub(super) struct Leases {
     /// have created them with a time to live of its own.
     named: RefCell<BTreeSet<i64>>,
     /// The leases that were queried in the current rotation; `None` before the first comparison.
-    asked: RefCell<Option<BTreeSet<i64>>>,
+    queried: RefCell<Option<BTreeSet<i64>>>,
 }
 
 impl Leases {
@@ -44,7 +44,7 @@ impl Leases {
         let alive = list(source).await?;
         let mut changes: Vec<Lease> =
             copied.difference(&alive).map(|id| Lease { id: *id, ttl: 0 }).collect();
-        for id in self.doubtful(&alive, |id| !copied.contains(id) || named.contains(id)) {
+        for id in self.to_query(&alive, |id| !copied.contains(id) || named.contains(id)) {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let call = async |to: Connection| to.lease().lease_time_to_live(request).await;
             // A lease that has ended since the list has no granted time, which ends it here, too.
@@ -55,16 +55,21 @@ impl Leases {
 
     /// The leases to query: all at first; later the new ones, those that keys referred to, and a
     /// rotating share of the rest.
-    fn doubtful(&self, alive: &BTreeSet<i64>, is_news: impl Fn(&i64) -> bool) -> BTreeSet<i64> {
-        let Some(mut asked) = self.asked.replace(Some(BTreeSet::new())) else {
+    fn to_query(
+        &self,
+        alive: &BTreeSet<i64>,
+        may_have_changed: impl Fn(&i64) -> bool,
+    ) -> BTreeSet<i64> {
+        let Some(mut queried) = self.queried.replace(Some(BTreeSet::new())) else {
             return alive.clone();
         };
-        let in_turn: BTreeSet<i64> = alive.difference(&asked).take(IN_TURN_MAX).copied().collect();
+        let in_turn: BTreeSet<i64> =
+            alive.difference(&queried).take(IN_TURN_MAX).copied().collect();
         if in_turn.len() == IN_TURN_MAX {
-            asked.extend(&in_turn);
-            self.asked.replace(Some(asked));
+            queried.extend(&in_turn);
+            self.queried.replace(Some(queried));
         }
-        alive.iter().copied().filter(|id| is_news(id) || in_turn.contains(id)).collect()
+        alive.iter().copied().filter(|id| may_have_changed(id) || in_turn.contains(id)).collect()
     }
 }
 

@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::client::{Client, Connection};
 use crate::commands::lease::keep_alive::PAUSE;
 use crate::error::CallError;
-use crate::output::remark;
+use crate::output::eprint_line;
 
 /// A cluster, with the connection that answered last.
 pub(super) struct Link<'a> {
@@ -33,7 +33,7 @@ impl<'a> Link<'a> {
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, CallError> {
-        let kept = self.kept.borrow().as_ref().map(Connection::again);
+        let kept = self.kept.borrow().as_ref().map(Connection::clone_handle);
         if let Some(kept) = kept
             && let Ok(Ok(answer)) = timeout(KEPT_TIME_MAX, call(kept)).await
         {
@@ -41,7 +41,7 @@ impl<'a> Link<'a> {
         }
         loop {
             let attempt = async |to: Connection| {
-                let answer = call(to.again()).await?;
+                let answer = call(to.clone_handle()).await?;
                 self.kept.replace(Some(to));
                 Ok(answer)
             };
@@ -53,12 +53,12 @@ impl<'a> Link<'a> {
                 Err(error) => error,
             };
             let known = error.status().and_then(EtcdError::from_status);
-            let is_passing = error.is_passing() || known.is_some_and(passes);
-            if !is_passing || self.kept.borrow().is_none() {
+            let is_transient = error.is_transient() || known.is_some_and(is_temporary);
+            if !is_transient || self.kept.borrow().is_none() {
                 return Err(error);
             }
             if !self.is_waiting.replace(true) {
-                remark(format_args!("warning: waiting for the {}: {error}", self.name));
+                eprint_line(format_args!("warning: waiting for the {}: {error}", self.name));
             }
             sleep(PAUSE).await;
         }
@@ -67,7 +67,7 @@ impl<'a> Link<'a> {
 
 /// Whether the cause of an error goes away with time or through an operator. That includes an
 /// invalid token, because a member that restarts between a login and the call has forgotten it.
-fn passes(error: EtcdError) -> bool {
+fn is_temporary(error: EtcdError) -> bool {
     matches!(error, EtcdError::TooManyRequests | EtcdError::NoSpace | EtcdError::InvalidAuthToken)
 }
 

@@ -26,10 +26,10 @@ use super::PAGE_KEYS;
 use super::leases::Leases;
 use super::link::Link;
 use crate::client::{Client, Connection};
-use crate::commands::lease::keep_alive::{PAUSE, Stop};
+use crate::commands::lease::keep_alive::{PAUSE, StopSignals};
 use crate::commands::watch::{Progress, follow};
 use crate::error::{CallError, CliError};
-use crate::output::{remark, say_line};
+use crate::output::{eprint_line, print_line};
 
 /// Copies until a signal arrives or standard output is closed.
 pub(super) async fn run(source: &Client, destination: &Client) -> Result<(), CliError> {
@@ -37,18 +37,18 @@ pub(super) async fn run(source: &Client, destination: &Client) -> Result<(), Cli
         (Link::new(source, "source"), Link::new(destination, "destination"));
     let cluster = header(&source).await?.cluster_id;
     let (copied, newest) = (Cell::new(0), Cell::new(0));
-    let mirror = Mirror { source, destination, copied, newest, leases: Leases::default() };
+    let mirror = RevisionMirror { source, destination, copied, newest, leases: Leases::default() };
     mirror.begin().await?;
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignals::new()?;
     let (arrived, waiting) = channel(RESPONSES_MAX);
     tokio::select! {
         ended = mirror.watch(arrived) => ended?,
         ended = mirror.copy(waiting) => ended?,
         ended = mirror.report(cluster) => ended?,
-        () = stop.asked() => {}
+        () = stop.received() => {}
     }
     if !matches!(timeout(END_TIME_MAX, mirror.end()).await, Ok(Ok(true))) {
-        remark(
+        eprint_line(
             "warning: the destination may lack changes of the source, and its leases do not expire \
              until a client changes a key or a lease there; run this command again to continue",
         );
@@ -57,7 +57,7 @@ pub(super) async fn run(source: &Client, destination: &Client) -> Result<(), Cli
 }
 
 /// The source, the destination, and the progress of the copy.
-struct Mirror<'a> {
+struct RevisionMirror<'a> {
     source: Link<'a>,
     destination: Link<'a>,
     /// The revision that the destination has confirmed last.
@@ -67,7 +67,7 @@ struct Mirror<'a> {
     leases: Leases,
 }
 
-impl Mirror<'_> {
+impl RevisionMirror<'_> {
     /// Suspends the expiry of leases in the destination, and checks that it is an earlier state of
     /// the source.
     async fn begin(&self) -> Result<(), CliError> {
@@ -95,14 +95,16 @@ impl Mirror<'_> {
         }
         let mut page = RangeRequest { revision, limit: PAGE_KEYS, ..everything() };
         loop {
-            let (there, here) =
+            let (in_source, in_destination) =
                 tokio::try_join!(range(&self.source, &page), range(&self.destination, &page))?;
-            if (&there.kvs, there.more) != (&here.kvs, here.more) {
+            if (&in_source.kvs, in_source.more) != (&in_destination.kvs, in_destination.more) {
                 return Err(differs(&format!(
                     "the destination has other keys than the source had at revision {revision}"
                 )));
             }
-            let Some(last) = here.kvs.last().filter(|_| here.more) else { return Ok(()) };
+            let Some(last) = in_destination.kvs.last().filter(|_| in_destination.more) else {
+                return Ok(());
+            };
             page.key = [&last.key[..], b"\0"].concat().into();
         }
     }
@@ -116,7 +118,7 @@ impl Mirror<'_> {
             Ok::<_, CliError>(())
         };
         if !matches!(timeout(END_TIME_MAX / 2, last_round).await, Ok(Ok(()))) {
-            remark("warning: changes of the source since the last report may be missing");
+            eprint_line("warning: changes of the source since the last report may be missing");
         }
         if header(&self.destination).await?.revision < self.newest.get() {
             return Ok(false);
@@ -136,14 +138,14 @@ impl Mirror<'_> {
         let request = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         loop {
             let followed =
-                follow(self.source.client, request.clone(), Progress::NEVER, async |told| {
-                    self.note(told.header.map_or(0, |header| header.revision));
-                    Ok(arrived.send(told.events.clone()).await.is_ok())
+                follow(self.source.client, request.clone(), Progress::NEVER, async |response| {
+                    self.note(response.header.map_or(0, |header| header.revision));
+                    Ok(arrived.send(response.events.clone()).await.is_ok())
                 });
             match followed.await {
                 // `follow` retries by itself once the watch has begun, so only its start is retried
                 // here.
-                Err(CliError::Call(error)) if error.is_passing() => sleep(PAUSE).await,
+                Err(CliError::Call(error)) if error.is_transient() => sleep(PAUSE).await,
                 ended => return ended,
             }
         }
@@ -179,7 +181,7 @@ impl Mirror<'_> {
             if source.revision == copied && core::mem::replace(&mut counted, copied) != copied {
                 self.compare_counts(copied).await?;
             }
-            if !say_line(&format!("revision {copied} of {}", source.revision))? {
+            if !print_line(&format!("revision {copied} of {}", source.revision))? {
                 return Ok(());
             }
             sleep(REPORT_INTERVAL).await;
@@ -200,14 +202,14 @@ impl Mirror<'_> {
     /// revision at which they were compacted.
     async fn compare_counts(&self, revision: i64) -> Result<(), CliError> {
         let all = RangeRequest { count_only: true, ..everything() };
-        let (there, here) =
+        let (in_source, in_destination) =
             tokio::try_join!(range(&self.source, &all), range(&self.destination, &all))?;
         let is_at =
             |answer: &RangeResponse| answer.header.is_some_and(|at| at.revision == revision);
-        if is_at(&there) && is_at(&here) && there.count != here.count {
+        if is_at(&in_source) && is_at(&in_destination) && in_source.count != in_destination.count {
             return Err(differs(&format!(
                 "the source has {} keys at revision {revision}, the destination {}",
-                there.count, here.count
+                in_source.count, in_destination.count
             )));
         }
         Ok(())

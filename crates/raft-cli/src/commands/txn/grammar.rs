@@ -16,7 +16,7 @@ use raft_api::etcdserverpb::request_op::Request;
 use raft_api::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
 use crate::commands::kv::{DelArgs, GetArgs, PutArgs, parse_lease};
-use crate::input::{INPUT_BYTES_MAX, InputError, LineError, without_mark};
+use crate::input::{INPUT_BYTES_MAX, InputError, LineError, without_bom};
 use crate::switches;
 
 /// A part of the input.
@@ -106,7 +106,7 @@ impl Lines<Take<&mut dyn BufRead>> {
         }
         self.number += 1;
         if self.number == 1 {
-            line = without_mark(&line)?.to_vec();
+            line = without_bom(&line)?.to_vec();
         }
         Ok(Some(line))
     }

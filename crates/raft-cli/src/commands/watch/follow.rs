@@ -22,7 +22,7 @@ pub(crate) async fn follow(
     client: &Client,
     mut request: WatchCreateRequest,
     mut progress: Progress,
-    mut told: impl AsyncFnMut(&WatchResponse) -> Result<bool, CliError>,
+    mut on_response: impl AsyncFnMut(&WatchResponse) -> Result<bool, CliError>,
 ) -> Result<(), CliError> {
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -31,27 +31,27 @@ pub(crate) async fn follow(
         // The pause keeps a watch that fails at once from being retried in a tight loop.
         pace.tick().await;
         let call = async |to: Connection| begin(to, request.clone()).await;
-        let (endpoint, (asks, mut answers)) = match client.read_from(call).await {
+        let (endpoint, (requests, mut responses)) = match client.read_from(call).await {
             Ok(begun) => begun,
             // After the first success, the watch is retried until an endpoint is available again.
-            Err(error) if has_begun && error.is_passing() => continue,
+            Err(error) if has_begun && error.is_transient() => continue,
             Err(error) => return Err(error.into()),
         };
         has_begun = true;
         loop {
             let answer = tokio::select! {
-                answer = answers.message() => answer,
-                () = progress.asked() => {
-                    let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                answer = responses.message() => answer,
+                () = progress.requested() => {
+                    let progress_request = RequestUnion::ProgressRequest(WatchProgressRequest {});
                     // If the stream is broken, reading the next response reports it.
-                    _ = asks.send(WatchRequest { request_union: Some(ask) }).await;
+                    _ = requests.send(WatchRequest { request_union: Some(progress_request) }).await;
                     continue;
                 }
             };
             let response = match answer {
                 Ok(Some(response)) => response,
                 Ok(None) => break,
-                Err(status) if is_passing(&status) => break,
+                Err(status) if is_transient(&status) => break,
                 Err(status) => {
                     return Err(CliError::Watch { endpoint, why: status.message().into() });
                 }
@@ -72,7 +72,7 @@ pub(crate) async fn follow(
             } else if is_progress(&response) || (response.created && request.start_revision == 0) {
                 request.start_revision = request.start_revision.max(revision + 1);
             }
-            if !response.created && !told(&response).await? {
+            if !response.created && !on_response(&response).await? {
                 return Ok(());
             }
         }
@@ -84,19 +84,19 @@ pub(crate) fn is_progress(response: &WatchResponse) -> bool {
     response.events.is_empty() && !response.created && !response.canceled
 }
 
-type Asks = mpsc::Sender<WatchRequest>;
+type Requests = mpsc::Sender<WatchRequest>;
 
 async fn begin(
     to: Connection,
     request: WatchCreateRequest,
-) -> Result<(Asks, Streaming<WatchResponse>), Status> {
-    let (asks, asked) = mpsc::channel(1);
+) -> Result<(Requests, Streaming<WatchResponse>), Status> {
+    let (requests, receiver) = mpsc::channel(1);
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
-    asks.try_send(create).map_err(|_| Status::internal("a new channel has room"))?;
-    let mut request = Request::new(ReceiverStream::new(asked));
+    requests.try_send(create).map_err(|_| Status::internal("a new channel has room"))?;
+    let mut request = Request::new(ReceiverStream::new(receiver));
     // Without this, a member that lost its leader would stay silent for ever.
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    Ok((asks, to.watch().watch(request).await?.into_inner()))
+    Ok((requests, to.watch().watch(request).await?.into_inner()))
 }
 
 /// Signals when to request a progress notification from the server.
@@ -111,7 +111,7 @@ impl Progress {
         Self(Some(messages))
     }
 
-    async fn asked(&mut self) {
+    async fn requested(&mut self) {
         if let Some(messages) = &mut self.0 {
             // Several missed messages count as one.
             if !matches!(messages.recv().await, Err(broadcast::error::RecvError::Closed)) {
@@ -127,6 +127,6 @@ impl Progress {
 const PACE: Duration = Duration::from_millis(500);
 
 /// Whether another endpoint may succeed.
-fn is_passing(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Internal | Code::Unknown | Code::Cancelled)
 }

@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::commands::txn::grammar::parse_line;
 use crate::error::CliError;
 use crate::input::InputError;
-use crate::output::{Format, remark};
+use crate::output::{Format, eprint_line};
 
 /// A line, as a command line without the name of a program.
 #[derive(Debug, Parser)]
@@ -49,14 +49,14 @@ async fn listen(client: &Client, format: Format) -> Result<(), CliError> {
                     // A watch that fails does not end the others; a closed standard output does.
                     match watch(&client, format, args, progress).await {
                         Err(error) if !matches!(error, CliError::Output(_)) => {
-                            remark(format_args!("error: {error}"));
+                            eprint_line(format_args!("error: {error}"));
                         }
                         end => _ = ended.send(end).await,
                     }
                 });
             }
             Err(error) => {
-                remark(format_args!("error: {error}, expected such as: watch user/ --prefix"));
+                eprint_line(format_args!("error: {error}, expected such as: watch user/ --prefix"));
             }
         }
     }

@@ -7,17 +7,17 @@ use std::path::PathBuf;
 use raft_api::etcdserverpb::Member;
 use serde_json::Value;
 
-use crate::backup_file::Facts;
+use crate::backup_file::BackupSummary;
 use crate::output::json::{self, Object};
 use crate::output::quote::escaped;
-use crate::output::{Answer, Fields, Lines, Table, human_bytes, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, human_bytes, line, number, text};
 
 /// A backup that was saved, verified or inspected.
 #[derive(Debug)]
 pub(crate) struct Described {
     pub(crate) action: Action,
     pub(crate) file: PathBuf,
-    pub(crate) facts: Facts,
+    pub(crate) summary: BackupSummary,
     /// The version of the store that the server sent with the backup.
     pub(crate) version: String,
 }
@@ -36,15 +36,15 @@ pub(crate) enum Action {
 impl Described {
     /// The SHA-256; empty for a file without one.
     fn hash(&self) -> String {
-        self.facts.hash.map(|hash| hash.to_string()).unwrap_or_default()
+        self.summary.hash.map(|hash| hash.to_string()).unwrap_or_default()
     }
 
     fn human_size(&self) -> String {
-        human_bytes(i64::try_from(self.facts.bytes).unwrap_or(i64::MAX))
+        human_bytes(i64::try_from(self.summary.bytes).unwrap_or(i64::MAX))
     }
 
     fn members(&self) -> impl Iterator<Item = Member> {
-        self.facts.header.members.iter().map(|member| Member {
+        self.summary.header.members.iter().map(|member| Member {
             id: member.id,
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
@@ -55,7 +55,7 @@ impl Described {
 
     /// The fields of the header that etcd does not have, with their labels.
     fn details(&self) -> Vec<(&'static str, String)> {
-        let header = &self.facts.header;
+        let header = &self.summary.header;
         let details = [
             ("SHA-256", self.hash()),
             ("cluster", self.cluster()),
@@ -68,7 +68,7 @@ impl Described {
 
     /// The cluster; empty if the file does not name it.
     fn cluster(&self) -> String {
-        let cluster = self.facts.header.cluster;
+        let cluster = self.summary.header.cluster;
         if cluster.get() == 0 { String::new() } else { cluster.to_string() }
     }
 
@@ -85,9 +85,9 @@ impl Described {
     }
 }
 
-impl Answer for Described {
+impl Printable for Described {
     fn simple(&self, out: &mut Lines) {
-        let (file, header) = (self.file.display(), &self.facts.header);
+        let (file, header) = (self.file.display(), &self.summary.header);
         let (keys, revision, size) = (header.keys, header.revision, self.human_size());
         match self.action {
             Action::Saved => {
@@ -98,23 +98,23 @@ impl Answer for Described {
             }
             Action::Verified => {
                 let hash = self.hash();
-                let facts = format!("{keys} keys at revision {revision}, {size}, SHA-256 {hash}");
-                line(out, format!("{file}: good, {facts}"));
+                let summary = format!("{keys} keys at revision {revision}, {size}, SHA-256 {hash}");
+                line(out, format!("{file}: good, {summary}"));
             }
             Action::Inspected => {
-                line(out, format!("{:x}, {revision}, {keys}, {size}", self.facts.short_hash));
+                line(out, format!("{:x}, {revision}, {keys}, {size}", self.summary.short_hash));
                 self.simple_details(out);
             }
         }
     }
 
     fn json(&self) -> Value {
-        let header = &self.facts.header;
+        let header = &self.summary.header;
         Object::new()
-            .with_always("hash", self.facts.short_hash)
+            .with_always("hash", self.summary.short_hash)
             .with_always("revision", header.revision)
             .with_always("totalKey", header.keys)
-            .with_always("totalSize", self.facts.bytes)
+            .with_always("totalSize", self.summary.bytes)
             .with_always("file", self.file.display().to_string())
             .with_always("sha256", self.hash())
             .with_always("cluster", self.cluster())
@@ -127,11 +127,11 @@ impl Answer for Described {
     }
 
     fn fields(&self, out: &mut Fields) {
-        let header = &self.facts.header;
-        out.plain("Hash", self.facts.short_hash);
+        let header = &self.summary.header;
+        out.plain("Hash", self.summary.short_hash);
         out.plain("Revision", header.revision);
         out.plain("Keys", header.keys);
-        out.plain("Size", self.facts.bytes);
+        out.plain("Size", self.summary.bytes);
         out.text("File", self.file.as_os_str().as_encoded_bytes());
         out.text("SHA256", self.hash());
         out.text("Cluster", self.cluster());
@@ -155,9 +155,9 @@ impl Answer for Described {
 
     fn tables(&self) -> Vec<Table> {
         let (header, columns) =
-            (&self.facts.header, [text("HASH"), number("REVISION"), number("TOTAL KEYS")]);
-        let facts = Table::new(&[&columns[..], &[number("TOTAL SIZE")]].concat()).with_row(vec![
-            format!("{:x}", self.facts.short_hash),
+            (&self.summary.header, [text("HASH"), number("REVISION"), number("TOTAL KEYS")]);
+        let summary = Table::new(&[&columns[..], &[number("TOTAL SIZE")]].concat()).with_row(vec![
+            format!("{:x}", self.summary.short_hash),
             header.revision.to_string(),
             header.keys.to_string(),
             self.human_size(),
@@ -176,6 +176,6 @@ impl Answer for Described {
                 escaped(member.client_urls.join(",").as_bytes()),
             ]);
         }
-        vec![facts, details, members]
+        vec![summary, details, members]
     }
 }

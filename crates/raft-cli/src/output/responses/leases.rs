@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::output::json::{self, Object};
 use crate::output::quote::escaped;
-use crate::output::{Answer, Fields, Lines, Table, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, line, number, text};
 
 /// An object that begins with what is in a header, as all answers about leases do.
 fn answer(header: Option<&ResponseHeader>) -> Object {
@@ -36,7 +36,7 @@ fn lease_table(id: i64, ttl: i64) -> Vec<Table> {
     vec![Table::new(&[text("LEASE"), number("TTL")]).with_row(vec![hex(id), ttl.to_string()])]
 }
 
-impl Answer for LeaseGrantResponse {
+impl Printable for LeaseGrantResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("lease {} granted with TTL({}s)", hex(self.id), self.ttl));
     }
@@ -59,7 +59,7 @@ impl Answer for LeaseGrantResponse {
     }
 }
 
-impl Answer for LeaseKeepAliveResponse {
+impl Printable for LeaseKeepAliveResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("lease {} keepalived with TTL({})", hex(self.id), self.ttl));
     }
@@ -89,7 +89,7 @@ pub(crate) struct TimeLeft {
     pub(crate) has_keys: bool,
 }
 
-impl Answer for TimeLeft {
+impl Printable for TimeLeft {
     fn simple(&self, out: &mut Lines) {
         let response = &self.response;
         let (id, ttl, granted) = (hex(response.id), response.ttl, response.granted_ttl);
@@ -137,7 +137,7 @@ impl Answer for TimeLeft {
     }
 }
 
-impl Answer for LeaseLeasesResponse {
+impl Printable for LeaseLeasesResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("found {} leases", self.leases.len()));
         self.leases.iter().for_each(|lease| line(out, hex(lease.id)));

@@ -7,7 +7,7 @@ use raft_storage::inspect::Inspection;
 use serde_json::{Value, json};
 
 use crate::output::json::Object;
-use crate::output::{Answer, Fields, Lines, Table, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, line, number, text};
 
 /// A data directory that was verified.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) struct Inspected {
 
 impl Inspected {
     /// The state of the whole directory in one word.
-    fn verdict(&self) -> &'static str {
+    fn status(&self) -> &'static str {
         let report = &self.found.report;
         match (report.missing.is_empty(), &report.torn) {
             (false, _) => "damaged",
@@ -28,7 +28,7 @@ impl Inspected {
     }
 
     /// The details of the whole directory, with their labels.
-    fn facts(&self) -> [(&'static str, String); 8] {
+    fn details(&self) -> [(&'static str, String); 8] {
         let (found, report) = (&self.found, &self.found.report);
         let torn = report.torn.as_ref().map_or_else(
             || "none".to_owned(),
@@ -61,10 +61,10 @@ fn row(group: GroupId, log: &Restored) -> [String; 7] {
     ]
 }
 
-impl Answer for Inspected {
+impl Printable for Inspected {
     fn simple(&self, out: &mut Lines) {
-        line(out, format!("{}: {}", self.directory.display(), self.verdict()));
-        for (name, value) in self.facts() {
+        line(out, format!("{}: {}", self.directory.display(), self.status()));
+        for (name, value) in self.details() {
             line(out, format!("{name}: {value}"));
         }
         for (group, log) in &self.found.groups {
@@ -94,12 +94,12 @@ impl Answer for Inspected {
                 "vote": log.hard_state.voted_for.map(NodeId::get),
                 "commit": log.hard_state.commit.get(),
                 "snapshot": log.snapshot.as_ref().map(|meta| meta.last_included.index.get()),
-                "missing": log.holes.iter().map(|hole| hole.id.index.get()).collect::<Vec<_>>(),
+                "missing": log.holes.iter().map(|entry| entry.id.index.get()).collect::<Vec<_>>(),
             })
         };
         Object::new()
             .with_always("directory", self.directory.display().to_string())
-            .with_always("verdict", self.verdict())
+            .with_always("verdict", self.status())
             .with_always("owner", found.identity.to_string())
             .with_always("syncMode", found.sync_mode.name())
             .with_always("closed", found.was_closed)
@@ -114,7 +114,7 @@ impl Answer for Inspected {
     }
 
     fn fields(&self, out: &mut Fields) {
-        for (name, value) in self.facts() {
+        for (name, value) in self.details() {
             out.text(name, value);
         }
         for (group, log) in &self.found.groups {
@@ -127,15 +127,15 @@ impl Answer for Inspected {
     }
 
     fn tables(&self) -> Vec<Table> {
-        let mut facts = Table::new(&[text("FACT"), text("VALUE")]);
-        for (name, value) in self.facts() {
-            facts.row(vec![name.to_owned(), value]);
+        let mut details = Table::new(&[text("FACT"), text("VALUE")]);
+        for (name, value) in self.details() {
+            details.row(vec![name.to_owned(), value]);
         }
         let numbers = ["GROUP", "FIRST", "LAST", "TERM", "VOTE", "COMMIT", "SNAPSHOT"].map(number);
         let mut groups = Table::new(&numbers);
         for (group, log) in &self.found.groups {
             groups.row(row(*group, log).to_vec());
         }
-        vec![facts, groups]
+        vec![details, groups]
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::endpoint::Endpoint;
 use crate::output::json::{self, Object};
-use crate::output::{Answer, Fields, Lines, Table, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, line, number, text};
 
 /// The name of an alarm; a later version may know more kinds.
 pub(crate) fn alarm_name(alarm: &AlarmMember) -> String {
@@ -17,7 +17,7 @@ pub(crate) fn alarm_name(alarm: &AlarmMember) -> String {
     kind.map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
-impl Answer for AlarmResponse {
+impl Printable for AlarmResponse {
     fn simple(&self, out: &mut Lines) {
         for alarm in &self.alarms {
             line(out, format!("memberID:{} alarm:{} ", alarm.member_id, alarm_name(alarm)));
@@ -59,7 +59,7 @@ impl Answer for AlarmResponse {
 #[derive(Debug)]
 pub(crate) struct Hashes(pub(crate) Vec<(Endpoint, HashKvResponse)>);
 
-impl Answer for Hashes {
+impl Printable for Hashes {
     fn simple(&self, out: &mut Lines) {
         for (endpoint, answer) in &self.0 {
             line(out, format!("{endpoint}, {}, {}", answer.hash, answer.hash_revision));
@@ -105,7 +105,7 @@ pub(crate) struct Downgraded {
     pub(crate) response: DowngradeResponse,
 }
 
-impl Answer for Downgraded {
+impl Printable for Downgraded {
     fn simple(&self, out: &mut Lines) {
         let action = match self.action {
             DowngradeAction::Validate => "validate",

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::output::json::{self, Object};
 use crate::output::quote::{escaped, quoted};
-use crate::output::{Answer, Fields, Lines, Table, line, text};
+use crate::output::{Fields, Lines, Printable, Table, line, text};
 
 /// A membership that was changed.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Changed {
     }
 }
 
-impl Answer for Changed {
+impl Printable for Changed {
     fn simple(&self, out: &mut Lines) {
         let cluster = self.header.map_or(0, |header| header.cluster_id);
         line(out, format!("Member {:16x} {} cluster {cluster:16x}", self.id, self.what));
@@ -148,7 +148,7 @@ fn plan(member: &MemberState) -> String {
     }
 }
 
-impl Answer for Shown {
+impl Printable for Shown {
     fn simple(&self, out: &mut Lines) {
         self.rows().iter().for_each(|cells| line(out, cells.join(", ")));
     }
@@ -215,7 +215,7 @@ pub(crate) struct Moved {
     pub(crate) to: u64,
 }
 
-impl Answer for Moved {
+impl Printable for Moved {
     fn simple(&self, out: &mut Lines) {
         let Self { from, to } = self;
         line(out, format!("Leadership transferred from {from:x} to {to:x}"));
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
     use crate::output::{WriteOut, render};
 
-    fn check(answer: &dyn Answer, format: WriteOut, expected: &str) {
+    fn check(answer: &dyn Printable, format: WriteOut, expected: &str) {
         assert_eq!(String::from_utf8(render(answer, format).unwrap()).unwrap(), expected);
     }
 

@@ -39,7 +39,7 @@ fn got(shape: Shape) -> Got {
     Got { response, shape }
 }
 
-fn check(answer: &dyn Answer, format: WriteOut, expected: &str) {
+fn check(answer: &dyn Printable, format: WriteOut, expected: &str) {
     assert_eq!(String::from_utf8(render(answer, format).unwrap()).unwrap(), expected);
 }
 
@@ -266,16 +266,16 @@ fn leases_are_written_in_hexadecimal_for_people_and_as_numbers_in_json() {
         granted_ttl: 100,
         keys: vec![Bytes::from_static(b"k1"), Bytes::from_static(b"k2")],
     };
-    let said = "lease 0000000000001234 granted with TTL(100s), remaining(99s)";
+    let text = "lease 0000000000001234 granted with TTL(100s), remaining(99s)";
     let left = TimeLeft { response: left, has_keys: true };
-    check(&left, WriteOut::Simple, &format!("{said}, attached keys([k1 k2])\n"));
+    check(&left, WriteOut::Simple, &format!("{text}, attached keys([k1 k2])\n"));
     let json = "{\"cluster_id\":7,\"member_id\":11794,\"revision\":2,\"raft_term\":2,\"id\":4660,\
         \"ttl\":99,\"granted-ttl\":100,\"keys\":[\"azE=\",\"azI=\"]}\n";
     check(&left, WriteOut::Json, json);
     let (mut unused, mut gone) = (left.response.clone(), left.response);
     unused.keys.clear();
     let unused = TimeLeft { response: unused, has_keys: true };
-    check(&unused, WriteOut::Simple, &format!("{said}, attached keys([])\n"));
+    check(&unused, WriteOut::Simple, &format!("{text}, attached keys([])\n"));
     (gone.ttl, gone.granted_ttl) = (-1, 0);
     let gone = TimeLeft { response: gone, has_keys: false };
     check(&gone, WriteOut::Simple, "lease 0000000000001234 already expired\n");
@@ -285,12 +285,12 @@ fn leases_are_written_in_hexadecimal_for_people_and_as_numbers_in_json() {
 fn a_watch_prints_what_was_before_what_is() {
     let (before, after) = (kv("k", b"v", (2, 2), 1), kv("k", b"", (0, 3), 0));
     let event = Event { r#type: 1, kv: Some(after), prev_kv: Some(before) };
-    let told =
+    let response =
         WatchResponse { header: Some(inner_header(3)), events: vec![event], ..Default::default() };
-    check(&told, WriteOut::Simple, "DELETE\nk\nv\nk\n\n");
+    check(&response, WriteOut::Simple, "DELETE\nk\nv\nk\n\n");
     let json = "{\"Header\":{\"revision\":3},\"Events\":[{\"type\":1,\"kv\":{\"key\":\"aw==\",\
         \"mod_revision\":3},\"prev_kv\":{\"key\":\"aw==\",\"create_revision\":2,\"mod_revision\":2,\
         \"version\":1,\"value\":\"dg==\"}}],\"CompactRevision\":0,\"Canceled\":false,\
         \"Created\":false}\n";
-    check(&told, WriteOut::Json, json);
+    check(&response, WriteOut::Json, json);
 }

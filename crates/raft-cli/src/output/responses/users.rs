@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::output::json::{self, Object};
 use crate::output::quote::{escaped, quoted};
-use crate::output::{Answer, Fields, Lines, Table, line, number, text};
+use crate::output::{Fields, Lines, Printable, Table, line, number, text};
 use crate::range::{Extent, KeyRange};
 
 /// The confirmation of a change.
@@ -19,12 +19,12 @@ use crate::range::{Extent, KeyRange};
 pub(crate) struct Done {
     pub(crate) header: Option<ResponseHeader>,
     /// The line that the format `simple` prints.
-    pub(crate) said: String,
+    pub(crate) message: String,
 }
 
-impl Answer for Done {
+impl Printable for Done {
     fn simple(&self, out: &mut Lines) {
-        line(out, &self.said);
+        line(out, &self.message);
     }
 
     fn json(&self) -> Value {
@@ -41,11 +41,11 @@ impl Answer for Done {
     }
 
     fn tables(&self) -> Vec<Table> {
-        vec![Table::new(&[text("RESULT")]).with_row(vec![escaped(self.said.as_bytes())])]
+        vec![Table::new(&[text("RESULT")]).with_row(vec![escaped(self.message.as_bytes())])]
     }
 }
 
-impl Answer for AuthStatusResponse {
+impl Printable for AuthStatusResponse {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("Authentication Status: {}", self.enabled));
         line(out, format!("AuthRevision: {}", self.auth_revision));
@@ -83,7 +83,7 @@ pub(crate) struct Names {
     pub(crate) list: Vec<String>,
 }
 
-impl Answer for Names {
+impl Printable for Names {
     fn simple(&self, out: &mut Lines) {
         self.list.iter().for_each(|name| line(out, name));
     }
@@ -121,7 +121,7 @@ pub(crate) struct UserShown {
     pub(crate) response: AuthUserGetResponse,
 }
 
-impl Answer for UserShown {
+impl Printable for UserShown {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("User: {}", self.name));
         let roles = self.response.roles.iter().map(|role| format!(" {role}"));
@@ -156,7 +156,7 @@ pub(crate) struct UserDetail {
     pub(crate) roles: Vec<RoleShown>,
 }
 
-impl Answer for UserDetail {
+impl Printable for UserDetail {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("User: {}", self.name));
         for role in &self.roles {
@@ -203,7 +203,7 @@ pub(crate) struct RoleShown {
     pub(crate) response: AuthRoleGetResponse,
 }
 
-impl Answer for RoleShown {
+impl Printable for RoleShown {
     fn simple(&self, out: &mut Lines) {
         line(out, format!("Role {}", self.name));
         for (title, other) in [("KV Read:", Type::Write), ("KV Write:", Type::Read)] {
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
     use crate::output::{WriteOut, render};
 
-    fn simple(answer: &dyn Answer) -> String {
+    fn simple(answer: &dyn Printable) -> String {
         String::from_utf8(render(answer, WriteOut::Simple).unwrap()).unwrap()
     }
 

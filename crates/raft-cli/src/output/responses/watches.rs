@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{pairs_fields, pairs_table, simple_pairs};
 use crate::output::json::{self, Object};
-use crate::output::{Answer, Fields, Lines, Table, line, text};
+use crate::output::{Fields, Lines, Printable, Table, line, text};
 
 /// What happened to the key.
 pub(crate) fn event_name(event: &Event) -> &'static str {
@@ -18,7 +18,7 @@ pub(crate) fn event_name(event: &Event) -> &'static str {
     }
 }
 
-impl Answer for WatchResponse {
+impl Printable for WatchResponse {
     fn simple(&self, out: &mut Lines) {
         for event in &self.events {
             line(out, event_name(event));
