@@ -11,10 +11,9 @@ mod rules;
 mod source;
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{fmt, io};
 
 use source::Source;
 

@@ -198,8 +198,8 @@ fn forbidden<'a>(
             Rule::Edges,
             &manifest,
             format!(
-                "{from} names {to} in its {kind}, and may import: {allowed}. Move the idea to the \
-                 floor where it belongs, or change the table first, in review"
+                "{from} names {to} in its {kind}, and may import: {allowed}. Move the code to the \
+                 layer where it belongs, or change the table first, in review"
             ),
         )
     })

@@ -14,18 +14,18 @@ use super::edges::{Kind, members};
 use super::{Finding, Rule, TidyError};
 
 /// The allowed dependencies of a crate.
-enum Law {
+enum Requirement {
     /// The crate may depend only on these crates.
     Only(&'static [&'static str]),
     /// The crate may depend on none of these crates.
     Never(&'static [&'static str]),
 }
 
-const LAWS: &[(&str, Law)] = &[
-    ("raft-core", Law::Only(&["bytes"])),
-    ("raft-storage", Law::Never(&["async-std", "hyper", "smol", "tokio"])),
-    ("raft-kv", Law::Never(&["async-std", "hyper", "prost", "smol", "tokio", "tonic"])),
-    ("raft-sim", Law::Never(&["async-std", "hyper", "smol", "tokio"])),
+const REQUIREMENTS: &[(&str, Requirement)] = &[
+    ("raft-core", Requirement::Only(&["bytes"])),
+    ("raft-storage", Requirement::Never(&["async-std", "hyper", "smol", "tokio"])),
+    ("raft-kv", Requirement::Never(&["async-std", "hyper", "prost", "smol", "tokio", "tonic"])),
+    ("raft-sim", Requirement::Never(&["async-std", "hyper", "smol", "tokio"])),
 ];
 
 /// Checks every crate that has a requirement.
@@ -37,20 +37,23 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<Finding>, TidyError> {
     let graph = Graph::new(metadata)?;
     let mut findings = Vec::new();
     for (name, package) in members(metadata)? {
-        let Some((_, law)) = LAWS.iter().find(|(subject, _)| *subject == name) else { continue };
+        let Some((_, requirement)) = REQUIREMENTS.iter().find(|(subject, _)| *subject == name)
+        else {
+            continue;
+        };
         let id = package["id"].as_str().ok_or(TidyError::Metadata { missing: "packages[].id" })?;
         let reached = graph.reached(id);
-        let broken = reached.values().filter(|path| law.forbids(path));
+        let broken = reached.values().filter(|path| requirement.forbids(path));
         findings.extend(broken.map(|path| {
             let manifest = format!("crates/{name}/Cargo.toml");
-            let message = format!("{}: {}", path.join(" → "), law.reason());
+            let message = format!("{}: {}", path.join(" → "), requirement.reason());
             Finding::of_file(Rule::Outside, &manifest, message)
         }));
     }
     Ok(findings)
 }
 
-impl Law {
+impl Requirement {
     /// Whether the crate at the end of `path` is a forbidden dependency.
     fn forbids(&self, path: &[&str]) -> bool {
         let [.., last] = path else { return false };
@@ -62,8 +65,8 @@ impl Law {
 
     fn reason(&self) -> String {
         match self {
-            Self::Only(names) => format!("this crate stands on {} alone", names.join(", ")),
-            Self::Never(_) => "this crate does not know such things; a host or a door does".into(),
+            Self::Only(names) => format!("this crate may depend on {} alone", names.join(", ")),
+            Self::Never(_) => "this dependency is forbidden".into(),
         }
     }
 }
@@ -150,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn the_core_stands_on_bytes_alone() {
+    fn the_core_depends_on_bytes_alone() {
         let bytes = ("raft-core", "bytes", Value::Null);
         assert_eq!(messages(&["raft-core"], std::slice::from_ref(&bytes)), Vec::<String>::new());
         let links = [bytes, ("raft-core", "rand", Value::Null)];
         assert_eq!(
             messages(&["raft-core"], &links),
-            ["crates/raft-core/Cargo.toml: outside: raft-core → rand: this crate stands on bytes \
-             alone"]
+            ["crates/raft-core/Cargo.toml: outside: raft-core → rand: this crate may depend on \
+             bytes alone"]
         );
     }
 
@@ -165,7 +168,7 @@ mod tests {
     fn a_runtime_that_comes_in_through_another_crate_is_found_with_its_way() {
         let links = [("raft-storage", "io", Value::Null), ("io", "tokio", json!("build"))];
         let expected = "crates/raft-storage/Cargo.toml: outside: raft-storage → io → tokio: this \
-                        crate does not know such things; a host or a door does";
+                        dependency is forbidden";
         assert_eq!(messages(&["raft-storage"], &links), [expected]);
     }
 
@@ -176,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_doors_may_know_a_runtime() {
+    fn other_crates_may_depend_on_a_runtime() {
         let links = [("raft-runtime", "tokio", Value::Null)];
         assert_eq!(messages(&["raft-runtime"], &links), Vec::<String>::new());
     }

@@ -179,8 +179,8 @@ impl Scanner {
         self.source.comments.push(comment);
     }
 
-    fn take_while(&mut self, kind: Kind, goes_on: impl Fn(char) -> bool) {
-        while self.peek(0).is_some_and(&goes_on) {
+    fn take_while(&mut self, kind: Kind, is_wanted: impl Fn(char) -> bool) {
+        while self.peek(0).is_some_and(&is_wanted) {
             self.take(kind);
         }
     }

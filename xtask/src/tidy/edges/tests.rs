@@ -9,7 +9,7 @@ use super::{Allowed, Edge, Kind, compare, manifests, parse_table};
 const TABLE: &str = "\
 Some words, and another table.
 
-| lane | job |
+| queue | job |
 |---|---|
 | disk | `Persist` |
 
@@ -28,7 +28,7 @@ fn edge(from: &str, to: &str, kind: Kind) -> Edge {
     Edge { from: from.into(), to: to.into(), kind }
 }
 
-fn house() -> BTreeSet<Edge> {
+fn workspace() -> BTreeSet<Edge> {
     BTreeSet::from([
         edge("raft-net", "raft-core", Kind::Normal),
         edge("raft-runtime", "raft-core", Kind::Normal),
@@ -42,7 +42,7 @@ fn crates() -> BTreeSet<String> {
 }
 
 /// The messages of the findings for `crates` and `edges`, checked against `TABLE`.
-fn complaints(crates: &BTreeSet<String>, edges: &BTreeSet<Edge>) -> Vec<String> {
+fn messages(crates: &BTreeSet<String>, edges: &BTreeSet<Edge>) -> Vec<String> {
     let table = parse_table(TABLE).unwrap();
     compare(&table, crates, edges).into_iter().map(|finding| finding.message).collect()
 }
@@ -58,37 +58,37 @@ fn the_table_is_found_among_others_and_read_to_its_end() {
 }
 
 #[test]
-fn a_house_built_to_the_plan_has_no_complaints() {
-    assert_eq!(complaints(&crates(), &house()), Vec::<String>::new());
+fn a_workspace_that_matches_the_table_has_no_findings() {
+    assert_eq!(messages(&crates(), &workspace()), Vec::<String>::new());
 }
 
 #[test]
 fn an_added_edge_is_reported_with_its_crate_and_the_remedy() {
-    let mut edges = house();
+    let mut edges = workspace();
     edges.insert(edge("raft-core", "raft-net", Kind::Normal));
     let expected = "raft-core names raft-net in its dependencies, and may import: none. Move the \
-                    idea to the floor where it belongs, or change the table first, in review";
-    assert_eq!(complaints(&crates(), &edges), [expected]);
+                    code to the layer where it belongs, or change the table first, in review";
+    assert_eq!(messages(&crates(), &edges), [expected]);
 }
 
 #[test]
 fn a_dev_dependency_that_runs_up_is_an_edge_like_any_other() {
     for (kind, section) in [(Kind::Dev, "dev-dependencies"), (Kind::Build, "build-dependencies")] {
-        let mut edges = house();
+        let mut edges = workspace();
         edges.insert(edge("raft-net", "raft-runtime", kind));
-        let complaints = complaints(&crates(), &edges);
-        assert_eq!(complaints.len(), 1);
-        assert!(complaints[0].contains(section), "{complaints:?}");
-        assert!(complaints[0].contains("may import: raft-core."), "{complaints:?}");
+        let messages = messages(&crates(), &edges);
+        assert_eq!(messages.len(), 1);
+        assert!(messages[0].contains(section), "{messages:?}");
+        assert!(messages[0].contains("may import: raft-core."), "{messages:?}");
     }
 }
 
 #[test]
-fn an_edge_that_exists_only_in_the_table_is_a_lie() {
-    let mut edges = house();
+fn an_edge_that_exists_only_in_the_table_is_reported() {
+    let mut edges = workspace();
     edges.remove(&edge("raft-runtime", "raft-net", Kind::Normal));
     assert_eq!(
-        complaints(&crates(), &edges),
+        messages(&crates(), &edges),
         ["row raft-runtime: it does not depend on raft-net; take raft-net out of the row"]
     );
 }
@@ -99,23 +99,23 @@ fn a_crate_without_a_row_and_a_row_without_a_crate_are_reported() {
     crates.insert("raft-sim".into());
     crates.remove("xtask");
     assert_eq!(
-        complaints(&crates, &house()),
+        messages(&crates, &workspace()),
         ["crate raft-sim has no row in the table of edges", "row xtask: there is no such crate"]
     );
 }
 
 #[test]
-fn nobody_may_import_the_tests() {
-    let mut edges = house();
+fn no_crate_may_import_the_tests() {
+    let mut edges = workspace();
     edges.insert(edge("raft-runtime", "raft-tests", Kind::Dev));
-    assert_eq!(complaints(&crates(), &edges).len(), 1);
+    assert_eq!(messages(&crates(), &edges).len(), 1);
 }
 
 #[test]
 fn a_table_that_cannot_be_read_says_where() {
     let check = |from: &str, to: &str, expected: (usize, &str)| {
         let broken = TABLE.replace(from, to);
-        assert_ne!(broken, TABLE, "the story changes the table");
+        assert_ne!(broken, TABLE, "the test changes the table");
         let error = parse_table(&broken).unwrap_err();
         assert_eq!((error.0, error.1.as_str()), expected);
     };
@@ -157,7 +157,7 @@ fn edges_are_read_from_all_three_sections_of_a_manifest() {
 }
 
 #[test]
-fn metadata_without_members_is_an_error_and_not_an_empty_house() {
+fn metadata_without_members_is_an_error() {
     let error = manifests(&json!({ "packages": [] })).unwrap_err();
     assert_eq!(error.to_string(), "cargo metadata: no field workspace_members");
 }

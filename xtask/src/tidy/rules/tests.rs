@@ -44,7 +44,7 @@ fn a_file_of_601_lines_of_code_is_too_long_unless_it_is_a_test() {
 }
 
 #[test]
-fn the_examples_everybody_copies_stay_under_sixty_lines() {
+fn the_shortest_examples_stay_under_sixty_lines() {
     let text = |lines| format!("//! Long.\n{}", "x!();\n".repeat(lines));
     for path in ["examples/kv.rs", "examples/your_state_machine_in_the_simulator.rs"] {
         assert_eq!(found(path, &text(60)), []);
@@ -130,6 +130,6 @@ fn receipts_have_one_maker() {
 }
 
 #[test]
-fn a_house_without_a_maker_of_receipts_is_reported() {
+fn a_workspace_without_a_maker_of_receipts_is_reported() {
     assert_eq!(receipts(&[]).len(), 1);
 }
