@@ -79,7 +79,8 @@ impl DiskFile for SharedFile {
 fn node(
     id: u64,
     peers: Vec<u64>,
-    (directory, free): (&Path, &Arc<AtomicU64>),
+    directory: &Path,
+    free: &Arc<AtomicU64>,
     network: &Loopback,
 ) -> Raft {
     let disk = Arc::new(SharedDisk(Arc::clone(free)));
@@ -102,7 +103,7 @@ fn node(
 async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
     let directory = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(TOTAL));
-    let node = node(1, Vec::new(), (directory.path(), &free), &Loopback::network());
+    let node = node(1, Vec::new(), directory.path(), &free, &Loopback::network());
     node.propose("key\0before").await.expect("there is room");
 
     free.store(1 << 20, Ordering::Relaxed);
@@ -133,7 +134,7 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
 async fn a_disk_that_is_suddenly_full_does_not_stop_the_node() {
     let directory = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(TOTAL));
-    let node = node(1, Vec::new(), (directory.path(), &free), &Loopback::network());
+    let node = node(1, Vec::new(), directory.path(), &free, &Loopback::network());
     node.propose("key\0before").await.expect("there is room");
 
     free.store(0, Ordering::Relaxed);
@@ -175,7 +176,7 @@ async fn a_full_leader_makes_way_and_writes_go_on() {
     let nodes = ids.map(|id| {
         let peers = ids.into_iter().filter(|peer| *peer != id).collect();
         let own = directory.path().join(id.to_string());
-        node(id, peers, (&own, &free[place(id)]), &network)
+        node(id, peers, &own, &free[place(id)], &network)
     });
     nodes[0].propose("key\0before").await.expect("there is room");
     let full = nodes[0].status().borrow().leader.expect("it took a write").get();
@@ -201,7 +202,7 @@ async fn selected_commands_use_the_reserve_but_not_its_last_part() {
     let (ids, free) = ([1, 2, 3], Arc::new(AtomicU64::new(1 << 20)));
     let nodes = ids.map(|id| {
         let peers = ids.into_iter().filter(|peer| *peer != id).collect();
-        node(id, peers, (&directory.path().join(id.to_string()), &free), &network)
+        node(id, peers, &directory.path().join(id.to_string()), &free, &network)
     });
     while nodes[0].propose("key\0usual").await != Err(WriteError::StorageFull) {}
     for node in &nodes {

@@ -227,8 +227,7 @@ async fn add(client: &Client, format: Format, args: AddArgs) -> Result<Report, C
 async fn remove(client: &Client, format: Format, args: RemoveArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
     if args.availability_at_risk {
-        return change_and_report(client, format, Kind::Remove(id), (id, "removed from"), true)
-            .await;
+        return change_and_report(client, format, Kind::Remove(id), id, "removed from", true).await;
     }
     let request = MemberRemoveRequest { id };
     let call =
@@ -261,20 +260,14 @@ async fn promote(client: &Client, format: Format, args: PromoteArgs) -> Result<R
 
 async fn demote(client: &Client, format: Format, args: DemoteArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
-    change_and_report(
-        client,
-        format,
-        Kind::Demote(id),
-        (id, "demoted in"),
-        args.availability_at_risk,
-    )
-    .await
+    change_and_report(client, format, Kind::Demote(id), id, "demoted in", args.availability_at_risk)
+        .await
 }
 
 async fn readmit(client: &Client, format: Format, args: ReadmitArgs) -> Result<Report, CliError> {
     let id = find(client, &args.member).await?.id;
     let readmit = Readmit { id, incarnation: args.incarnation.unwrap_or_default() };
-    change_and_report(client, format, Kind::Readmit(readmit), (id, "readmitted to"), false).await
+    change_and_report(client, format, Kind::Readmit(readmit), id, "readmitted to", false).await
 }
 
 async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<Report, CliError> {
@@ -296,7 +289,8 @@ async fn change_and_report(
     client: &Client,
     format: Format,
     kind: Kind,
-    (id, what): (u64, &'static str),
+    id: u64,
+    what: &'static str,
     availability_at_risk: bool,
 ) -> Result<Report, CliError> {
     let (header, members) = listed(change(client, kind, availability_at_risk).await?);

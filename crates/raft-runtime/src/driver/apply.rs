@@ -20,7 +20,7 @@ use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
 use tokio::runtime::Handle;
 
 use crate::clock::Clock;
-use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs};
+use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs, SnapshotAccess};
 use crate::shared::group_state::Shared;
 use crate::shared::input::{Input, Inspect, panic_message};
 use crate::shared::pending::{Refusal, Response};
@@ -54,6 +54,14 @@ pub(crate) struct Application {
     pool: Handle,
 }
 
+/// Where the slow jobs of a group run, and how far they may fall behind.
+pub(crate) struct ApplySettings {
+    /// The runtime whose blocking threads run slow jobs.
+    pub(crate) pool: Handle,
+    /// The limit of the core for entries that wait to be applied.
+    pub(crate) backlog_bytes_max: u64,
+}
+
 /// The jobs of a group that run on a thread of the pool, and the worker that does them.
 struct PoolQueue {
     jobs: Mutex<VecDeque<Job>>,
@@ -73,8 +81,8 @@ impl Application {
         group: GroupQueue,
         shared: Arc<Shared>,
         clock: Clock,
-        (manager, snapshots): (Arc<SnapshotManager>, Jobs),
-        (pool, backlog_bytes_max): (Handle, u64),
+        SnapshotAccess { manager, jobs: snapshots }: SnapshotAccess,
+        ApplySettings { pool, backlog_bytes_max }: ApplySettings,
     ) -> Self {
         let id = group.id;
         let worker = Worker {

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use raft_core::{Base, Entry, Envelope, GroupId, Index, Load, Persist, SnapshotId, Time};
 use raft_net::Transport;
-use raft_storage::{SnapshotManager, Storage, StorageError, write};
+use raft_storage::{Storage, StorageError, write};
 
 use crate::clock::Clock;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::{Registry, guarded};
-use crate::driver::snapshot_thread::{self, Jobs};
+use crate::driver::snapshot_thread::{self, SnapshotAccess};
 use crate::shared::disk_state::DiskState;
 use crate::shared::input::Input;
 use crate::shared::input_queue::InputQueue;
@@ -94,7 +94,7 @@ impl Disk {
         storage: Box<dyn Storage>,
         registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
-        snapshots: (Arc<SnapshotManager>, Jobs),
+        snapshots: SnapshotAccess,
         clock: Clock,
         log_bytes_max: u64,
     ) -> std::io::Result<Self> {
@@ -262,7 +262,7 @@ fn only_appends(persist: &Persist, last: Option<Index>) -> bool {
 struct Worker {
     storage: Box<dyn Storage>,
     /// The snapshot thread deletes the snapshots that a write has made obsolete.
-    snapshots: (Arc<SnapshotManager>, Jobs),
+    snapshots: SnapshotAccess,
     shared: Arc<Shared>,
     registry: Arc<Registry>,
     transport: Arc<dyn Transport>,
@@ -396,7 +396,7 @@ impl Worker {
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
                 // The log starts from this snapshot now, so older ones can be deleted.
-                let (manager, jobs) = &self.snapshots;
+                let SnapshotAccess { manager, jobs } = &self.snapshots;
                 manager.note_base(submitter.group, id);
                 jobs.submit(snapshot_thread::Job::RemoveOld(submitter.group));
             }

@@ -512,9 +512,7 @@ impl GroupLoop {
                 // members accept them.
                 self.update_peer_list();
             }
-            Notice::ReadReady { ticket, index, age } => {
-                self.reads_ready(ticket, (index, age), ended);
-            }
+            Notice::ReadReady { ticket, index, age } => self.reads_ready(ticket, index, age, ended),
             Notice::ReadFailed { ticket, error } => {
                 if let Some(readers) = self.reads.remove(&ticket) {
                     self.end_reads(readers, error);
@@ -566,7 +564,8 @@ impl GroupLoop {
     fn reads_ready(
         &mut self,
         ticket: Ticket,
-        (index, age): (Index, Duration),
+        index: Index,
+        age: Duration,
         ended: &mut Vec<(Ticket, RequestResult)>,
     ) {
         let fresh_at = (!age.is_zero()).then(|| self.clock.now().before(age));

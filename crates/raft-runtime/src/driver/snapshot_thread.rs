@@ -71,6 +71,13 @@ impl Jobs {
     }
 }
 
+/// The snapshots of a node, and the job queue of the thread that writes and deletes them.
+#[derive(Clone)]
+pub(crate) struct SnapshotAccess {
+    pub(crate) manager: Arc<SnapshotManager>,
+    pub(crate) jobs: Jobs,
+}
+
 /// The handle of the snapshot thread.
 pub(crate) struct Snapshots {
     pub(crate) jobs: Jobs,
@@ -88,10 +95,10 @@ const TURN_MAX: Duration = Duration::from_mins(1);
 
 impl Snapshots {
     pub(crate) fn start(
-        (jobs, clock): (Jobs, Clock),
-        manager: Arc<SnapshotManager>,
+        SnapshotAccess { manager, jobs }: SnapshotAccess,
         registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
+        clock: Clock,
     ) -> std::io::Result<Self> {
         let worker = Worker { jobs: jobs.clone(), manager, transport, clock };
         let builder = std::thread::Builder::new().name("raft-snapshot".into());

@@ -216,9 +216,9 @@ pub(crate) fn decode_response(bytes: Bytes) -> Result<Result<Membership, ChangeE
         0 => Ok(decode_membership(reader.into_rest())?),
         1 => {
             let kind = reader.byte("refusal")?;
-            let numbers = (reader.varint("number")?, reader.varint("number")?);
+            let (one, two) = (reader.varint("number")?, reader.varint("number")?);
             let (reason, invalid) =
-                (decode_reason(kind, numbers), CodecError::Invalid("refusal", kind.into()));
+                (decode_reason(kind, one, two), CodecError::Invalid("refusal", kind.into()));
             Err(ChangeError::Refused(reason.ok_or(invalid)?))
         }
         _ => Err(ChangeError::Dropped),
@@ -248,7 +248,7 @@ fn encode_reason(reason: &Reason) -> (u8, u64, u64) {
     }
 }
 
-fn decode_reason(kind: u8, (one, two): (u64, u64)) -> Option<Reason> {
+fn decode_reason(kind: u8, one: u64, two: u64) -> Option<Reason> {
     let id = EntryId { term: Term::new(one), index: Index::new(two) };
     let node = NodeId::new(one);
     let count = |number| usize::try_from(number).ok();
@@ -331,7 +331,7 @@ mod tests {
             assert_eq!(decode_response(encode_response(&result)), Ok(result));
         }
         for kind in 0..=13 {
-            let reason = decode_reason(kind, (1, 2)).unwrap();
+            let reason = decode_reason(kind, 1, 2).unwrap();
             assert_eq!(encode_reason(&reason).0, kind, "{reason:?}");
         }
         let late = Err(ChangeError::TimedOut { after: Duration::from_secs(1) });

@@ -109,7 +109,8 @@ impl Family {
     pub(super) fn durations(
         mut self,
         labels: &[(&'static str, &str)],
-        (bounds, counts): (&[Duration], &[u64]),
+        bounds: &[Duration],
+        counts: &[u64],
         total: Duration,
     ) -> Self {
         let mut count = 0;

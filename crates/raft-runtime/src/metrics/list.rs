@@ -46,8 +46,8 @@ impl Metrics {
             )
             .each(Stage::ALL, |family, stage| {
                 let times = self.stage(stage);
-                let counts = (&DurationStats::BOUNDS[..], &times.buckets[..]);
-                family.durations(&[("stage", stage.name())], counts, times.total)
+                let labels = [("stage", stage.name())];
+                family.durations(&labels, &DurationStats::BOUNDS, &times.buckets, times.total)
             }),
             Family::gauge("raft_waiting_callers", "Proposals and reads in progress.")
                 .is(self.waiting() as u64),
@@ -262,8 +262,8 @@ fn connections(peers: &[Peer]) -> Vec<Family> {
         )
         .each(peers, |family, peer| {
             let trips = &peer.link.round_trips;
-            let counts = (&RoundTrips::BOUNDS[..], &trips.buckets()[..]);
-            family.durations(&[("peer", &peer.name)], counts, trips.total())
+            let (bounds, counts) = (&RoundTrips::BOUNDS[..], &trips.buckets()[..]);
+            family.durations(&[("peer", &peer.name)], bounds, counts, trips.total())
         }),
     ];
     all.extend(queues);
@@ -275,7 +275,8 @@ fn storage(storage: &StorageStats, has_room: bool) -> [Family; 8] {
     [
         Family::histogram("raft_sync_seconds", "Duration of syncs of the log.").durations(
             &[],
-            (&SYNC_BUCKETS, &sync.buckets),
+            &SYNC_BUCKETS,
+            &sync.buckets,
             sync.total,
         ),
         Family::counter("raft_storage_written_bytes_total", "Bytes written to the log.")

@@ -198,9 +198,8 @@ impl Builder {
         let state = self.recover.take().ok_or(StartError::Missing("state machine"))?;
         let settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
-        let restored = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;
-        let restored = (GroupId::ZERO, restored, storage.verifies_payloads());
-        let recovered = recover(&opened, restored, state, &settings.config)?;
+        let log = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;
+        let recovered = recover(&opened, log, state, &settings.config)?;
 
         let (registry, group) = (Arc::new(Registry::default()), new_queue(GroupId::ZERO));
         registry.add(group.id, Arc::clone(&group.inputs));

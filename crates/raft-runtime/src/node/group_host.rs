@@ -441,15 +441,11 @@ impl GroupHost {
         compare_types: Option<CompareTypes>,
     ) -> Result<Raft, StartError> {
         let id = group.id;
-        let read = move |storage: &mut dyn Storage| {
-            let restored = read_log(storage, id, compare_types);
-            restored.map(|restored| (id, restored, storage.verifies_payloads()))
-        };
-        let restored = self.with_storage(read)??;
+        let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??;
         let none: [(u64, Bytes); 0] = [];
         let mut settings = (*self.settings).clone();
         settings.config = settings.config.with_group(none);
-        let recovered = recover(&self.resources.opened, restored, state, &settings.config)?;
+        let recovered = recover(&self.resources.opened, log, state, &settings.config)?;
         let (peer_list, transport) = (recovered.node.peer_list(), &*self.resources.transport);
         self.resources.registry.update_peer_list(transport, id, peer_list);
         let (raft, group, ended) = self.resources.group(group, recovered, &settings);

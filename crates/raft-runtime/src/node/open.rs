@@ -21,6 +21,14 @@ pub(crate) type Recover = Box<
 /// Rejects stored data of other types; see [`Builder::replicate`](crate::Builder::replicate).
 pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>;
 
+/// The log of a group, as the storage has it.
+pub(crate) struct StoredLog {
+    group: GroupId,
+    restored: Restored,
+    /// Whether the storage verifies the checksums of payloads, so that the applier need not.
+    is_verified: bool,
+}
+
 /// Identifies the storage, and opens its snapshots.
 pub(crate) fn open_storage(
     storage: &mut dyn Storage,
@@ -38,7 +46,7 @@ pub(crate) fn read_log(
     storage: &mut dyn Storage,
     group: GroupId,
     compare_types: Option<CompareTypes>,
-) -> Result<Restored, StartError> {
+) -> Result<StoredLog, StartError> {
     let restored = storage.restore(group).map_err(StartError::Storage)?;
     if let Some(first) = restored.holes.first() {
         let count = restored.holes.len();
@@ -47,13 +55,13 @@ pub(crate) fn read_log(
     if let Some(compare_types) = compare_types {
         compare_types(storage, group, &restored)?;
     }
-    Ok(restored)
+    Ok(StoredLog { group, restored, is_verified: storage.verifies_payloads() })
 }
 
 /// Restores the state machine of a group, and creates its `RaftNode`.
 pub(crate) fn recover(
     opened: &Opened,
-    (group, restored, is_verified): (GroupId, Restored, bool),
+    StoredLog { group, restored, is_verified }: StoredLog,
     state: Recover,
     config: &RaftConfig,
 ) -> Result<Recovered, StartError> {

@@ -12,13 +12,13 @@ use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
-use crate::driver::apply::Application;
+use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
 use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
-use crate::driver::snapshot_thread::{GroupQueue, Jobs, Snapshots};
+use crate::driver::snapshot_thread::{GroupQueue, Jobs, SnapshotAccess, Snapshots};
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::metrics::Metrics;
@@ -76,14 +76,19 @@ impl Resources {
         executor
             .enter(|| transport.start(opened.identity, inbox))
             .map_err(StartError::Transport)?;
-        let (manager, clock, jobs) = (Arc::clone(&opened.manager), opened.clock, Jobs::new());
-        let (theirs, connections) = (Arc::clone(&registry), Arc::clone(&transport));
-        let kept = (Arc::clone(&manager), jobs.clone());
-        let disk = Disk::start(storage, theirs, connections, kept, clock, log_bytes_max)
-            .map_err(system)?;
-        let (theirs, connections) = (Arc::clone(&registry), Arc::clone(&transport));
+        let access = SnapshotAccess { manager: Arc::clone(&opened.manager), jobs: Jobs::new() };
+        let disk = Disk::start(
+            storage,
+            Arc::clone(&registry),
+            Arc::clone(&transport),
+            access.clone(),
+            opened.clock,
+            log_bytes_max,
+        )
+        .map_err(system)?;
         let snapshots =
-            Snapshots::start((jobs, clock), manager, theirs, connections).map_err(system)?;
+            Snapshots::start(access, Arc::clone(&registry), Arc::clone(&transport), opened.clock)
+                .map_err(system)?;
         let mut pool = Builder::new_current_thread();
         pool.thread_name("raft-apply").max_blocking_threads(APPLY_THREADS_MAX);
         let pool = Executor::Own(Some(pool.build().map_err(system)?));
@@ -123,13 +128,14 @@ impl Resources {
             timeouts,
         });
         self.registry.started(id, &running);
+        let backlog_bytes_max = settings.config.limits.apply_backlog_bytes_max;
         let application = Application::new(
             applier,
             group,
             Arc::clone(&shared),
             *clock,
-            (Arc::clone(manager), self.snapshots.jobs.clone()),
-            (self.pool.handle().clone(), settings.config.limits.apply_backlog_bytes_max),
+            SnapshotAccess { manager: Arc::clone(manager), jobs: self.snapshots.jobs.clone() },
+            ApplySettings { pool: self.pool.handle().clone(), backlog_bytes_max },
         );
         let group_loop = GroupLoop {
             group: id,
