@@ -34,8 +34,8 @@ pub(super) fn check(file: &File, root: &Path) -> Vec<Finding> {
     if file.has_extension("md") {
         let exists = |target: &str| root.join(target).exists();
         findings.extend(links(file, exists));
-        findings.extend(words(file));
     }
+    findings.extend(words(file));
     findings
 }
 
@@ -116,11 +116,19 @@ fn resolve(folder: &str, path: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// Words in the prose of a page that leave open which program or person acts.
+/// Finds words that leave open which program or person acts, in a page or in the comments of a Rust
+/// file. Code between backticks is not prose, and is skipped.
 fn words(file: &File) -> Vec<Finding> {
+    let text = match &file.rust {
+        Some(source) => source.comments(),
+        None if file.has_extension("md") => file.text.as_str(),
+        None => return Vec::new(),
+    };
     let mut findings = Vec::new();
     let mut is_code = false;
-    for (number, line) in file.text.lines().enumerate() {
+    for (number, line) in text.lines().enumerate() {
+        // In a doc comment, the fence of a code block follows the comment's markers.
+        let line = line.trim_start().trim_start_matches(['/', '!']);
         is_code ^= line.trim_start().starts_with("```");
         let prose: String = line.split('`').step_by(2).collect();
         let words = prose.split(|c: char| !c.is_alphabetic()).map(str::to_lowercase);
@@ -189,5 +197,22 @@ mod tests {
     fn a_sentence_names_its_subject() {
         let text = "Nobody waits.\nThe client waits.\n`nobody` is a user.\n```\nnobody\n```\n";
         assert_eq!(lines(&words(&file("docs/a.md", text))), [1]);
+        assert!(words(&file("docs/a.txt", text)).is_empty(), "only pages are prose");
+    }
+
+    #[test]
+    fn a_comment_names_its_subject() {
+        let text = [
+            "//! Nobody waits.",
+            "/// `nobody` is a user.",
+            "/// ```",
+            "/// nobody();",
+            "/// ```",
+            "fn nobody() { log(\"nobody\"); } // The client waits.",
+            "fn f() {} // Whoever calls this waits.",
+            "/* So does",
+            "   somebody else. */",
+        ];
+        assert_eq!(lines(&words(&file("src/a.rs", &text.join("\n")))), [1, 7, 9]);
     }
 }
