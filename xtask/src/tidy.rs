@@ -210,7 +210,8 @@ fn read_all(root: &Path) -> Result<Vec<File>, TidyError> {
             let name = entry.file_name();
             if kind.is_dir() && !is_skipped(&name.to_string_lossy()) {
                 folders.push(path);
-            } else if kind.is_file() {
+            } else if kind.is_file() && name != ".git" {
+                // In a linked worktree, `.git` is a file with a path of this machine.
                 let bytes = std::fs::read(&path).map_err(|error| read(&path, error))?;
                 files.push(File::new(&relative(root, &path), &bytes));
             }

@@ -46,10 +46,10 @@ struct Progress {
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
     /// Unique in this process.
-    number: u64,
+    pub(crate) number: u64,
     /// The first revision to send; earlier events were sent or not requested.
-    from: i64,
-    queue: Arc<EventQueue>,
+    pub(crate) from: i64,
+    pub(crate) queue: Arc<EventQueue>,
 }
 
 /// Events that wait for one client.

@@ -177,7 +177,8 @@ impl Simulation {
     }
 
     /// Whether the group began from a backup that some disks still hold, but no quorum of them. The
-    /// empty members must then wait for the operator, as they do after any other loss of a majority.
+    /// empty members must then wait for the operator, as they do after any other loss of a
+    /// majority.
     fn has_backup_on_a_minority(&self) -> bool {
         let oracle = &self.group.oracle;
         let holds = |node: NodeId| oracle.images[machine_of(node)].last() > EntryId::ZERO;
