@@ -216,9 +216,12 @@ impl Oracle {
         let lists = |membership: &raft_core::Membership| membership.members().contains_key(&node);
         let listed = self.memberships.iter().skip_while(|membership| !lists(membership));
         let mut since_birth = listed.filter(|membership| membership.id().index >= first);
-        // Only a replica that has followed a leader since it was added again becomes a voter.
-        let group = self.membership();
-        let is_back = group.history().is_some()
+        // Only a replica that has followed a leader since it was added again becomes a voter, so it
+        // knows of its return unless its disk went back to the time before.
+        let (group, last) = (self.membership(), self.images[machine_of(node)].last());
+        let went_back = self.forgotten_by(node).is_some_and(|past| last < past.last);
+        let is_back = !went_back
+            && group.history().is_some()
             && group.is_voter(node)
             && self.memberships.iter().any(|it| it.history().is_some() && !lists(it));
         if self.is_forked || !is_back && since_birth.any(|membership| !lists(membership)) {

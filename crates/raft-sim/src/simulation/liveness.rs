@@ -160,7 +160,11 @@ impl Simulation {
                 self.damage_rules.counts(it, disk)
                     && (is_admitted || recorded(it, disk.node).is_some() || !it.is_voter(disk.node))
             };
-            is_member && possible.iter().all(is_counted) && !oracle.is_recovering(disk.node)
+            // The oracle learns of a deletion only when the disk has finished its earlier work.
+            let host = self.machines[machine].host();
+            let is_deleted = host.is_some_and(|host| host.deletions.contains(&self.group.position));
+            let is_recovering = is_deleted || oracle.is_recovering(disk.node);
+            is_member && possible.iter().all(is_counted) && !is_recovering
         };
         let disks = self.disks_of(&self.group);
         let able: Vec<usize> =
