@@ -449,6 +449,8 @@ impl Follower {
         if state.now < self.election_deadline {
             return Transition::Stay;
         }
+        // The leader is overdue, so even a node that does not campaign must stop refusing votes.
+        self.idle_heartbeats = 0;
         state.write_commit_hint();
         state.inquire(out);
         state.conclude_removal();

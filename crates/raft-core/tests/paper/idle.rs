@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use raft_core::{Body, EntryId, Message, PreVote, PreVoteResponse, RoleName};
+use raft_core::{Body, EntryId, Message, Payload, PreVote, PreVoteResponse, RoleName};
 
-use crate::bench::{Bench, append, appends, at, granted, n, no_op_for};
+use crate::bench::{Bench, append, append_all, appends, at, granted, members, n, no_op_for};
 use crate::disk::Disk;
 
 const IDLE: Duration = Duration::from_secs(10);
@@ -145,4 +145,22 @@ fn an_idle_follower_waits_until_its_leader_is_lost() {
     let mut follower = idle();
     follower.propose("x", 7);
     assert!(wait(&follower) <= Duration::from_millis(300), "the proposal may have been lost");
+}
+
+/// A learner never campaigns, but it may have been promoted without knowing. The others may then
+/// need its vote, so its wait for an idle leader has to end too.
+#[test]
+fn an_idle_learner_votes_once_its_leader_is_overdue() {
+    let mut learner = node();
+    let demoted = Payload::membership(&members(&[2, 3], &[], &[1]));
+    learner.hears(2, 1, append_all(EntryId::ZERO, vec![(1, demoted)], 1));
+    for _ in 0..10 {
+        learner.pass(HEARTBEAT);
+        learner.hears(2, 1, append(at(1, 1), &[], 1));
+    }
+    assert_eq!(learner.role(), RoleName::Learner);
+    assert!(wait(&learner) > 2 * IDLE, "{:?}", wait(&learner));
+    learner.times_out();
+    let sent = learner.hears(3, 1, Body::PreVote(PreVote { last: at(2, 1) }));
+    assert_eq!(sent[0].body, Body::PreVoteResponse(PreVoteResponse { granted: true }));
 }
