@@ -160,9 +160,9 @@ impl Simulation {
                 self.damage_rules.counts(it, disk)
                     && (is_admitted || recorded(it, disk.node).is_some() || !it.is_voter(disk.node))
             };
-            // The oracle learns of a deletion only when the disk has finished its earlier work.
+            // The oracle sees a deletion only when the disk has finished it.
             let host = self.machines[machine].host();
-            let is_deleted = host.is_some_and(|host| host.deletions.contains(&self.group.position));
+            let is_deleted = host.is_some_and(|host| host.is_deleting(self.group.position));
             let is_recovering = is_deleted || oracle.is_recovering(disk.node);
             is_member && possible.iter().all(is_counted) && !is_recovering
         };

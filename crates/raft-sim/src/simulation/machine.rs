@@ -121,6 +121,14 @@ pub(crate) struct Host {
     pub(crate) turn: usize,
 }
 
+impl Host {
+    /// Whether the deletion of this group's replica waits for the disk, or is being written.
+    pub(crate) fn is_deleting(&self, position: usize) -> bool {
+        self.deletions.contains(&position)
+            || matches!(self.disk_work, Some((at, DiskWork::Deleted { .. })) if at == position)
+    }
+}
+
 /// A running node and the state of its driver: what the real host keeps, without its threads.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Process {
