@@ -73,7 +73,7 @@ impl Encoder {
     fn next_part(&mut self) -> Result<Bytes, SnapshotError> {
         if self.state_left == 0 {
             if !self.spare.is_empty() || self.source.next_chunk()?.is_some() {
-                return Err(SnapshotError::malformed("a state of the size in its header"));
+                return Err(SnapshotError::malformed("expected a state of the size in its header"));
             }
             let zeros = core::mem::take(&mut self.padding);
             return Ok(vec![0; usize::try_from(zeros).expect("less than a block")].into());
@@ -85,7 +85,7 @@ impl Encoder {
                 let next = self.source.next_chunk()?;
                 self.spare = next.ok_or_else(|| {
                     let missing = self.state_left - chunk.len() as u64;
-                    SnapshotError::malformed(format!("{missing} more bytes of the state"))
+                    SnapshotError::malformed(format!("expected {missing} more bytes of the state"))
                 })?;
             }
             let take = (len - chunk.len()).min(self.spare.len());

@@ -416,7 +416,7 @@ impl RaftConfig {
             self.members.is_empty() || self.members.contains_key(&self.id),
             format!("members: node {} is not among them", self.id),
         );
-        rule(!self.heartbeat_interval.is_zero(), "heartbeat_interval 0: above zero".into());
+        rule(!self.heartbeat_interval.is_zero(), "heartbeat_interval 0: must be above zero".into());
         rule(
             self.heartbeat_interval * 2 <= min,
             format!(
@@ -451,13 +451,13 @@ impl RaftConfig {
             format!("lease_reads drift {drift} ppm: at most 200000, or no lease is worth anything"),
         );
         for (name, bytes) in self.limits.bytes() {
-            rule(bytes > 0, format!("{name} 0: above zero, or nothing moves"));
+            rule(bytes > 0, format!("{name} 0: must be above zero, or nothing moves"));
         }
         rule(
             self.limits.inflight_entries_max > 0,
-            "inflight_entries_max 0: above zero, or nothing moves".into(),
+            "inflight_entries_max 0: must be above zero, or nothing moves".into(),
         );
-        rule(self.limits.waiting_reads_max > 0, "waiting_reads_max 0: above zero".into());
+        rule(self.limits.waiting_reads_max > 0, "waiting_reads_max 0: must be above zero".into());
         if broken.is_empty() { Ok(()) } else { Err(ConfigError::Violations(broken)) }
     }
 }

@@ -12,8 +12,8 @@
 //!                                                                └────────┘
 //! ```
 //!
-//! Pre-candidate and candidate are one `Candidate` with two kinds of ballot. Handlers of a role
-//! return a [`Transition`]; [`Role::enter`] alone carries it out.
+//! Pre-candidate and candidate are one `Candidate`, whose `Ballot` tells them apart. Handlers of a
+//! role return a [`Transition`]; [`Role::enter`] alone carries it out.
 
 pub(crate) mod candidate;
 mod estimate;

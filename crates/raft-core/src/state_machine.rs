@@ -209,7 +209,7 @@ impl<'a> SnapshotCursor<'a> {
                 let next = self.source.next_chunk()?;
                 self.chunk = next.ok_or_else(|| {
                     let missing = wanted - bytes.len();
-                    SnapshotError::malformed(format!("{missing} more bytes"))
+                    SnapshotError::malformed(format!("expected {missing} more bytes"))
                 })?;
             }
             let part = self.chunk.split_to((wanted - bytes.len()).min(self.chunk.len()));

@@ -7,7 +7,7 @@
 //! * Every chunk is compared with its checksum whenever it is read, and all data with the hash in
 //!   the manifest before a snapshot that was received is published.
 //! * Chunks of an interrupted fetch are kept, and the next one requests the rest.
-//! * The two newest of a group are kept, the one its log names, and one that is being read.
+//! * A group keeps its two newest snapshots, the one that its log refers to, and any being read.
 //! * A damaged snapshot is reported by name when it is requested, and does not keep a node from
 //!   starting that does not need it.
 
@@ -57,7 +57,7 @@ pub struct SnapshotManager {
     state: Mutex<State>,
 }
 
-/// Which builds and receivers may name the files of each group.
+/// Which builds and receivers may give the files of each group their final names.
 #[derive(Default)]
 struct Names {
     /// The groups for which a snapshot is being built.
@@ -167,8 +167,8 @@ impl SnapshotManager {
         self
     }
 
-    /// Makes the directory and its name durable: a log that refers to a snapshot in it drops its
-    /// entries. Names given by a killed process may not be durable either.
+    /// Syncs the directory and its parent, because a log drops the entries that a snapshot in it
+    /// covers. Names given by a killed process may not be durable either.
     fn create_directory(&self) -> Result<(), SnapshotError> {
         let directory = self.directory.as_path();
         let created = self.disk.create_directory(directory);

@@ -378,6 +378,6 @@ fn a_cursor_tells_how_much_it_holds() {
     cursor.read(1).expect("it is there");
     assert_eq!(format!("{cursor:?}"), "SnapshotCursor { pulled: 5, .. }");
     let error = cursor.read(8).expect_err("five are there");
-    assert_eq!(error.to_string(), "malformed snapshot: 3 more bytes");
+    assert_eq!(error.to_string(), "malformed snapshot: expected 3 more bytes");
     assert_eq!(cursor.next_chunk(), Ok(None));
 }

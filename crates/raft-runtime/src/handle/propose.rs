@@ -140,9 +140,10 @@ impl Raft {
         }
     }
 
-    /// Proposes a payload until its outcome is known or the time limit, counted from `asked`, is
-    /// reached. In a session, attempts of unknown outcome are retried, too, because commands are
-    /// deduplicated. `is_doubtful` is set if an earlier attempt may have been applied.
+    /// Proposes a payload until its outcome is known or the time limit, counted from
+    /// `requested_at`, is reached. In a session, attempts of unknown outcome are retried, too,
+    /// because commands are deduplicated. `is_doubtful` is set if an earlier attempt may have been
+    /// applied.
     pub(crate) async fn submit(
         &self,
         payload: Payload,

@@ -141,8 +141,9 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         let bytes = snapshot.read_all()?;
-        let state = decode(&bytes)
-            .ok_or_else(|| SnapshotError::malformed("the state as this program writes it"))?;
+        let state = decode(&bytes).ok_or_else(|| {
+            SnapshotError::malformed("expected the state as this program writes it")
+        })?;
         self.state.replace(state);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The permission that each method of the API requires.
 //!
-//! A test compares the table with the protocol, so that every new method gets an entry.
+//! A test compares the table with the protocol, so that every new method gets an entry. Some
+//! services check a permission again, for example for each message of a stream.
 //!
 //! A method that reads or writes keys is `Keys` here. `raft-kv` checks the permission for those
 //! keys, when it executes the command or query.

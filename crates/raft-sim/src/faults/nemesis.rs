@@ -137,8 +137,8 @@ impl Simulation {
         }
     }
 
-    /// In class C, arms some kinds of damage for a truncation from the start, because few runs have
-    /// one.
+    /// If damage is unlimited (class C), arms some kinds of damage for a truncation from the start,
+    /// because few runs have one.
     pub(crate) fn arm_damage(&mut self) {
         if self.parameters.class != Class::C {
             return;

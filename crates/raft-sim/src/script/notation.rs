@@ -58,7 +58,8 @@ pub(crate) fn message(message: &Message) -> String {
 /// Formats a message, and the commands in it with `texts`.
 pub(crate) fn message_with(texts: &Texts, message: &Message) -> String {
     let Message { from, to, term, body, .. } = message;
-    // Entry zero is the report of a replica. It belongs to no term, and its nonce is random.
+    // Reports travel as `FetchEntry` and its response with index zero; their term is a random
+    // nonce.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others are told below")]
     match body {
         Body::FetchEntry(ask) if ask.id.index == Index::ZERO => {

@@ -202,7 +202,7 @@ impl Receiver {
 
     fn publish(&mut self) -> Result<(), SnapshotError> {
         let draft = self.draft.take().filter(|draft| draft.missing.is_empty());
-        let draft = draft.ok_or_else(|| SnapshotError::malformed("every chunk of it"))?;
+        let draft = draft.ok_or_else(|| SnapshotError::malformed("expected every chunk of it"))?;
         let Draft { manifest, bytes, data, mut file, .. } = draft;
         if let Err(error) = make_durable(file.as_mut()) {
             // It is unknown what is durable now, and reading back would show the page cache.
@@ -221,7 +221,7 @@ impl Receiver {
         if !is_packed_well || <[u8; 32]>::from(hasher.finalize()) != manifest.digest {
             // Every chunk matched its checksum, so the manifest itself is wrong.
             self.discard()?;
-            return Err(SnapshotError::malformed("the data that the manifest describes"));
+            return Err(SnapshotError::malformed("expected the data that the manifest describes"));
         }
         let names = self.names()?;
         if !self.manager.is_published(self.group, self.meta.id) {
@@ -268,7 +268,7 @@ impl ChunkSink for Receiver {
 
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
         if !chunk.verify() {
-            return Err(SnapshotError::malformed("a chunk that matches its checksum"));
+            return Err(SnapshotError::malformed("expected a chunk that matches its checksum"));
         }
         let number = chunk.number;
         let Some(draft) = self.draft.as_mut().filter(|_| number > 0) else {
@@ -284,7 +284,7 @@ impl ChunkSink for Receiver {
         let place = number as usize - 1;
         let chunk_meta = draft.manifest.chunks[place];
         if chunk.bytes.len() != chunk_meta.len as usize || chunk.checksum != chunk_meta.checksum {
-            let text = format!("chunk {number} as the manifest describes it");
+            let text = format!("expected chunk {number} as the manifest describes it");
             return Err(SnapshotError::Malformed(text));
         }
         write_all(draft.file.as_mut(), &mut [IoSlice::new(&chunk.bytes)], chunk_meta.offset)

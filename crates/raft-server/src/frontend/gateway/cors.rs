@@ -1,7 +1,7 @@
 //! Tells browsers which pages may read the answers to HTTP requests (CORS, `--cors`).
 //!
-//! As with etcd, every response has the headers, also that to a preflight request (OPTIONS) for any
-//! path. The console is an exception: only its own page reads it.
+//! As with etcd, every response to an allowed origin has the headers, also that to a preflight
+//! request (OPTIONS) for any path. The console is an exception: only its own page reads it.
 
 use http::HeaderMap;
 use http::header::{
