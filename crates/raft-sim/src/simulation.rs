@@ -488,6 +488,9 @@ impl Simulation {
         };
         if let Some(why) = why {
             self.record(|| What::Vanished { packet: number, why });
+            if why == NOT_ADMITTED {
+                self.check_refused_handshake(packet)?;
+            }
             let sender = &mut self.machines[machine_of(packet.from.node)];
             let is_notified =
                 why == NOT_ADMITTED && sender.incarnation == Some(packet.from.incarnation);

@@ -14,7 +14,7 @@ use raft_storage::{Storage as _, bootstrap_group};
 
 use super::Simulation;
 use super::event::{Event, Repair};
-use super::network::{Burst, machine_of};
+use super::network::{Burst, Packet, machine_of};
 use super::process::CLUSTER;
 use crate::choice::Site;
 use crate::coverage::Habit;
@@ -361,6 +361,24 @@ impl Simulation {
                 "{node} keeps answering its leader, and does not notice that its disk went back"
             ),
         ))
+    }
+
+    /// A node that does not lead must not refuse the handshake of a leader of its own or a later
+    /// term, because only that leader can bring its membership up to date.
+    pub(super) fn check_refused_handshake(&self, packet: &Packet) -> Check {
+        let (from, to) = (packet.from.node, packet.to);
+        let state = |node| self.machines[machine_of(node)].process().map(|it| it.raft.state());
+        let (Some(sender), Some(receiver)) = (state(from), state(to)) else { return Ok(()) };
+        let is_shut_out = self.machines[machine_of(from)].incarnation
+            == Some(packet.from.incarnation)
+            && matches!(sender.role(), Role::Leader(_))
+            && !matches!(receiver.role(), Role::Leader(_))
+            && sender.current_term() >= receiver.current_term();
+        if is_shut_out {
+            let text = format!("{to} refuses the disk of its leader {from}, so it cannot catch up");
+            return Err(Failure::on_node("liveness", to, text));
+        }
+        Ok(())
     }
 
     /// Marks the group as forked, which turns off the checks that need a single history. The
