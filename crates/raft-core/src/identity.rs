@@ -54,7 +54,7 @@ pub(crate) struct Replica {
     /// A random number that requests for reports carry. A report that repeats it was made after
     /// this process started.
     nonce: Term,
-    session: Option<Session>,
+    session: Option<FollowedLeader>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
     known: BTreeMap<NodeId, Known>,
@@ -73,7 +73,7 @@ pub(crate) struct Replica {
 
 /// A leader whose log this replica has compared with its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Session {
+struct FollowedLeader {
     leader: Peer,
     term: Term,
     /// `None` for a leader of version 0.1, which sends no report.
@@ -85,6 +85,8 @@ struct Session {
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Known {
     incarnation: Incarnation,
+    /// The nonce of the process that reported, or zero for a peer of version 0.1.
+    process: Term,
     heard_at: Time,
     term: Term,
     extent: Extent,
@@ -190,7 +192,7 @@ impl ServerState {
     }
 
     /// Whether the history of this replica is committed. Before that, a leader may replace it.
-    fn is_bound(&self) -> bool {
+    fn has_committed_history(&self) -> bool {
         let is_committed = |history: &Arc<History>| history.since.index <= self.commit_index();
         self.replica.admitted_by.is_some() || self.history().is_some_and(is_committed)
     }
@@ -324,7 +326,11 @@ impl ServerState {
         nonce: Term,
         offer: Option<(Epoch, Offer)>,
     ) {
-        let settled = self.log.membership_at(self.commit_index()).filter(|it| !it.is_empty());
+        // The membership of a backup admits no replica. A floor from a first leader that then fails
+        // would make an empty member look like one with data, for which the founders wait.
+        let is_of_backup = |it: &Membership| it.id() == EntryId::ZERO && it.history().is_some();
+        let settled = self.log.membership_at(self.commit_index());
+        let settled = settled.filter(|it| !it.is_empty() && !is_of_backup(it));
         let mut membership = self.membership.clone();
         membership.history = self.history().cloned();
         let report = Report {
@@ -334,7 +340,7 @@ impl ServerState {
             membership,
             standing: self.replica.standing,
             nonce: self.replica.nonce,
-            is_bound: self.is_bound(),
+            has_committed_history: self.has_committed_history(),
             accepts_history: self.accepts_history(),
             may_found: self.is_unled() && !self.membership.is_empty(),
             lacks_quorum: self.lost_voters().is_some(),
@@ -371,6 +377,7 @@ impl ServerState {
         let was_founder = before.is_some_and(|known| known.may_found);
         let known = Known {
             incarnation: from.incarnation,
+            process: report.nonce,
             heard_at: self.now,
             term: report.term,
             extent: Extent::new(report.membership.history(), report.committed, report.last),
@@ -409,6 +416,7 @@ impl ServerState {
         }
         let known = Known {
             incarnation: from.incarnation,
+            process: Term::ZERO,
             heard_at: self.now,
             term,
             extent: Extent::default(),
@@ -427,18 +435,20 @@ impl ServerState {
         }
         // A leader without reports may be followed only while no history is committed here, because
         // every later leader has that history.
-        if !self.is_bound() && term >= self.term() {
-            self.replica.session = Some(Session { leader: from, term, epoch: None });
+        if !self.has_committed_history() && term >= self.term() {
+            self.replica.session = Some(FollowedLeader { leader: from, term, epoch: None });
         }
     }
 
     fn remember(&mut self, node: NodeId, known: Known) {
         let (replica, members) = (&mut self.replica, self.membership.members());
-        // A log never becomes empty again, so a report of an empty log is older than one with
-        // entries from the same disk.
+        // A log becomes empty again only if a crash takes entries that were neither written nor
+        // committed. Otherwise a report of an empty log is older than one with entries.
         let is_late = replica.known.get(&node).is_some_and(|before| {
             let is_same_disk = before.incarnation == known.incarnation;
-            is_same_disk && before.extent.has_entries() && !known.extent.has_entries()
+            let is_kept =
+                before.process == known.process || before.extent.committed > EntryId::ZERO;
+            is_same_disk && is_kept && before.extent.has_entries() && !known.extent.has_entries()
         });
         if replica.known.len() >= KNOWN_MAX {
             replica.known.retain(|node, _| members.contains_key(node));
@@ -459,13 +469,13 @@ impl ServerState {
             theirs.since.index > self.commit_index() && !self.log.holds(theirs.since)
         };
         report.is_of(self.history())
-            || !self.is_bound() && report.membership.history().is_none_or(is_new_here)
+            || !self.has_committed_history() && report.membership.history().is_none_or(is_new_here)
     }
 
     /// Whether the reporter may replace its log by that of this replica.
     fn may_give(&self, report: &Report) -> bool {
         let is_new_there = |ours: &Arc<History>| ours.since.index > report.committed.index;
-        !report.is_bound && self.history().is_none_or(is_new_there)
+        !report.has_committed_history && self.history().is_none_or(is_new_there)
     }
 
     /// Whether a log with this membership continues our history in another way than ours does.
@@ -492,7 +502,8 @@ impl ServerState {
     pub(crate) fn may_install(&self, snapshot: &SnapshotMeta) -> bool {
         let is_ahead = snapshot.last_included.index >= self.commit_index();
         let is_other = |theirs: &History| self.history().is_some_and(|ours| ours.id != theirs.id);
-        let is_foreign = self.is_bound() && snapshot.membership.history().is_some_and(is_other);
+        let is_foreign =
+            self.has_committed_history() && snapshot.membership.history().is_some_and(is_other);
         let is_contradicted = is_ahead && self.is_contradicted_by(&snapshot.membership);
         !(is_foreign || is_contradicted || self.replica.has_diverged())
     }

@@ -6,7 +6,7 @@
 
 use alloc::sync::Arc;
 
-use super::Session;
+use super::FollowedLeader;
 use super::report::Report;
 use crate::membership::Standing;
 use crate::outbox::Outbox;
@@ -75,7 +75,7 @@ impl ServerState {
         let floor = if has_forgotten { report.last } else { report.committed };
         if self.is_empty() && floor != EntryId::ZERO {
             mark!("replica-admitted");
-            let history = report.membership.history().filter(|_| report.is_bound);
+            let history = report.membership.history().filter(|_| report.has_committed_history);
             self.replica.admitted_by = history.map(|history| Arc::new(history.name_only()));
             self.raise_floor(floor);
         }
@@ -96,7 +96,7 @@ impl ServerState {
                 return false;
             }
         }
-        let session = Session { leader, term: report.term, epoch: Some(epoch) };
+        let session = FollowedLeader { leader, term: report.term, epoch: Some(epoch) };
         // The leader needs this report to learn of a disk that it has not recorded, or that this
         // node reads histories.
         if self.replica.session.replace(session) != Some(session)

@@ -25,8 +25,8 @@ pub(crate) struct Report {
     pub(crate) standing: Standing,
     /// The random number of the sender's process.
     pub(crate) nonce: Term,
-    /// Whether that history is committed.
-    pub(crate) is_bound: bool,
+    /// Whether the history of the membership is committed.
+    pub(crate) has_committed_history: bool,
     pub(crate) accepts_history: bool,
     /// Whether the sender is an empty initial member.
     pub(crate) may_found: bool,
@@ -73,7 +73,7 @@ impl Report {
 
     fn encode(&self) -> Bytes {
         let flags = [
-            self.is_bound,
+            self.has_committed_history,
             self.accepts_history,
             self.may_found,
             self.lacks_quorum,
@@ -122,7 +122,7 @@ impl Report {
             membership: take_membership(&mut reader)?,
             offer: flag(7).then(|| take_offer(&mut reader)).transpose()?,
             standing: Standing::from_flags(flag(8), flag(9)),
-            is_bound: flag(0),
+            has_committed_history: flag(0),
             accepts_history: flag(1),
             may_found: flag(2),
             lacks_quorum: flag(3),

@@ -39,6 +39,7 @@
 //!                           `settle` does not fetch what was offered; it arrives, or cannot be had
 //! crash n1, restart n1      loses memory and unfinished writes; starts from the disk
 //! wipe n3 [join]            loses the disk too; starts as on the first day, or waits to be added
+//! restore n3                loses the disk, and starts from a backup of a new state machine
 //! delete n3                 deletes its replica and keeps the disk, as a host of many groups does
 //! copy n3, set-back n3      copies the disk; starts anew from that copy
 //! tick n1                   time passes to the deadline of this node, and only it wakes up
@@ -125,6 +126,7 @@ pub(super) enum Command {
     Persist(Option<NodeId>),
     Jobs { node: NodeId, job_command: JobCommand },
     Wipe { node: NodeId, joins: bool },
+    Restore(NodeId),
     Delete(NodeId),
     Copy(NodeId),
     SetBack(NodeId),
@@ -203,6 +205,7 @@ impl Command {
                 }
                 Self::Wipe { node, joins }
             }
+            "restore" => Self::Restore(args.node()?),
             "delete" => Self::Delete(args.node()?),
             "copy" => Self::Copy(args.node()?),
             "set-back" => Self::SetBack(args.node()?),

@@ -18,6 +18,7 @@ use crate::choice::Choices;
 use crate::disk::Crash;
 use crate::faults::parameters::Fixed;
 use crate::oracle::{Check, Failure, WriteSummary};
+use crate::simulation::habits::Backup;
 use crate::simulation::machine::{DiskJob, SnapshotJob, SnapshotWork};
 use crate::simulation::network::{self, Packet};
 use crate::simulation::{Setup, Simulation};
@@ -125,6 +126,7 @@ impl Simulation {
             Command::Persist(None) => self.persist_all(),
             Command::Jobs { node, job_command } => self.control_jobs(*node, *job_command),
             Command::Wipe { node, joins } => self.exchange_disk(*node, *joins),
+            Command::Restore(node) => self.start_from_backup(*node),
             Command::Delete(node) => self.delete(*node),
             Command::Copy(node) => self.find_machine(*node).map(|machine| self.copy_disk(machine)),
             Command::SetBack(node) => self.go_back(*node),
@@ -230,12 +232,24 @@ impl Simulation {
 
     /// Restarts a node with a new, blank disk.
     fn exchange_disk(&mut self, node: NodeId, joins: bool) -> Outcome {
+        let machine = self.give_new_disk(node)?;
+        self.machines[machine].joins = joins;
+        self.restart(node)
+    }
+
+    fn start_from_backup(&mut self, node: NodeId) -> Outcome {
+        let machine = self.give_new_disk(node)?;
+        self.restore_backup(machine, Backup::Blank)?;
+        self.restart(node)
+    }
+
+    /// Replaces the disk of a node by an empty one of another incarnation. Returns its machine.
+    fn give_new_disk(&mut self, node: NodeId) -> Outcome<usize> {
         let machine = self.find_machine(node)?;
         self.replace_disk(machine);
-        self.machines[machine].joins = joins;
         let disk = &mut self.script().disks[machine];
         *disk = Incarnation::new(disk.get() + 16);
-        self.restart(node)
+        Ok(machine)
     }
 
     fn delete(&mut self, node: NodeId) -> Outcome {

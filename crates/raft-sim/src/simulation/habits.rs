@@ -208,7 +208,7 @@ impl Simulation {
     }
 
     /// Writes a backup to the empty disk of a machine, for each group.
-    fn restore_backup(&mut self, machine: usize, backup: Backup) -> Check {
+    pub(crate) fn restore_backup(&mut self, machine: usize, backup: Backup) -> Check {
         let (node, disk) = (self.machines[machine].id, self.machines[machine].disk.clone());
         let failed = |error: String| {
             Failure::on_node("recovery", node, format!("{node} cannot restore: {error}"))
