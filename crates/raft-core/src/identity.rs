@@ -90,12 +90,13 @@ struct Known {
     heard_at: Time,
     term: Term,
     extent: Extent,
-    /// Whether the peer answered a request of this process, and has not lost its connection since.
+    /// Whether that process answered a request of this one, and has not lost its connection since.
     is_current: bool,
     /// Whether the peer reads memberships with a history, and wants them.
     accepts_history: bool,
-    /// Whether the peer is an initial member that had nothing from a leader after this process
-    /// began.
+    /// Whether the peer is an initial member that has nothing from a leader.
+    is_unled: bool,
+    /// Whether it was so after this process began.
     may_found: bool,
     /// The disk that the peer's membership records for this node.
     records: Option<Incarnation>,
@@ -109,6 +110,18 @@ struct Known {
 impl Known {
     const fn has_other_data(&self) -> bool {
         self.is_foreign || self.has_diverged
+    }
+
+    /// Whether `other` was made before this report, although it arrived later.
+    fn is_newer_than(&self, other: &Self) -> bool {
+        let progress = |it: &Self| (it.term, it.extent.committed, it.extent.last);
+        let is_older = if self.process == other.process {
+            progress(other) < progress(self)
+        } else {
+            // A crash may empty a log whose entries were not written, unless they were committed.
+            self.extent.committed > EntryId::ZERO && !other.extent.has_entries()
+        };
+        self.incarnation == other.incarnation && is_older
     }
 }
 
@@ -326,11 +339,12 @@ impl ServerState {
         nonce: Term,
         offer: Option<(Epoch, Offer)>,
     ) {
-        // The membership of a backup admits no replica. A floor from a first leader that then fails
-        // would make an empty member look like one with data, for which the founders wait.
-        let is_of_backup = |it: &Membership| it.id() == EntryId::ZERO && it.history().is_some();
-        let settled = self.log.membership_at(self.commit_index());
-        let settled = settled.filter(|it| !it.is_empty() && !is_of_backup(it));
+        let settled = self.log.membership_at(self.commit_index()).filter(|it| !it.is_empty());
+        // An initial member that the first entry does not record is admitted after the first commit.
+        // If the first leader failed, that member could not campaign with what it had taken, and the
+        // founders would wait for it.
+        let is_left_out = self.membership.awaits_record(to);
+        let settled = settled.filter(|it| it.id() != EntryId::ZERO || !is_left_out);
         let mut membership = self.membership.clone();
         membership.history = self.history().cloned();
         let report = Report {
@@ -381,8 +395,10 @@ impl ServerState {
             heard_at: self.now,
             term: report.term,
             extent: Extent::new(report.membership.history(), report.committed, report.last),
-            is_current: is_answer || before.is_some_and(|known| known.is_current),
+            is_current: is_answer
+                || before.is_some_and(|known| known.is_current && known.process == report.nonce),
             accepts_history: report.accepts_history,
+            is_unled: report.may_found,
             may_found: report.may_found && (is_answer || was_founder),
             records: report.membership.recorded(self.me.node),
             counts_on_me: report.membership.is_voter(self.me.node),
@@ -422,6 +438,7 @@ impl ServerState {
             extent: Extent::default(),
             is_current: true,
             accepts_history: false,
+            is_unled: term == Term::ZERO,
             may_found: term == Term::ZERO,
             records: None,
             counts_on_me: false,
@@ -440,16 +457,13 @@ impl ServerState {
         }
     }
 
-    fn remember(&mut self, node: NodeId, known: Known) {
+    fn remember(&mut self, node: NodeId, mut known: Known) {
         let (replica, members) = (&mut self.replica, self.membership.members());
-        // A log becomes empty again only if a crash takes entries that were neither written nor
-        // committed. Otherwise a report of an empty log is older than one with entries.
-        let is_late = replica.known.get(&node).is_some_and(|before| {
-            let is_same_disk = before.incarnation == known.incarnation;
-            let is_kept =
-                before.process == known.process || before.extent.committed > EntryId::ZERO;
-            is_same_disk && is_kept && before.extent.has_entries() && !known.extent.has_entries()
-        });
+        if let Some(newer) = replica.known.get(&node).filter(|it| it.is_newer_than(&known)) {
+            (known.term, known.extent, known.records) = (newer.term, newer.extent, newer.records);
+            known.is_unled = newer.is_unled;
+            known.may_found &= newer.is_unled;
+        }
         if replica.known.len() >= KNOWN_MAX {
             replica.known.retain(|node, _| members.contains_key(node));
         }
@@ -457,10 +471,7 @@ impl ServerState {
         if known.has_other_data() {
             replica.recheck_at.get_or_insert(self.now);
         }
-        let before = replica.known.insert(node, known);
-        if let (true, Some(before), Some(now)) = (is_late, before, replica.known.get_mut(&node)) {
-            (now.extent, now.may_found) = (before.extent, false);
-        }
+        replica.known.insert(node, known);
     }
 
     /// Whether this replica may replace its log by that of the reporter.

@@ -188,7 +188,7 @@ impl ServerState {
         for (node, member) in &mut next.members {
             let known = self.replica.known.get(node).filter(|known| match history {
                 Some(_) => known.extent.history == history,
-                None => known.may_found || known.extent.is_uncommitted(),
+                None => known.is_unled || known.may_found || known.extent.is_uncommitted(),
             });
             let own = (*node == self.me.node).then_some(self.me.incarnation);
             member.incarnation = own.or_else(|| known.map(|known| known.incarnation));

@@ -60,7 +60,7 @@ impl ServerState {
             && report.membership.history().is_some()
             && self.log.last() < report.membership.last_change();
         let awaits_admission =
-            (self.is_empty() || may_return) && !(is_listed && report.lists_you == Some(true));
+            (self.is_unled() || may_return) && !(is_listed && report.lists_you == Some(true));
         if awaits_admission || recorded.is_some_and(|disk| disk != self.me.incarnation) {
             return false;
         }

@@ -219,7 +219,10 @@ impl Oracle {
         // Only a replica that has followed a leader since it was added again becomes a voter, so it
         // knows of its return unless its disk went back to the time before.
         let (group, last) = (self.membership(), self.images[machine_of(node)].last());
-        let went_back = self.forgotten_by(node).is_some_and(|past| last < past.last);
+        let additions = self.memberships.windows(2).filter(|it| !lists(&it[0]) && lists(&it[1]));
+        let returned_at = additions.map(|it| it[1].id()).next_back().unwrap_or_default();
+        let went_back =
+            last < returned_at && self.forgotten_by(node).is_some_and(|past| last < past.last);
         let is_back = !went_back
             && group.history().is_some()
             && group.is_voter(node)
