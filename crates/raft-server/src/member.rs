@@ -47,7 +47,7 @@ use crate::store::quota::{self, Quota};
 use crate::store::watchers::Watchers;
 use crate::telemetry::metrics::Metrics;
 
-pub(crate) use self::list::etcd;
+pub(crate) use self::list::to_etcd_member;
 pub use self::reconfigure::RequestOrigin;
 
 /// The metadata of a call that requires a leader, with the value `true`.

@@ -12,7 +12,7 @@ use raft_api::tonic::{Request, Response, Status, async_trait};
 
 use super::Api;
 use crate::auth::{Access, Caller};
-use crate::member::{RequestOrigin, etcd};
+use crate::member::{RequestOrigin, to_etcd_member};
 
 impl Api {
     /// Makes one change. Returns the members after it, and the id of the one that was added.
@@ -26,7 +26,7 @@ impl Api {
         let answer = self.0.change(request, origin).await?;
         let members = answer.membership.unwrap_or_default().members;
         let added = answer.added.first().copied().unwrap_or_default();
-        Ok((members.into_iter().map(etcd).collect(), added))
+        Ok((members.into_iter().map(to_etcd_member).collect(), added))
     }
 }
 

@@ -14,7 +14,7 @@ impl Member {
         let membership = self.raft.membership().await;
         states(&membership, &self.announced, self.config.peer_scheme())
             .into_iter()
-            .map(etcd)
+            .map(to_etcd_member)
             .collect()
     }
 
@@ -90,7 +90,7 @@ fn plan(promotion: Promotion) -> (own::Promotion, u64) {
 }
 
 /// Converts a member to etcd's type.
-pub(crate) fn etcd(state: own::MemberState) -> pb::Member {
+pub(crate) fn to_etcd_member(state: own::MemberState) -> pb::Member {
     pb::Member {
         id: state.id,
         name: state.name,
