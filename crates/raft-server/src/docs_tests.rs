@@ -144,7 +144,7 @@ fn scrape() -> String {
         .transport(Loopback::network().join())
         .state_machine(Machine::default())
         .build();
-    *metrics.node.lock().unwrap() = node.unwrap().handle().metrics().families();
+    *metrics.node.lock() = node.unwrap().handle().metrics().families();
     metrics.render()
 }
 

@@ -6,7 +6,7 @@ mod sessions;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Request as HttpRequest;
@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use parking_lot::Mutex;
 use raft_api::bytes::Bytes;
 use raft_api::etcdserverpb::cluster_server::{Cluster, ClusterServer};
 use raft_api::etcdserverpb::kv_server::{Kv, KvServer};
@@ -140,25 +141,25 @@ impl Server {
 
     /// Makes the next request end with this fault.
     pub(crate) fn with_fault(self, fault: Fault) -> Self {
-        lock(&self.0.faults).push_back(fault);
+        self.0.faults.lock().push_back(fault);
         self
     }
 
     /// Makes this the membership.
     pub(crate) fn with_members(self, members: Vec<Member>) -> Self {
-        *lock(&self.0.members) = members;
+        *self.0.members.lock() = members;
         self
     }
 
     /// Raises an alarm.
     pub(crate) fn with_alarm(self, alarm: AlarmMember) -> Self {
-        lock(&self.0.alarms).push(alarm);
+        self.0.alarms.lock().push(alarm);
         self
     }
 
     /// Makes this the value of every key.
     pub(crate) fn with_value(self, value: Bytes) -> Self {
-        *lock(&self.0.value) = value;
+        *self.0.value.lock() = value;
         self
     }
 
@@ -166,7 +167,7 @@ impl Server {
     /// it.
     pub(crate) fn with_backup(self, pieces: &[&[u8]], end: Option<Status>) -> Self {
         let pieces = pieces.iter().map(|piece| Bytes::copy_from_slice(piece)).collect();
-        *lock(&self.0.backup) = Backup { pieces, end };
+        *self.0.backup.lock() = Backup { pieces, end };
         self
     }
 
@@ -177,7 +178,7 @@ impl Server {
 
     /// All received requests, in order.
     pub(crate) fn received(&self) -> Vec<Received> {
-        lock(&self.0.received).clone()
+        self.0.received.lock().clone()
     }
 
     async fn serve(self, listener: TcpListener) {
@@ -220,14 +221,14 @@ impl Server {
     }
 
     fn kv(&self, key: &Bytes) -> KeyValue {
-        let (key, value) = (key.clone(), lock(&self.0.value).clone());
+        let (key, value) = (key.clone(), self.0.value.lock().clone());
         KeyValue { key, value, version: 1, ..KeyValue::default() }
     }
 
     /// Records a request, then injects the next fault, if there is one.
     async fn note(&self, received: Received) -> Result<(), Status> {
-        lock(&self.0.received).push(received);
-        let fault = lock(&self.0.faults).pop_front();
+        self.0.received.lock().push(received);
+        let fault = self.0.faults.lock().pop_front();
         match fault {
             None => Ok(()),
             Some(Fault::Refuse(status)) => Err(status),
@@ -307,7 +308,7 @@ impl Cluster for Server {
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
         self.note(Received::MemberList(request.into_inner())).await?;
-        let members = lock(&self.0.members).clone();
+        let members = self.0.members.lock().clone();
         Ok(Response::new(MemberListResponse { header: Some(HEADER), members }))
     }
 
@@ -319,7 +320,7 @@ impl Cluster for Server {
         let peer_urls = request.peer_urls.clone();
         self.note(Received::MemberAdd(request)).await?;
         let member = Member { id: NEW, peer_urls, is_learner: true, ..Member::default() };
-        let mut members = lock(&self.0.members).clone();
+        let mut members = self.0.members.lock().clone();
         members.push(member.clone());
         let member = Some(member);
         Ok(Response::new(MemberAddResponse { header: Some(HEADER), member, members }))
@@ -330,7 +331,7 @@ impl Cluster for Server {
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
         self.note(Received::MemberRemove(request.into_inner())).await?;
-        let members = lock(&self.0.members).clone();
+        let members = self.0.members.lock().clone();
         Ok(Response::new(MemberRemoveResponse { header: Some(HEADER), members }))
     }
 
@@ -339,7 +340,7 @@ impl Cluster for Server {
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         self.note(Received::MemberUpdate(request.into_inner())).await?;
-        let members = lock(&self.0.members).clone();
+        let members = self.0.members.lock().clone();
         Ok(Response::new(MemberUpdateResponse { header: Some(HEADER), members }))
     }
 
@@ -348,7 +349,7 @@ impl Cluster for Server {
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
         self.note(Received::MemberPromote(request.into_inner())).await?;
-        let members = lock(&self.0.members).clone();
+        let members = self.0.members.lock().clone();
         Ok(Response::new(MemberPromoteResponse { header: Some(HEADER), members }))
     }
 }
@@ -374,7 +375,7 @@ impl Membership for Server {
         request: Request<ChangeRequest>,
     ) -> Result<Response<ChangeResponse>, Status> {
         self.note(Received::Change(request.into_inner())).await?;
-        let known = lock(&self.0.members).clone();
+        let known = self.0.members.lock().clone();
         let new = Member { id: NEW, ..Member::default() };
         let state = |member: Member| MemberState {
             id: member.id,
@@ -405,7 +406,7 @@ impl Maintenance for Server {
         request: Request<AlarmRequest>,
     ) -> Result<Response<AlarmResponse>, Status> {
         self.note(Received::Alarm(request.into_inner())).await?;
-        let alarms = lock(&self.0.alarms).clone();
+        let alarms = self.0.alarms.lock().clone();
         Ok(Response::new(AlarmResponse { header: Some(HEADER), alarms }))
     }
 
@@ -447,7 +448,7 @@ impl Maintenance for Server {
         _: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         self.note(Received::Snapshot).await?;
-        let Backup { pieces, end } = lock(&self.0.backup).clone();
+        let Backup { pieces, end } = self.0.backup.lock().clone();
         let answers = pieces
             .into_iter()
             .map(|blob| Ok(SnapshotResponse { blob, ..SnapshotResponse::default() }));
@@ -475,10 +476,6 @@ impl Maintenance for Server {
 
 fn unused() -> Status {
     Status::unimplemented("no command of raftctl calls this")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const HEADER: ResponseHeader =

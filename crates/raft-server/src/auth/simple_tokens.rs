@@ -14,10 +14,11 @@
 
 use core::fmt;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
 use raft_kv::{AuthStore, Caller};
 use raft_runtime::EntryId;
 use sha2::{Digest, Sha256};
@@ -51,7 +52,7 @@ type Hash = [u8; 32];
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} tokens", self.memory().issued.len())
+        write!(f, "{} tokens", self.0.lock().issued.len())
     }
 }
 
@@ -63,7 +64,7 @@ impl Tokens {
 
     /// Starts to store tokens: this member has caught up.
     pub fn listen(&self) {
-        self.memory().is_listening = true;
+        self.0.lock().is_listening = true;
     }
 
     /// The index in a text of the form of a simple token.
@@ -79,7 +80,7 @@ impl Tokens {
     pub fn find(&self, token: &str) -> Option<(Arc<str>, u64)> {
         let (letters, _) = token.split_once('.')?;
         let hash: Hash = Sha256::digest(letters).into();
-        let mut memory = self.memory();
+        let mut memory = self.0.lock();
         let ttl = memory.ttl;
         let issued = memory.issued.get_mut(&hash)?;
         if issued.used_at.elapsed() > ttl {
@@ -108,15 +109,11 @@ impl Tokens {
         if !auth.honours(Caller { user, auth_revision }) {
             return Ok(Bytes::new());
         }
-        self.memory().remember(
+        self.0.lock().remember(
             *hash,
             IssuedToken { user: user.into(), auth_revision, used_at: clock::now() },
         );
         Ok(Bytes::copy_from_slice(&id.index.get().to_le_bytes()))
-    }
-
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

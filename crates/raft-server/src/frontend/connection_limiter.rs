@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -76,7 +77,7 @@ impl ConnectionLimiter {
     /// [`Refusal::Full`] or [`Refusal::Address`].
     pub fn take(self: &Arc<Self>, from: IpAddr) -> Result<ConnectionPermit, Refusal> {
         let address = address_key(from);
-        let mut taken = self.taken();
+        let mut taken = self.taken.lock();
         let address_count = taken.by_address.get(&address).map_or(0, |usage| usage.count);
         let (address_max, is_full) = (self.max - self.max / 8, taken.count >= self.max);
         if is_full || address_count >= address_max {
@@ -114,10 +115,6 @@ impl ConnectionLimiter {
             leave,
         })
     }
-
-    fn taken(&self) -> MutexGuard<'_, Connections> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl ConnectionPermit {
@@ -140,7 +137,7 @@ impl ConnectionPermit {
     pub fn mark_active(&self) {
         // The load avoids an atomic write for every request after the first.
         if self.is_new() && self.is_new.swap(false, Ordering::Relaxed) {
-            self.limiter.taken().without_request.remove(&self.number);
+            self.limiter.taken.lock().without_request.remove(&self.number);
         }
     }
 
@@ -168,7 +165,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut taken = self.limiter.taken();
+        let mut taken = self.limiter.taken.lock();
         taken.count -= 1;
         self.limiter.metrics.client_connections.set_count(taken.count as u64);
         taken.without_request.remove(&self.number);
@@ -234,7 +231,7 @@ mod tests {
         assert_eq!(take(5).unwrap_err(), Refusal::Full);
         drop(first);
         take(5).unwrap();
-        assert_eq!(limiter.taken().count, 2);
+        assert_eq!(limiter.taken.lock().count, 2);
     }
 
     /// One address gets seven eighths of the limit, however it is written, and so does one network
@@ -259,7 +256,7 @@ mod tests {
             drop(from_elsewhere);
             drop((taken, new_connection));
             take(same).unwrap();
-            assert!(limiter.taken().by_address.is_empty(), "nothing is kept of who left");
+            assert!(limiter.taken.lock().by_address.is_empty(), "nothing is kept of who left");
         }
     }
 

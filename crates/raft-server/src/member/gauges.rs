@@ -1,7 +1,6 @@
 //! Copies the state of the node and of the store into the metrics, for each scrape.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
@@ -24,7 +23,7 @@ impl Member {
         self.refresh_snapshots(&measured.snapshots());
         self.refresh_network(&network);
         self.refresh_store();
-        *metrics.node.lock().unwrap_or_else(PoisonError::into_inner) = measured.families();
+        *metrics.node.lock() = measured.families();
     }
 
     fn refresh_node(&self, status: &Status) {
@@ -32,7 +31,7 @@ impl Member {
         metrics.has_leader.set_flag(status.leader.is_some());
         metrics.is_leader.set_flag(status.role == RoleName::Leader);
         metrics.is_learner.set_flag(status.role == RoleName::Learner);
-        let mut leaders = metrics.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = metrics.leaders.lock();
         metrics.leader_changes.add(leaders.count_new(&self.raft.recent_events()));
         drop(leaders);
         metrics.proposals_committed.set_count(self.raft.commit_index().get());

@@ -12,9 +12,10 @@
 //! answer      0  revision (8 bytes, lowest first); or the gRPC code of an error, and its text
 //! ```
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use parking_lot::Mutex;
 use raft_api::mirrorpb::copy_request::Step as Kind;
 use raft_api::mirrorpb::{Batch, CopyRequest, Part};
 use raft_api::mvccpb;
@@ -75,17 +76,17 @@ pub(crate) fn revision_in(mut answer: Bytes) -> Result<i64, Status> {
 
 impl Mirror {
     pub(crate) fn is_running(&self) -> bool {
-        self.state().is_some()
+        self.0.lock().is_some()
     }
 
     /// Stops the time of leases. Each gets its whole time, which it keeps until the mirror ends.
     pub(crate) fn begin(&self, store: &SharedStore) {
-        self.state().get_or_insert_default();
+        self.0.lock().get_or_insert_default();
         store.change(KvStore::renew_leases);
     }
 
     pub(crate) fn end(&self) {
-        *self.state() = None;
+        *self.0.lock() = None;
     }
 
     /// Applies the command without its first byte, and returns the answer.
@@ -117,7 +118,7 @@ impl Mirror {
 
     /// Adds a part to its batch, and returns the batch after its last part.
     fn collect(&self, part: Part) -> Result<Option<Bytes>, Status> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let running = state.as_mut().ok_or_else(|| {
             Status::failed_precondition(
                 "raftd: the mirror has ended, because a client changed a key or a lease here",
@@ -141,7 +142,7 @@ impl Mirror {
 
     /// The state for a snapshot: the number of the batch, and its parts. `None` without a mirror.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        let state = self.state();
+        let state = self.0.lock();
         let (running, mut out) = (state.as_ref()?, Vec::new());
         out.put_u64_le(running.batch);
         out.put_slice(&running.bytes);
@@ -150,14 +151,10 @@ impl Mirror {
 
     /// Restores the state that [`encode`](Self::encode) returned.
     pub(crate) fn restore(&self, encoded: Option<Bytes>) {
-        *self.state() = encoded.map(|mut bytes| {
+        *self.0.lock() = encoded.map(|mut bytes| {
             let batch = bytes.try_get_u64_le().unwrap_or_default();
             Running { batch, bytes: bytes.to_vec() }
         });
-    }
-
-    fn state(&self) -> MutexGuard<'_, Option<Running>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

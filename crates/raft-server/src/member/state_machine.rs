@@ -10,10 +10,11 @@
 //!   format.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::Message;
 use raft_kv::{Action, LeaseChange, Proposal, SharedStore, decode_answer};
@@ -48,7 +49,7 @@ struct Announcements {
 impl Announced {
     /// The last announcement of a member.
     pub fn get(&self, id: u64) -> Option<Member> {
-        self.read().get(&id).cloned()
+        self.0.all.read().get(&id).cloned()
     }
 
     /// The cluster flags that are set, in no particular order.
@@ -56,7 +57,7 @@ impl Announced {
         if !self.0.has_flags.load(Ordering::Acquire) {
             return Vec::new();
         }
-        self.read().values().filter_map(ClusterFlag::from_announcement).collect()
+        self.0.all.read().values().filter_map(ClusterFlag::from_announcement).collect()
     }
 
     /// Removes all announcements.
@@ -78,7 +79,7 @@ impl Announced {
     /// Encodes all announcements, each preceded by its length.
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        for member in self.read().values() {
+        for member in self.0.all.read().values() {
             out.put_slice(&member.encode_length_delimited_to_vec());
         }
         out.freeze()
@@ -97,15 +98,10 @@ impl Announced {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, Member>)) {
-        let mut all: RwLockWriteGuard<'_, _> =
-            self.0.all.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.all.write();
         change(&mut all);
         let has_flags = all.values().any(|member| ClusterFlag::from_announcement(member).is_some());
         self.0.has_flags.store(has_flags, Ordering::Release);
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<u64, Member>> {
-        self.0.all.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,10 +6,11 @@
 //! * Writes are refused before they are proposed, so a refused write was certainly not applied.
 //! * The memory of compacted revisions is freed in small steps, also while nothing is written.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_api::EtcdError;
 use raft_kv::{Command, PutRequest, RequestOp, SharedStore, TxnRequest};
 use raft_runtime::Raft;
@@ -86,7 +87,7 @@ impl Quota {
 
     /// Whether the last refused write, or even the smallest one, would exceed the quota.
     pub(crate) fn is_full(&self) -> bool {
-        let cost = self.alarm().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES);
+        let cost = self.alarm.lock().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES);
         self.bytes_max.is_some_and(|max| self.store.bytes() + cost > max)
     }
 
@@ -98,23 +99,19 @@ impl Quota {
         if cost == 0 || self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max) {
             return Ok(permit);
         }
-        *self.alarm() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
+        *self.alarm.lock() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
         Err(EtcdError::NoSpace)
     }
 
     /// Whether the alarm is listed.
     pub(crate) fn has_alarm(&self) -> bool {
-        let alarm = *self.alarm();
+        let alarm = *self.alarm.lock();
         alarm.recent_cost().is_some() || self.is_full() && !alarm.is_disarmed
     }
 
     /// Removes the alarm from the list, until a write is refused again.
     pub(crate) fn disarm(&self) {
-        *self.alarm() = Alarm { refused: None, is_disarmed: true };
-    }
-
-    fn alarm(&self) -> MutexGuard<'_, Alarm> {
-        self.alarm.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.alarm.lock() = Alarm { refused: None, is_disarmed: true };
     }
 
     /// Frees compacted revisions, while commands are applied.
@@ -156,7 +153,7 @@ impl Quota {
                          --quota-backend-bytes"
                     );
                 } else {
-                    self.alarm().is_disarmed = false;
+                    self.alarm.lock().is_disarmed = false;
                     tracing::info!(bytes, quota, "the store is below its quota again");
                 }
             }

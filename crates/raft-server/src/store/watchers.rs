@@ -10,9 +10,10 @@
 
 mod index;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use raft_kv::{Event, Events, RequestError, SharedStore};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -116,7 +117,7 @@ impl Watchers {
 
     /// Distributes a part of the new events. Returns whether there are more.
     fn distribute(&self) -> bool {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         if progress.watches.is_empty() {
             return false;
         }
@@ -148,13 +149,13 @@ impl Watchers {
     /// Distributes all new events. Returns the revision up to which all events are in the queues.
     pub(crate) fn catch_up(&self) -> i64 {
         let until = self.store.revision();
-        while self.distribute() && self.progress().until < until {}
-        self.progress().until
+        while self.distribute() && self.progress.lock().until < until {}
+        self.progress.lock().until
     }
 
     /// A number for a new watch.
     pub(crate) fn number(&self) -> u64 {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         progress.count += 1;
         progress.count
     }
@@ -187,7 +188,7 @@ impl Watchers {
         keys: &Keys,
         watch: Watch,
     ) -> Result<(Events, Option<i64>), RequestError> {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         // Set the flag before reading the history, so that a command that is applied after the read
         // wakes the distributor.
         self.is_watched.store(true, Ordering::Relaxed);
@@ -209,13 +210,9 @@ impl Watchers {
 
     /// Removes a watch from the index, so that it gets no more events.
     pub(crate) fn leave(&self, keys: &Keys, number: u64) {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         progress.watches.remove(keys, number);
         self.is_watched.store(!progress.watches.is_empty(), Ordering::Relaxed);
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -236,7 +233,7 @@ impl EventQueue {
     /// Queues an event, unless the queue is full. Returns whether it is the first event since the
     /// last [`publish`](Self::publish).
     fn put(&self, watch: u64, event: &Arc<Event>) -> bool {
-        let mut queued = self.queued();
+        let mut queued = self.queued.lock();
         if queued.left_out.is_some() {
             return false;
         }
@@ -255,21 +252,21 @@ impl EventQueue {
 
     /// Releases the events in the queue: all their revisions are complete.
     fn publish(&self) {
-        let mut queued = self.queued();
+        let mut queued = self.queued.lock();
         queued.ready = queued.events.len();
         drop(queued);
         self.changed.notify_one();
     }
 
     fn leave_out(&self, revision: i64) {
-        self.queued().left_out.get_or_insert(revision);
+        self.queued.lock().left_out.get_or_insert(revision);
         self.changed.notify_one();
     }
 
     /// Returns the released events, and, if none are left, the revision from which on events are
     /// missing.
     pub(crate) fn take(&self) -> (Vec<QueuedEvent>, Option<i64>) {
-        let mut queued = self.queued();
+        let mut queued = self.queued.lock();
         let ready = std::mem::take(&mut queued.ready);
         let events: Vec<QueuedEvent> = if ready == queued.events.len() {
             std::mem::take(&mut queued.events)
@@ -284,17 +281,13 @@ impl EventQueue {
 
     /// Accepts events again.
     pub(crate) fn open(&self) {
-        self.queued().left_out = None;
-    }
-
-    fn queued(&self) -> MutexGuard<'_, QueuedEvents> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queued.lock().left_out = None;
     }
 }
 
 impl Drop for EventQueue {
     fn drop(&mut self) {
-        self.pending.fetch_sub(self.queued().events.len() as u64, Ordering::Relaxed);
+        self.pending.fetch_sub(self.queued.lock().events.len() as u64, Ordering::Relaxed);
     }
 }
 

@@ -12,8 +12,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::sync::{OnceLock, PoisonError, RwLock};
+use std::sync::OnceLock;
 
+use parking_lot::RwLock;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
@@ -51,7 +52,7 @@ pub fn name_member(id: u64, name: &str) {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     // Other characters would need escapes in JSON; such a member is shown by its id.
     if !name.is_empty() && name.chars().all(is_plain) {
-        NAMES.write().unwrap_or_else(PoisonError::into_inner).insert(id, name.to_owned());
+        NAMES.write().insert(id, name.to_owned());
     }
 }
 
@@ -109,7 +110,7 @@ struct Line {
 impl Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = if self.has_node_ids {
-            let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
+            let names = NAMES.read();
             Cow::Owned(with_names(&String::from_utf8_lossy(line), &names).into_bytes())
         } else {
             Cow::Borrowed(line)

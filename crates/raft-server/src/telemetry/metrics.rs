@@ -16,8 +16,8 @@ mod rpc;
 mod versions;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use raft_runtime::{Index, RoundTrips};
 
 use self::leaders::SeenLeaders;
@@ -69,7 +69,7 @@ macro_rules! families {
                 let mut out = Exposition::default();
                 $(out.family($name, $help, &self.$field);)*
                 self.rpc.render(&mut out);
-                for family in &*self.node.lock().unwrap_or_else(PoisonError::into_inner) {
+                for family in &*self.node.lock() {
                     out.measured(family);
                 }
                 process::render(&mut out);

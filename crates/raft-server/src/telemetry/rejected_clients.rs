@@ -5,8 +5,10 @@
 
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::clock;
 use crate::telemetry::metrics::Metrics;
@@ -116,7 +118,7 @@ impl Refusals {
 
     fn should_log(&self, reason: Refusal, error: &dyn Display) -> bool {
         let (now, error) = (clock::now(), error.to_string());
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         logged.retain(|(_, _, at)| now - *at < INTERVAL);
         let same = logged.iter().filter(|(other, _, _)| *other == reason);
         let should_log =

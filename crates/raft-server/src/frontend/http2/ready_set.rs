@@ -4,8 +4,10 @@
 //! task of the connection, which then finds all of them.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Wake, Waker};
+
+use parking_lot::Mutex;
 
 /// The woken streams of one connection.
 #[derive(Debug, Default)]
@@ -31,16 +33,12 @@ impl ReadySet {
 
     /// Sets the task that the streams wake from now on.
     pub(super) fn register(&self, task: &Waker) {
-        self.lock().connection.get_or_insert_with(|| task.clone()).clone_from(task);
+        self.0.lock().connection.get_or_insert_with(|| task.clone()).clone_from(task);
     }
 
     /// Moves the woken streams to `streams`.
     pub(super) fn take(&self, streams: &mut VecDeque<u32>) {
-        streams.extend(self.lock().streams.drain(..));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Ready> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        streams.extend(self.0.lock().streams.drain(..));
     }
 }
 
@@ -50,7 +48,7 @@ impl Wake for StreamWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let mut lock = self.ready.lock();
+        let mut lock = self.ready.0.lock();
         lock.streams.push(self.stream);
         let connection = lock.connection.take();
         drop(lock);

@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use parking_lot::Mutex;
 use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{self, FormatTime as _};
@@ -46,7 +46,7 @@ impl Output {
             Self::Stderr => return io::stderr().write_all(line),
             Self::Stdout => io::stdout().lock().write_all(line),
             Self::Journal(socket) => socket.send(&journal_entry(level, line)).map(drop),
-            Self::File(file) => file.lock().unwrap_or_else(PoisonError::into_inner).write(line),
+            Self::File(file) => file.lock().write(line),
         };
         written.or_else(|_| io::stderr().write_all(line))
     }

@@ -5,9 +5,11 @@
 //! which Prometheus does not require.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use super::exposition::{Exposition, MetricKind};
 
@@ -198,7 +200,7 @@ impl<S: Default> Family<S> {
 impl Family<Gauge> {
     /// Sets the series with these label values to 1, and all others to 0.
     pub fn set_present(&self, present: &BTreeSet<Vec<String>>) {
-        for (values, gauge) in self.series.read().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (values, gauge) in self.series.read().iter() {
             gauge.set_flag(present.contains(values));
         }
         for values in present {
@@ -228,17 +230,16 @@ impl<S> Family<S> {
     pub fn at(&self, values: &[&str]) -> Arc<S> {
         assert_eq!(values.len(), self.labels.len(), "one value per label");
         let key: Vec<String> = values.iter().map(ToString::to_string).collect();
-        // A panic elsewhere cannot leave a map of atomics half written.
-        if let Some(series) = self.series.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
+        if let Some(series) = self.series.read().get(&key) {
             return Arc::clone(series);
         }
-        let mut series = self.series.write().unwrap_or_else(PoisonError::into_inner);
+        let mut series = self.series.write();
         Arc::clone(series.entry(key).or_insert_with(|| Arc::new((self.make)())))
     }
 
     /// Removes all series.
     pub fn clear(&self) {
-        self.series.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.series.write().clear();
     }
 }
 
@@ -246,7 +247,7 @@ impl<S: Series> Series for Family<S> {
     const KIND: MetricKind = S::KIND;
 
     fn write(&self, name: &str, labels: &[(&str, &str)], out: &mut Exposition) {
-        for (values, series) in self.series.read().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (values, series) in self.series.read().iter() {
             let own = self.labels.iter().copied().zip(values.iter().map(String::as_str));
             let labels: Vec<_> = labels.iter().copied().chain(own).collect();
             series.write(name, &labels, out);
