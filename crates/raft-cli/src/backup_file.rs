@@ -1,6 +1,5 @@
 //! Reads the summary of a backup file, in raftd's format or as a database of etcd.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
@@ -23,9 +22,11 @@ pub(crate) struct BackupSummary {
 }
 
 /// Why a file cannot be used as a backup.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
-    Raftd(Fault),
+    #[error("{}", describe_fault(.0))]
+    Raftd(#[from] Fault),
+    #[error("{0}")]
     Etcd(DatabaseError),
 }
 
@@ -39,19 +40,11 @@ impl Unusable {
     }
 }
 
-impl fmt::Display for Unusable {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Raftd(fault @ Fault::Io { error, .. }) => write!(formatter, "{fault}: {error}"),
-            Self::Raftd(fault) => fault.fmt(formatter),
-            Self::Etcd(error) => error.fmt(formatter),
-        }
-    }
-}
-
-impl From<Fault> for Unusable {
-    fn from(fault: Fault) -> Self {
-        Self::Raftd(fault)
+fn describe_fault(fault: &Fault) -> String {
+    if let Fault::Io { error, .. } = fault {
+        format!("{fault}: {error}")
+    } else {
+        fault.to_string()
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! An endpoint is printed as the user wrote it.
 
-use core::error::Error;
 use core::fmt;
 use core::str::FromStr;
 
@@ -115,53 +114,30 @@ impl FromStr for Endpoint {
 }
 
 /// Why a text is not an endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EndpointError {
     /// The scheme is not `http`, `https` or `unix`.
+    #[error("unknown scheme `{0}`, expected host:port, https://host:port or unix:///path")]
     Scheme(String),
     /// The path after `unix://` is missing.
+    #[error("no file, expected such as unix:///run/etcd.sock")]
     NoSocket,
     /// The host is missing.
+    #[error("no host before the port, expected host:port")]
     NoHost,
     /// The host contains this invalid character.
+    #[error("{0:?} is not allowed in a host name, expected host:port")]
     Host(char),
     /// An IPv6 address lacks its brackets.
+    #[error("an IPv6 address needs brackets, such as [::1]:2379")]
     Brackets,
     /// The port is missing.
+    #[error("no port, expected host:port, such as db1:2379")]
     NoPort,
     /// The port is not a number from 1 to 65535.
+    #[error("invalid port `{0}`: expected a number from 1 to 65535")]
     Port(String),
 }
-
-impl fmt::Display for EndpointError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Scheme(scheme) => {
-                write!(
-                    formatter,
-                    "unknown scheme `{scheme}`, expected host:port, https://host:port or \
-                     unix:///path"
-                )
-            }
-            Self::NoSocket => {
-                formatter.write_str("no file, expected such as unix:///run/etcd.sock")
-            }
-            Self::NoHost => formatter.write_str("no host before the port, expected host:port"),
-            Self::Host(strange) => {
-                write!(formatter, "{strange:?} is not allowed in a host name, expected host:port")
-            }
-            Self::Brackets => {
-                formatter.write_str("an IPv6 address needs brackets, such as [::1]:2379")
-            }
-            Self::NoPort => formatter.write_str("no port, expected host:port, such as db1:2379"),
-            Self::Port(port) => {
-                write!(formatter, "invalid port `{port}`: expected a number from 1 to 65535")
-            }
-        }
-    }
-}
-
-impl Error for EndpointError {}
 
 #[cfg(test)]
 mod tests {

@@ -19,13 +19,20 @@ use crate::endpoint::Endpoint;
 use crate::input::InputError;
 
 /// Why a command failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     /// Standard input is invalid. Nothing was sent.
-    Input(InputError),
+    #[error("standard input: {0}")]
+    Input(#[from] InputError),
     /// A call failed at every endpoint that was tried.
-    Call(CallError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     /// No member, or more than one, has the name.
+    #[error(
+        "{} called {word}; use an id instead: {}",
+        if *.is_ambiguous { "several members are" } else { "no member is" },
+        .listed.join(", ")
+    )]
     Member {
         /// The name, or what was meant as an id.
         word: String,
@@ -35,20 +42,25 @@ pub(crate) enum CliError {
         listed: Vec<String>,
     },
     /// The endpoints were not found.
-    Discovery(DiscoveryError),
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
     /// The command cannot be run with these arguments.
+    #[error("{0}")]
     Usage(String),
     /// A lease that the command was keeping alive has expired or was revoked.
+    #[error("lease {lease:016x} expired or revoked")]
     Expired {
         /// The lease.
         lease: i64,
     },
     /// A signal came before there was a result.
+    #[error("interrupted; {what}")]
     Interrupted {
         /// The consequence of the interruption, for the message.
         what: &'static str,
     },
     /// A program could not be run, or failed.
+    #[error("{}: {error}", .name.display())]
     Program {
         /// The program.
         name: OsString,
@@ -56,6 +68,7 @@ pub(crate) enum CliError {
         error: String,
     },
     /// The server ended a watch.
+    #[error("{endpoint}: the watch ended: {why}")]
     Watch {
         /// The endpoint that ended it.
         endpoint: Endpoint,
@@ -63,15 +76,25 @@ pub(crate) enum CliError {
         why: String,
     },
     /// None of the endpoints leads.
+    #[error(
+        "the leader is not among the endpoints; add it to --endpoints, or use transfer-leader, \
+         which works with any endpoint"
+    )]
     NoLeaderAmongEndpoints,
     /// The answer came but could not be printed.
+    #[error("standard output: {0}")]
     Output(io::Error),
     /// The target of a backup exists and is not a backup.
+    #[error(
+        "{file} already exists, is no backup and is not overwritten; choose another file or move \
+         it away"
+    )]
     Exists {
         /// The file.
         file: PathBuf,
     },
     /// A file cannot be written.
+    #[error("cannot {operation} {file}: {error}")]
     File {
         /// The operation that failed.
         operation: &'static str,
@@ -81,6 +104,7 @@ pub(crate) enum CliError {
         error: io::Error,
     },
     /// The stream of a backup broke.
+    #[error("{endpoint}: {failure} after {received} bytes of the backup; nothing was saved")]
     Broken {
         /// The endpoint that sent it.
         endpoint: Endpoint,
@@ -90,6 +114,9 @@ pub(crate) enum CliError {
         failure: Failure,
     },
     /// A backup was not saved in the time that the user gave.
+    #[error(
+        "{file} was not saved within --command-timeout {limit:?}; the partial file was deleted"
+    )]
     NotSaved {
         /// The file to create.
         file: PathBuf,
@@ -97,6 +124,7 @@ pub(crate) enum CliError {
         limit: Duration,
     },
     /// A received backup is incomplete or damaged.
+    #[error("{endpoint}: the received backup is {error}; nothing was saved")]
     NoBackup {
         /// The server.
         endpoint: Endpoint,
@@ -104,8 +132,10 @@ pub(crate) enum CliError {
         error: Unusable,
     },
     /// The other cluster is not a copy of this one.
+    #[error("{0}")]
     Differs(String),
     /// A data directory is damaged or unreadable, or the directory is none.
+    #[error("{directory}: {error}")]
     Log {
         /// The directory.
         directory: PathBuf,
@@ -113,6 +143,7 @@ pub(crate) enum CliError {
         error: Box<StorageError>,
     },
     /// A backup is damaged or unreadable, or the file is none.
+    #[error("{file}: {error}")]
     Backup {
         /// The backup.
         file: PathBuf,
@@ -144,77 +175,6 @@ impl CliError {
             Self::Log { error, .. } if error.is_damage() => 2,
             Self::Backup { .. } | Self::Log { .. } => 3,
         }
-    }
-}
-
-impl fmt::Display for CliError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Input(error) => write!(formatter, "standard input: {error}"),
-            Self::Call(error) => error.fmt(formatter),
-            Self::Member { word, is_ambiguous, listed } => {
-                let many = if *is_ambiguous { "several members are" } else { "no member is" };
-                write!(formatter, "{many} called {word}; use an id instead: {}", listed.join(", "))
-            }
-            Self::Discovery(error) => error.fmt(formatter),
-            Self::Usage(text) | Self::Differs(text) => formatter.write_str(text),
-            Self::Expired { lease } => write!(formatter, "lease {lease:016x} expired or revoked"),
-            Self::Interrupted { what } => write!(formatter, "interrupted; {what}"),
-            Self::Program { name, error } => write!(formatter, "{}: {error}", name.display()),
-            Self::Watch { endpoint, why } => {
-                write!(formatter, "{endpoint}: the watch ended: {why}")
-            }
-            Self::NoLeaderAmongEndpoints => formatter.write_str(
-                "the leader is not among the endpoints; add it to --endpoints, or use \
-                 transfer-leader, which works with any endpoint",
-            ),
-            Self::Output(error) => write!(formatter, "standard output: {error}"),
-            Self::Exists { file } => write!(
-                formatter,
-                "{} already exists, is no backup and is not overwritten; choose another file or \
-                 move it away",
-                file.display()
-            ),
-            Self::File { operation, file, error } => {
-                write!(formatter, "cannot {operation} {}: {error}", file.display())
-            }
-            Self::Broken { endpoint, received, failure } => write!(
-                formatter,
-                "{endpoint}: {failure} after {received} bytes of the backup; nothing was saved"
-            ),
-            Self::NotSaved { file, limit } => write!(
-                formatter,
-                "{} was not saved within --command-timeout {limit:?}; the partial file was deleted",
-                file.display()
-            ),
-            Self::NoBackup { endpoint, error } => {
-                write!(formatter, "{endpoint}: the received backup is {error}; nothing was saved")
-            }
-            Self::Log { directory, error } => {
-                write!(formatter, "{}: {error}", directory.display())
-            }
-            Self::Backup { file, error } => write!(formatter, "{}: {error}", file.display()),
-        }
-    }
-}
-
-impl Error for CliError {}
-
-impl From<CallError> for CliError {
-    fn from(error: CallError) -> Self {
-        Self::Call(error)
-    }
-}
-
-impl From<DiscoveryError> for CliError {
-    fn from(error: DiscoveryError) -> Self {
-        Self::Discovery(error)
-    }
-}
-
-impl From<InputError> for CliError {
-    fn from(error: InputError) -> Self {
-        Self::Input(error)
     }
 }
 
@@ -294,15 +254,19 @@ impl fmt::Display for CallError {
 impl Error for CallError {}
 
 /// How one endpoint failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// No connection was established.
+    #[error("cannot connect: {0}")]
     Dial(String),
     /// No connection was established in time.
+    #[error("cannot connect within {0:?}")]
     DialTimeout(Duration),
     /// The connection was established, but the response did not arrive in time.
+    #[error("no answer within {0:?}")]
     Timeout(Duration),
     /// The server answered with an error, or the connection broke.
+    #[error("{}", describe_status(.0))]
     Status(Box<Status>),
 }
 
@@ -385,22 +349,13 @@ fn status_outcome(status: &Status) -> Outcome {
     }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Dial(reason) => write!(formatter, "cannot connect: {reason}"),
-            Self::DialTimeout(waited) => write!(formatter, "cannot connect within {waited:?}"),
-            Self::Timeout(waited) => write!(formatter, "no answer within {waited:?}"),
-            Self::Status(status) => match (innermost(&**status), status.message()) {
-                (Some(cause), _) => write!(formatter, "connection lost: {cause}"),
-                (None, "") => write!(formatter, "{:?}", status.code()),
-                (None, text) => write!(formatter, "{text} ({:?})", status.code()),
-            },
-        }
+fn describe_status(status: &Status) -> String {
+    match (innermost(status), status.message()) {
+        (Some(cause), _) => format!("connection lost: {cause}"),
+        (None, "") => format!("{:?}", status.code()),
+        (None, text) => format!("{text} ({:?})", status.code()),
     }
 }
-
-impl Error for Failure {}
 
 /// The last cause in a chain of errors, which is the most specific one.
 pub(crate) fn innermost(error: &dyn Error) -> Option<&dyn Error> {
@@ -409,19 +364,12 @@ pub(crate) fn innermost(error: &dyn Error) -> Option<&dyn Error> {
 }
 
 /// No endpoints were found in the SRV records of a domain.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("--discovery-srv {domain}: {reason}")]
 pub(crate) struct DiscoveryError {
     pub(crate) domain: String,
     pub(crate) reason: String,
 }
-
-impl fmt::Display for DiscoveryError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "--discovery-srv {}: {}", self.domain, self.reason)
-    }
-}
-
-impl Error for DiscoveryError {}
 
 #[cfg(test)]
 mod tests {

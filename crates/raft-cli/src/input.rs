@@ -1,7 +1,5 @@
 //! Reads standard input up to a limit, and defines the errors of invalid input.
 
-use core::error::Error;
-use core::fmt;
 use std::io::{self, Read};
 
 /// Reads all of the input.
@@ -20,24 +18,31 @@ pub(crate) fn without_bom(text: &[u8]) -> Result<&[u8], InputError> {
 }
 
 /// Why standard input cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
     /// The system could not read it.
+    #[error("{0}")]
     Read(io::Error),
     /// It is longer than [`INPUT_BYTES_MAX`].
+    #[error("longer than {INPUT_BYTES_MAX} bytes")]
     TooLong,
     /// The input is empty, as from a command that failed or a file that does not exist yet.
+    #[error("empty, expected {expected}")]
     Empty {
         /// What was expected.
         expected: &'static str,
     },
     /// The input of `watch -i` has ended.
+    #[error("ended, and all watches with it")]
     Ended,
     /// It is text in another encoding than UTF-8.
+    #[error("encoded as UTF-16, expected UTF-8")]
     Utf16,
     /// A new password was typed differently the second time.
+    #[error("the passwords do not match")]
     Passwords,
     /// A line is wrong. Lines count from 1.
+    #[error("line {number}: {error}")]
     Line {
         /// Its number.
         number: u64,
@@ -46,50 +51,47 @@ pub(crate) enum InputError {
     },
 }
 
-impl fmt::Display for InputError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read(error) => error.fmt(formatter),
-            Self::TooLong => write!(formatter, "longer than {INPUT_BYTES_MAX} bytes"),
-            Self::Empty { expected } => write!(formatter, "empty, expected {expected}"),
-            Self::Ended => formatter.write_str("ended, and all watches with it"),
-            Self::Utf16 => formatter.write_str("encoded as UTF-16, expected UTF-8"),
-            Self::Passwords => formatter.write_str("the passwords do not match"),
-            Self::Line { number, error } => write!(formatter, "line {number}: {error}"),
-        }
-    }
-}
-
-impl Error for InputError {}
-
 /// What is wrong with a line of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LineError {
     /// A quote opens and does not close.
+    #[error("no closing {0}")]
     Unclosed(char),
     /// A word begins with a typographic quote, which does not quote here.
+    #[error("{0} is a typographic quote: write \" or ', or '{0}' for the character itself")]
     Typographic(char),
     /// A backslash is followed by something unknown or incomplete.
+    #[error("unknown escape \\{0}")]
     Escape(String),
     /// A compare begins with something unknown.
+    #[error("`{0}` cannot be compared, expected version, create, mod, value or lease")]
     Target(String),
     /// A compare lacks a symbol.
+    #[error("expected `{0}`, as in mod(\"key\") > \"0\"")]
     Symbol(char),
     /// A compare has no key.
+    #[error("no key, expected such as mod(\"key\") > \"0\"")]
     NoKey,
     /// A compare has no relation, or an unknown one.
+    #[error("unknown relation `{0}`, expected =, !=, < or >")]
     Relation(String),
     /// A compare or a put has no value.
+    #[error("no value")]
     NoValue,
     /// There is text after the value of a comparison.
+    #[error("unexpected `{0}` after the value")]
     Extra(String),
     /// A value is not a decimal number.
+    #[error("invalid number `{0}`: expected a decimal 64-bit number")]
     Decimal(String),
     /// A lease id is not a hexadecimal number.
+    #[error("invalid lease id `{0}`: expected a hexadecimal number")]
     Hexadecimal(String),
     /// An operation is wrong, with the reason.
+    #[error("{0}")]
     Operation(String),
     /// There is a fourth section.
+    #[error("text after the third section, sections end at empty lines")]
     AfterEnd,
 }
 
@@ -101,45 +103,6 @@ impl LineError {
         Self::Operation(first.strip_prefix("error: ").unwrap_or(first).to_owned())
     }
 }
-
-impl fmt::Display for LineError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unclosed(quote) => write!(formatter, "no closing {quote}"),
-            Self::Typographic(quote) => write!(
-                formatter,
-                "{quote} is a typographic quote: write \" or ', or '{quote}' for the character \
-                 itself"
-            ),
-            Self::Escape(text) => write!(formatter, "unknown escape \\{text}"),
-            Self::Target(text) => write!(
-                formatter,
-                "`{text}` cannot be compared, expected version, create, mod, value or lease"
-            ),
-            Self::Symbol(symbol) => {
-                write!(formatter, "expected `{symbol}`, as in mod(\"key\") > \"0\"")
-            }
-            Self::NoKey => formatter.write_str("no key, expected such as mod(\"key\") > \"0\""),
-            Self::Relation(text) => {
-                write!(formatter, "unknown relation `{text}`, expected =, !=, < or >")
-            }
-            Self::NoValue => formatter.write_str("no value"),
-            Self::Extra(text) => write!(formatter, "unexpected `{text}` after the value"),
-            Self::Decimal(text) => {
-                write!(formatter, "invalid number `{text}`: expected a decimal 64-bit number")
-            }
-            Self::Hexadecimal(text) => {
-                write!(formatter, "invalid lease id `{text}`: expected a hexadecimal number")
-            }
-            Self::Operation(text) => formatter.write_str(text),
-            Self::AfterEnd => {
-                formatter.write_str("text after the third section, sections end at empty lines")
-            }
-        }
-    }
-}
-
-impl Error for LineError {}
 
 /// At most this many bytes are read: far more than a server takes in one request, little enough to
 /// hold in memory if the wrong file is piped.

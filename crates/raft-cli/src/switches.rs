@@ -3,8 +3,6 @@
 //! They are rewritten before the command line is parsed, so that `--prefix=false` is the same as no
 //! `--prefix`, also where another option excludes it.
 
-use core::error::Error;
-use core::fmt;
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
@@ -101,16 +99,9 @@ pub(crate) fn parse_truth(text: &str) -> Result<bool, TruthError> {
 }
 
 /// A text is neither true nor false.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected true or false")]
 pub(crate) struct TruthError;
-
-impl fmt::Display for TruthError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("expected true or false")
-    }
-}
-
-impl Error for TruthError {}
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,6 @@ mod validate;
 mod yaml;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -274,19 +273,12 @@ impl Config {
 }
 
 /// All violations in the settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .violations.join("\n"))]
 pub struct ConfigError {
     /// One sentence per violation.
     pub violations: Vec<String>,
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.violations.join("\n"))
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 /// Rewrites the old spelling `--experimental-x` of a known flag to `--x`.
 fn strip_experimental(

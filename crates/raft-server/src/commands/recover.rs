@@ -12,7 +12,6 @@ pub mod survey;
 pub mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -191,14 +190,20 @@ impl RecoverOptions {
 }
 
 /// Why the recovery failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoverError {
     /// The directory is not a data directory.
+    #[error("{0} is not a data directory of raftd: it has no readable file SUPER")]
     NoDirectory(PathBuf),
     /// A member is using it.
+    #[error("{}", describe_running(.0))]
     Running(StorageError),
     /// The directory is damaged.
+    #[error(
+        "data directory {directory} is damaged and was not changed: {damage}; copy it if only its \
+         disk is faulty, recover from another survivor, or restore a backup"
+    )]
     Damaged {
         /// The directory.
         directory: PathBuf,
@@ -206,6 +211,13 @@ pub enum RecoverError {
         damage: String,
     },
     /// It was recovered before.
+    #[error(
+        "data directory {directory} was recovered into {}, which belongs to cluster {}: start the \
+         member with --data-dir={}",
+        .fence.into.display(),
+        .fence.cluster,
+        .fence.into.display()
+    )]
     Fenced {
         /// The directory.
         directory: PathBuf,
@@ -213,11 +225,16 @@ pub enum RecoverError {
         fence: Fence,
     },
     /// A member uses TLS, but the options have no certificates.
+    #[error(
+        "the server at {address} uses TLS and may be a running member: add --peer-cert-file, \
+         --peer-key-file and --peer-trusted-ca-file, as for raftd"
+    )]
     Encrypted {
         /// Where it is.
         address: String,
     },
     /// A report is unreadable.
+    #[error("{file}: {fault}")]
     Report {
         /// The file.
         file: PathBuf,
@@ -225,13 +242,16 @@ pub enum RecoverError {
         fault: String,
     },
     /// The new directory already exists and is not empty.
+    #[error("{0} is not empty; choose another directory with --to, or move its files away")]
     NotEmpty(PathBuf),
     /// The record of earlier recoveries is unreadable.
+    #[error("cannot read {path}, which lists earlier recoveries: move it away to start over")]
     Audit {
         /// The file.
         path: PathBuf,
     },
     /// A file or directory cannot be read or written.
+    #[error("{path}: {error}")]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -239,6 +259,7 @@ pub enum RecoverError {
         error: io::Error,
     },
     /// The new directory could not be finished.
+    #[error("{part} is incomplete: {error}; nothing else was changed, run the command again")]
     Refound {
         /// The incomplete directory.
         part: PathBuf,
@@ -264,62 +285,12 @@ impl RecoverError {
     }
 }
 
-impl fmt::Display for RecoverError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoDirectory(directory) => write!(
-                f,
-                "{} is not a data directory of raftd: it has no readable file SUPER",
-                directory.display()
-            ),
-            Self::Running(StorageError::Locked { path, holder }) => {
-                // The lock file has the id in decimal, which no command of raftd shows or takes.
-                let process = holder.split(", node ").next().unwrap_or(holder);
-                StorageError::Locked { path: path.clone(), holder: process.to_owned() }.fmt(f)
-            }
-            Self::Running(error) => error.fmt(f),
-            Self::Damaged { directory, damage } => write!(
-                f,
-                "data directory {} is damaged and was not changed: {damage}; copy it if only its \
-                 disk is faulty, recover from another survivor, or restore a backup",
-                directory.display()
-            ),
-            Self::Fenced { directory, fence } => write!(
-                f,
-                "data directory {} was recovered into {}, which belongs to cluster {}: start the \
-                 member with --data-dir={}",
-                directory.display(),
-                fence.into.display(),
-                fence.cluster,
-                fence.into.display()
-            ),
-            Self::Encrypted { address } => write!(
-                f,
-                "the server at {address} uses TLS and may be a running member: add \
-                 --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, as for raftd"
-            ),
-            Self::Report { file, fault } => write!(f, "{}: {fault}", file.display()),
-            Self::NotEmpty(directory) => write!(
-                f,
-                "{} is not empty; choose another directory with --to, or move its files away",
-                directory.display()
-            ),
-            Self::Audit { path } => write!(
-                f,
-                "cannot read {}, which lists earlier recoveries: move it away to start over",
-                path.display()
-            ),
-            Self::Io { path, error } => write!(f, "{}: {error}", path.display()),
-            Self::Refound { part, error } => write!(
-                f,
-                "{} is incomplete: {error}; nothing else was changed, run the command again",
-                part.display()
-            ),
-        }
-    }
+fn describe_running(error: &StorageError) -> String {
+    let StorageError::Locked { path, holder } = error else { return error.to_string() };
+    // The lock file has the id in decimal, which no command of raftd shows or takes.
+    let process = holder.split(", node ").next().unwrap_or(holder);
+    StorageError::Locked { path: path.clone(), holder: process.to_owned() }.to_string()
 }
-
-impl std::error::Error for RecoverError {}
 
 /// Runs the command and prints the result. Returns the exit status.
 pub fn run(options: &RecoverOptions) -> ExitCode {

@@ -9,7 +9,6 @@
 //! * Nothing is written before the whole file was verified and decoded, or into a directory that is
 //!   not empty. Everything is durable before the result is printed.
 
-use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -214,10 +213,11 @@ pub fn run(options: &RestoreOptions) -> ExitCode {
 }
 
 /// Why a backup was not restored.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The file cannot be opened.
+    #[error("{file}: {error}")]
     Open {
         /// The file.
         file: PathBuf,
@@ -225,6 +225,7 @@ pub enum RestoreError {
         error: io::Error,
     },
     /// The file is damaged, of another version, or no backup.
+    #[error("{file}: {}", describe_fault(.fault))]
     Fault {
         /// The file.
         file: PathBuf,
@@ -232,6 +233,7 @@ pub enum RestoreError {
         fault: Fault,
     },
     /// The file is undamaged, but its content is not a valid state.
+    #[error("{file}: {error}")]
     State {
         /// The file.
         file: PathBuf,
@@ -239,6 +241,13 @@ pub enum RestoreError {
         error: SnapshotError,
     },
     /// The content does not match the header.
+    #[error(
+        "{file}: the header has {} keys at revision {}, but the content has {} at revision {}",
+        .told.1,
+        .told.0,
+        .found.1,
+        .found.0
+    )]
     Header {
         /// The file.
         file: PathBuf,
@@ -248,6 +257,7 @@ pub enum RestoreError {
         found: (i64, u64),
     },
     /// The database or the log of etcd cannot be used.
+    #[error("{file}: {}", describe_database_error(.error))]
     Etcd {
         /// The file, or the directory of the log.
         file: PathBuf,
@@ -255,14 +265,25 @@ pub enum RestoreError {
         error: DatabaseError,
     },
     /// The data directory of a member of etcd cannot be used.
+    #[error("{0}")]
     Member(MemberError),
     /// This directory does not have the log of the member of etcd.
+    #[error(
+        "{0} has no log of etcd; if etcd ran with --wal-dir, name that directory with \
+         --from-etcd-wal-dir"
+    )]
     NoEtcdLog(PathBuf),
     /// The directory for the log of the new member is not empty, and may have that of etcd.
+    #[error("{0}; --wal-dir is for the new member, and --from-etcd-wal-dir names the log of etcd")]
     LogNotEmpty(Box<Self>),
     /// `--bump-revision` would overflow the revision.
+    #[error("--bump-revision exceeds the largest revision")]
     Revision,
     /// The data directory is not empty.
+    #[error(
+        "data directory {directory} is not empty, it has {found}; choose another one, or move its \
+         files away"
+    )]
     NotEmpty {
         /// The directory.
         directory: PathBuf,
@@ -270,6 +291,7 @@ pub enum RestoreError {
         found: PathBuf,
     },
     /// The data directory cannot be read.
+    #[error("data directory {directory}: {error}")]
     Directory {
         /// The directory.
         directory: PathBuf,
@@ -277,8 +299,10 @@ pub enum RestoreError {
         error: io::Error,
     },
     /// The data directory cannot be written.
+    #[error("{0}")]
     Storage(StorageError),
     /// The restore failed and left an incomplete data directory.
+    #[error("data directory {directory} is incomplete: {error}; remove it and restore again")]
     Found {
         /// The directory.
         directory: PathBuf,
@@ -287,65 +311,26 @@ pub enum RestoreError {
     },
 }
 
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Open { file, error } => write!(f, "{}: {error}", file.display()),
-            Self::Fault { file, fault: fault @ Fault::Io { error, .. } } => {
-                write!(f, "{}: {fault}: {error}", file.display())
-            }
-            Self::Fault { file, fault } => write!(f, "{}: {fault}", file.display()),
-            Self::State { file, error } => write!(f, "{}: {error}", file.display()),
-            Self::Header { file, told: (told, keys), found: (found, held) } => write!(
-                f,
-                "{}: the header has {keys} keys at revision {told}, but the content has {held} at \
-                 revision {found}",
-                file.display()
-            ),
-            Self::Etcd { file, error: error @ DatabaseError::Hash { is_missing: true } } => write!(
-                f,
-                "{}: {error}: it is cut off, or a copy of member/snap/db; for a copy write \
-                 --skip-hash-check",
-                file.display()
-            ),
-            Self::Etcd { file, error: DatabaseError::Foreign } => {
-                write!(f, "{}: {}", file.display(), Fault::Foreign { is_of_etcd: false })
-            }
-            Self::Etcd { file, error } => write!(f, "{}: {error}", file.display()),
-            Self::Member(error) => error.fmt(f),
-            Self::NoEtcdLog(directory) => write!(
-                f,
-                "{} has no log of etcd; if etcd ran with --wal-dir, name that directory with \
-                 --from-etcd-wal-dir",
-                directory.display()
-            ),
-            Self::LogNotEmpty(error) => write!(
-                f,
-                "{error}; --wal-dir is for the new member, and --from-etcd-wal-dir names the log \
-                 of etcd"
-            ),
-            Self::Revision => f.write_str("--bump-revision exceeds the largest revision"),
-            Self::NotEmpty { directory, found } => write!(
-                f,
-                "data directory {} is not empty, it has {}; choose another one, or move its files \
-                 away",
-                directory.display(),
-                found.display()
-            ),
-            Self::Directory { directory, error } => {
-                write!(f, "data directory {}: {error}", directory.display())
-            }
-            Self::Storage(error) => error.fmt(f),
-            Self::Found { directory, error } => write!(
-                f,
-                "data directory {} is incomplete: {error}; remove it and restore again",
-                directory.display()
-            ),
-        }
+fn describe_fault(fault: &Fault) -> String {
+    if let Fault::Io { error, .. } = fault {
+        format!("{fault}: {error}")
+    } else {
+        fault.to_string()
     }
 }
 
-impl std::error::Error for RestoreError {}
+fn describe_database_error(error: &DatabaseError) -> String {
+    if matches!(error, DatabaseError::Hash { is_missing: true }) {
+        format!(
+            "{error}: it is cut off, or a copy of member/snap/db; for a copy write \
+             --skip-hash-check"
+        )
+    } else if matches!(error, DatabaseError::Foreign) {
+        Fault::Foreign { is_of_etcd: false }.to_string()
+    } else {
+        error.to_string()
+    }
+}
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]

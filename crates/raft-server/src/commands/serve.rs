@@ -3,7 +3,6 @@
 //! The order of the start is: the disk, the ids of member and cluster, the node and its peers, then
 //! the client ports. `ready to serve client requests` is logged when a request would be answered.
 
-use std::fmt;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -47,12 +46,14 @@ use crate::telemetry::rejected_clients::Refusals;
 use crate::telemetry::systemd::notify;
 
 /// Why a member could not start or had to stop.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServeError {
     /// An output of the log cannot be opened.
-    Log(std::io::Error),
+    #[error("cannot open --log-outputs")]
+    Log(#[source] std::io::Error),
     /// The data directory cannot be used.
+    #[error("data directory {path}{}", damage_advice(.source))]
     Storage {
         /// The directory.
         path: String,
@@ -60,16 +61,28 @@ pub enum ServeError {
         source: Box<StorageError>,
     },
     /// The directory is that of a member of etcd.
+    #[error(
+        "data directory {path} has data of etcd in {path}/member; nothing was changed: create \
+         another directory from it with 'raftd restore --from-etcd-data-dir {path}', or from a \
+         snapshot of etcd, as docs/server/FROM_ETCD.md describes, and start raftd there"
+    )]
     EtcdDirectory {
         /// The directory.
         path: String,
     },
     /// The directory has data of both raftd and etcd.
+    #[error(
+        "data directory {path} has data of both raftd and etcd: etcd was started in it, as by \
+         kubeadm upgrade, and each may have writes that the other lacks; nothing was changed: to \
+         go on with the data of raftd, stop etcd and move {path}/member out of the directory; \
+         docs/server/FROM_ETCD.md shows how to read the data of etcd"
+    )]
     MixedDirectory {
         /// The directory.
         path: String,
     },
     /// The directory in `--wal-dir` cannot be used.
+    #[error("--wal-dir {path} cannot be used")]
     LogDirectory {
         /// The directory.
         path: PathBuf,
@@ -77,6 +90,14 @@ pub enum ServeError {
         source: std::io::Error,
     },
     /// The directory was replaced by a recovery.
+    #[error(
+        "data directory {path} was replaced by raftd recover: its copy is {}, in cluster {}; start \
+         this member with --data-dir={}, run raftd recover again if that directory does not exist, \
+         or remove {path}/{FENCE} to return to the old cluster",
+        .fence.into.display(),
+        .fence.cluster,
+        .fence.into.display()
+    )]
     Recovered {
         /// The directory.
         path: String,
@@ -84,12 +105,16 @@ pub enum ServeError {
         fence: Fence,
     },
     /// A certificate could not be generated.
-    Certificate(CertificateError),
+    #[error("cannot generate a certificate")]
+    Certificate(#[source] CertificateError),
     /// Certificates or keys for clients cannot be used.
-    Keyring(KeyringError),
+    #[error("cannot load the certificates for clients")]
+    Keyring(#[source] KeyringError),
     /// The node could not start.
-    Start(Box<StartError>),
+    #[error("cannot start{}", start_advice(.0))]
+    Start(#[source] Box<StartError>),
     /// A client port could not be opened.
+    #[error("cannot listen for clients at {address}")]
     Listen {
         /// The address.
         address: String,
@@ -97,12 +122,19 @@ pub enum ServeError {
         source: std::io::Error,
     },
     /// The cluster to join was not found.
-    Join(join::JoinError),
+    #[error("cannot join the cluster")]
+    Join(#[source] join::JoinError),
     /// The node stopped.
-    Halted(Halted),
+    #[error("this member stopped")]
+    Halted(#[source] Halted),
     /// A background task failed, which is a bug.
-    Task(JoinError),
+    #[error("this member stopped because of a bug")]
+    Task(#[source] JoinError),
     /// This member was removed from its cluster.
+    #[error(
+        "this member was removed from the cluster; to add it again, move its data directory away, \
+         run raftctl member add, and start it with --initial-cluster-state=existing"
+    )]
     Removed,
 }
 
@@ -131,83 +163,23 @@ impl ServeError {
 /// The exit status of a member that was removed: starting it again would not help.
 pub const REMOVED_STATUS: u8 = 3;
 
-impl fmt::Display for ServeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Log(_) => f.write_str("cannot open --log-outputs"),
-            Self::Storage { path, source } if source.is_damage() => write!(
-                f,
-                "data directory {path} is damaged and was not changed (if the other members are a \
-                 majority, move it away, start this member with an empty one and run raftctl \
-                 member readmit; otherwise restore a backup; a single-member cluster can start \
-                 without the data after the damage, with --accept-data-loss)"
-            ),
-            Self::Storage { path, .. } => write!(f, "data directory {path}"),
-            Self::EtcdDirectory { path } => write!(
-                f,
-                "data directory {path} has data of etcd in {path}/member; nothing was changed: \
-                 create another directory from it with 'raftd restore --from-etcd-data-dir \
-                 {path}', or from a snapshot of etcd, as docs/server/FROM_ETCD.md describes, and \
-                 start raftd there"
-            ),
-            Self::MixedDirectory { path } => write!(
-                f,
-                "data directory {path} has data of both raftd and etcd: etcd was started in it, as \
-                 by kubeadm upgrade, and each may have writes that the other lacks; nothing was \
-                 changed: to go on with the data of raftd, stop etcd and move {path}/member out of \
-                 the directory; docs/server/FROM_ETCD.md shows how to read the data of etcd"
-            ),
-            Self::LogDirectory { path, .. } => {
-                write!(f, "--wal-dir {} cannot be used", path.display())
-            }
-            Self::Recovered { path, fence } => write!(
-                f,
-                "data directory {path} was replaced by raftd recover: its copy is {}, in cluster \
-                 {}; start this member with --data-dir={}, run raftd recover again if that \
-                 directory does not exist, or remove {path}/{FENCE} to return to the old cluster",
-                fence.into.display(),
-                fence.cluster,
-                fence.into.display()
-            ),
-            Self::Start(error) if matches!(**error, StartError::ForeignDisk { .. }) => f.write_str(
-                "cannot start on the data directory of another member of the cluster; if the \
-                 members have exchanged their peer URLs, add --initial-cluster-state=existing",
-            ),
-            Self::Certificate(_) => f.write_str("cannot generate a certificate"),
-            Self::Keyring(_) => f.write_str("cannot load the certificates for clients"),
-            Self::Start(_) => f.write_str("cannot start"),
-            Self::Listen { address, .. } => write!(f, "cannot listen for clients at {address}"),
-            Self::Join(_) => f.write_str("cannot join the cluster"),
-            Self::Halted(_) => f.write_str("this member stopped"),
-            Self::Task(_) => f.write_str("this member stopped because of a bug"),
-            Self::Removed => f.write_str(
-                "this member was removed from the cluster; to add it again, move its data \
-                 directory away, run raftctl member add, and start it with \
-                 --initial-cluster-state=existing",
-            ),
-        }
+/// The end of the message about a data directory, if the directory is damaged.
+fn damage_advice(error: &StorageError) -> &'static str {
+    if !error.is_damage() {
+        return "";
     }
+    " is damaged and was not changed (if the other members are a majority, move it away, start \
+     this member with an empty one and run raftctl member readmit; otherwise restore a backup; a \
+     single-member cluster can start without the data after the damage, with --accept-data-loss)"
 }
 
-impl std::error::Error for ServeError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Log(source) | Self::LogDirectory { source, .. } | Self::Listen { source, .. } => {
-                Some(source)
-            }
-            Self::Storage { source, .. } => Some(source),
-            Self::Certificate(source) => Some(source),
-            Self::Keyring(source) => Some(source),
-            Self::Start(source) => Some(source),
-            Self::Join(source) => Some(source),
-            Self::Halted(source) => Some(source),
-            Self::Task(source) => Some(source),
-            Self::EtcdDirectory { .. }
-            | Self::MixedDirectory { .. }
-            | Self::Recovered { .. }
-            | Self::Removed => None,
-        }
+/// The end of the message about a failed start, if the disk is that of another member.
+fn start_advice(error: &StartError) -> &'static str {
+    if !matches!(error, StartError::ForeignDisk { .. }) {
+        return "";
     }
+    " on the data directory of another member of the cluster; if the members have exchanged their \
+     peer URLs, add --initial-cluster-state=existing"
 }
 
 /// Time limit for calls in progress when the member stops.

@@ -4,7 +4,6 @@
 //!   proves no identity.
 //! * `raftd dev --tls`: an authority for the cluster, and certificates that it signed.
 
-use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -31,10 +30,11 @@ pub struct SelfSigned {
 }
 
 /// Why no certificate was made.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateError {
     /// A file cannot be written.
+    #[error("cannot write {path}")]
     File {
         /// The file.
         path: PathBuf,
@@ -42,31 +42,8 @@ pub enum CertificateError {
         source: io::Error,
     },
     /// A host name is invalid in a certificate, or the system has no random bytes.
-    Make(rcgen::Error),
-}
-
-impl fmt::Display for CertificateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File { path, .. } => write!(f, "cannot write {}", path.display()),
-            Self::Make(_) => f.write_str("cannot generate a certificate"),
-        }
-    }
-}
-
-impl std::error::Error for CertificateError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::File { source, .. } => Some(source),
-            Self::Make(source) => Some(source),
-        }
-    }
-}
-
-impl From<rcgen::Error> for CertificateError {
-    fn from(error: rcgen::Error) -> Self {
-        Self::Make(error)
-    }
+    #[error("cannot generate a certificate")]
+    Make(#[from] rcgen::Error),
 }
 
 impl SelfSigned {

@@ -10,7 +10,6 @@
 //! * Only a member of a *new* cluster begins with a membership. A joining member waits to be added.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,12 +131,23 @@ fn cluster(config: &Config) -> ClusterId {
 }
 
 /// Why a joining member could not find its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
     /// Only this member is listed.
+    #[error(
+        "--initial-cluster-state=existing joins a running cluster, but --initial-cluster has only \
+         this member: add the members of the running cluster to --initial-cluster, or use \
+         --initial-cluster-state=new to create a cluster"
+    )]
     Alone,
     /// None of the listed members answered.
+    #[error(
+        "no member of --initial-cluster reported its cluster within {} s; start them or correct \
+         their URLs: {}",
+        .limit.as_secs(),
+        .last.join("; ")
+    )]
     Unanswered {
         /// For how long they were asked.
         limit: Duration,
@@ -145,11 +155,20 @@ pub enum JoinError {
         last: Vec<String>,
     },
     /// The listed members belong to different clusters.
+    #[error(
+        "the members of --initial-cluster belong to different clusters: {}; list only members of \
+         the cluster to join",
+        .found.join(", ")
+    )]
     Divided {
         /// The answering members, by cluster.
         found: Vec<String>,
     },
     /// A member with the same id is running at another address.
+    #[error(
+        "{address} is listed as the URL of another member, but member {member} answers, which is \
+         the id of this one: correct --initial-cluster"
+    )]
     Taken {
         /// The id.
         member: MemberId,
@@ -157,38 +176,6 @@ pub enum JoinError {
         address: String,
     },
 }
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Alone => f.write_str(
-                "--initial-cluster-state=existing joins a running cluster, but --initial-cluster \
-                 has only this member: add the members of the running cluster to \
-                 --initial-cluster, or use --initial-cluster-state=new to create a cluster",
-            ),
-            Self::Unanswered { limit, last } => write!(
-                f,
-                "no member of --initial-cluster reported its cluster within {} s; start them or \
-                 correct their URLs: {}",
-                limit.as_secs(),
-                last.join("; ")
-            ),
-            Self::Divided { found } => write!(
-                f,
-                "the members of --initial-cluster belong to different clusters: {}; list only \
-                 members of the cluster to join",
-                found.join(", ")
-            ),
-            Self::Taken { member, address } => write!(
-                f,
-                "{address} is listed as the URL of another member, but member {member} answers, \
-                 which is the id of this one: correct --initial-cluster"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for JoinError {}
 
 /// Learns the id under which the members of the cluster dial this one. They computed it with their
 /// own token, so the token of the flags need not be right.
