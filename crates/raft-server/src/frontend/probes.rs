@@ -228,11 +228,7 @@ struct Query(Vec<(String, String)>);
 
 impl Query {
     fn parse(text: &str) -> Self {
-        let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decoded(name), decoded(value))
-        });
-        Self(pairs.collect())
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
     fn value(&self, name: &str) -> Option<&str> {
@@ -243,25 +239,6 @@ impl Query {
         let pairs = self.0.iter().filter(|(known, _)| known == name);
         pairs.map(|(_, value)| value.as_str()).collect()
     }
-}
-
-/// Decodes `%41` and `+`; invalid escapes are kept.
-fn decoded(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut plain = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
-        let escape = (*byte == b'%').then(|| text.get(at + 1..at + 3)).flatten();
-        let escape = escape.filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
-        if let Some(code) = escape.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            plain.push(code);
-            at += 3;
-        } else {
-            plain.push(if *byte == b'+' { b' ' } else { *byte });
-            at += 1;
-        }
-    }
-    String::from_utf8_lossy(&plain).into_owned()
 }
 
 /// A plain text response, whose type a browser must not guess.
