@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_api::prost::Message;
+use prost_reflect::prost_types::{FileDescriptorSet, MethodDescriptorProto};
+use raft_api::prost::Message as _;
 use raft_api::tonic::Code;
 use tokio::time::Instant;
 
@@ -53,6 +54,27 @@ impl Drop for CallTimer {
 }
 
 impl MethodMetrics {
+    fn new(service: &str, method: &MethodDescriptorProto, has_times: bool) -> Self {
+        let kind = match (method.client_streaming(), method.server_streaming()) {
+            (false, false) => UNARY,
+            (true, false) => "client_stream",
+            (false, true) => "server_stream",
+            (true, true) => "bidi_stream",
+        };
+        Self {
+            service: service.to_owned(),
+            method: method.name().to_owned(),
+            kind,
+            started: Counter::new(),
+            received: Counter::new(),
+            sent: Counter::new(),
+            handled: std::array::from_fn(|_| Counter::new()),
+            // A server stream ends after its service has returned, so no timer sees its end.
+            seconds: (has_times && kind != "server_stream")
+                .then(|| Histogram::with_bounds(CALL_SECONDS.to_vec())),
+        }
+    }
+
     /// Begins to measure a call, if calls are measured.
     pub fn timer(self: &Arc<Self>) -> Option<CallTimer> {
         self.seconds
@@ -101,15 +123,15 @@ impl RpcMetrics {
     }
 
     fn with_times(has_times: bool) -> Self {
-        let files = FileSet::decode(raft_api::FILE_DESCRIPTOR_SET);
+        let files = FileDescriptorSet::decode(raft_api::FILE_DESCRIPTOR_SET);
         let files = files.expect("the description of the protocol is made with the crate");
         let mut methods = BTreeMap::new();
-        for file in files.files {
-            for service in file.services {
-                let name = format!("{}.{}", file.package, service.name);
-                for method in service.methods {
-                    let path = format!("/{name}/{}", method.name);
-                    methods.insert(path, Arc::new(method.metrics(&name, has_times)));
+        for file in &files.file {
+            for service in &file.service {
+                let name = format!("{}.{}", file.package(), service.name());
+                for method in &service.method {
+                    let path = format!("/{name}/{}", method.name());
+                    methods.insert(path, Arc::new(MethodMetrics::new(&name, method, has_times)));
                 }
             }
         }
@@ -200,64 +222,3 @@ const CODES: [(Code, &str); 17] = [
     (Code::DataLoss, "DataLoss"),
     (Code::Unauthenticated, "Unauthenticated"),
 ];
-
-// The parts of google/protobuf/descriptor.proto that name services and methods.
-
-#[derive(Clone, PartialEq, Message)]
-#[prost(prost_path = "raft_api::prost")]
-struct FileSet {
-    #[prost(message, repeated, tag = "1")]
-    files: Vec<File>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-#[prost(prost_path = "raft_api::prost")]
-struct File {
-    #[prost(string, tag = "2")]
-    package: String,
-    #[prost(message, repeated, tag = "6")]
-    services: Vec<Service>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-#[prost(prost_path = "raft_api::prost")]
-struct Service {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(message, repeated, tag = "2")]
-    methods: Vec<Method>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-#[prost(prost_path = "raft_api::prost")]
-struct Method {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(bool, tag = "5")]
-    client_streaming: bool,
-    #[prost(bool, tag = "6")]
-    server_streaming: bool,
-}
-
-impl Method {
-    fn metrics(self, service: &str, has_times: bool) -> MethodMetrics {
-        let kind = match (self.client_streaming, self.server_streaming) {
-            (false, false) => UNARY,
-            (true, false) => "client_stream",
-            (false, true) => "server_stream",
-            (true, true) => "bidi_stream",
-        };
-        MethodMetrics {
-            service: service.to_owned(),
-            method: self.name,
-            kind,
-            started: Counter::new(),
-            received: Counter::new(),
-            sent: Counter::new(),
-            handled: std::array::from_fn(|_| Counter::new()),
-            // A server stream ends after its service has returned, so no timer sees its end.
-            seconds: (has_times && kind != "server_stream")
-                .then(|| Histogram::with_bounds(CALL_SECONDS.to_vec())),
-        }
-    }
-}
