@@ -28,12 +28,14 @@
 //! [`bytes::Bytes`].
 
 mod codec;
+mod duration;
 mod errors;
 
 pub use prost;
 pub use prost::bytes;
 pub use tonic;
 
+pub use crate::duration::{DurationError, parse_duration};
 pub use crate::errors::EtcdError;
 
 /// The services of the store and their messages.

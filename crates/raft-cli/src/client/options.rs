@@ -1,7 +1,5 @@
 //! Options of all commands, and how times are written in them.
 
-use core::error::Error;
-use core::fmt;
 use core::time::Duration;
 use std::env;
 use std::ffi::OsString;
@@ -109,52 +107,19 @@ fn parse_pause(text: &str) -> Result<Duration, DurationError> {
 /// Parses a duration in Go's notation, which users of etcd have in their scripts: numbers with
 /// units, in any order.
 fn parse_duration(text: &str) -> Result<Duration, DurationError> {
-    let mut rest = text.trim();
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(end);
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            // Go writes either of two letters that look like a mu.
-            "us" | "\u{b5}s" | "\u{3bc}s" => 1e-6,
-            "ns" => 1e-9,
-            _ => return Err(DurationError::Unit),
-        };
-        let number: f64 = number.parse().map_err(|_| DurationError::Number)?;
-        let part = Duration::try_from_secs_f64(number * seconds);
-        let part = part.map_err(|_| DurationError::Number)?;
-        total = total.checked_add(part).ok_or(DurationError::Number)?;
-        rest = after;
-    }
+    let total = raft_api::parse_duration(text.trim())?;
     // The upper limit also rejects durations that would overflow when added to the current time.
     if total.is_zero() || total > DURATION_MAX { Err(DurationError::Range) } else { Ok(total) }
 }
 
-/// Why a text is not a duration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a text is not the duration of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum DurationError {
-    Unit,
-    Number,
+    #[error(transparent)]
+    Syntax(#[from] raft_api::DurationError),
+    #[error("out of range: expected more than 0 and at most 24h")]
     Range,
 }
-
-impl fmt::Display for DurationError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Unit => "missing or unknown unit: expected h, m, s, ms, us or ns, as in 5s",
-            Self::Number => "invalid number before the unit, expected a duration such as 5s",
-            Self::Range => "out of range: expected more than 0 and at most 24h",
-        })
-    }
-}
-
-impl Error for DurationError {}
 
 /// Upper limit of all durations; larger values are taken for typing errors.
 const DURATION_MAX: Duration = Duration::from_hours(24);
@@ -171,6 +136,8 @@ pub(crate) fn variable(names: [&'static str; 2]) -> Option<OsString> {
 
 #[cfg(test)]
 mod tests {
+    use raft_api::DurationError::{Number, Unit};
+
     use super::*;
 
     #[test]
@@ -189,15 +156,15 @@ mod tests {
     #[test]
     fn a_time_without_unit_or_number_or_end_is_refused() {
         let check = |text, error| assert_eq!(parse_duration(text), Err(error), "{text}");
-        check("5", DurationError::Unit);
-        check("5 s", DurationError::Unit);
-        check("-5s", DurationError::Unit);
-        check("5days", DurationError::Unit);
-        check("s", DurationError::Number);
-        check("1.2.3s", DurationError::Number);
+        check("5", Unit.into());
+        check("5 s", Unit.into());
+        check("-5s", Unit.into());
+        check("5days", Unit.into());
+        check("s", Number.into());
+        check("1.2.3s", Number.into());
         check("", DurationError::Range);
         check("0s", DurationError::Range);
         check("25h", DurationError::Range);
-        check("99999999999999999999999h", DurationError::Number);
+        check("99999999999999999999999h", Number.into());
     }
 }
