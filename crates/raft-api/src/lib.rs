@@ -20,13 +20,15 @@
 //! the place to read: [`etcdserverpb`] (key-value, watch, lease, cluster, maintenance, auth),
 //! [`mvccpb`], [`authpb`], [`v3lockpb`], [`v3electionpb`], [`health`]; [`membership`] and
 //! [`mirrorpb`] are raftd's own. [`EtcdError`] lists every error. [`FILE_DESCRIPTOR_SET`] describes
-//! all messages at run time.
+//! all messages at run time. [`open_channel`] and [`parse_duration`] serve servers and clients
+//! alike.
 //!
 //! **Caveats.** Services are traits without default methods: a method that a server forgot is an
 //! error of the compiler, not an answer `Unimplemented`. Field names follow the protocol in snake
 //! case, with `peerURLs` and `clientURLs` as `peer_urls` and `client_urls`. `bytes` fields are
 //! [`bytes::Bytes`].
 
+mod channel;
 mod codec;
 mod duration;
 mod errors;
@@ -35,6 +37,7 @@ pub use prost;
 pub use prost::bytes;
 pub use tonic;
 
+pub use crate::channel::open_channel;
 pub use crate::duration::{DurationError, parse_duration};
 pub use crate::errors::EtcdError;
 

@@ -357,8 +357,13 @@ fn describe_status(status: &Status) -> String {
     }
 }
 
+/// The most specific text of an error: that of its last cause, or else its own.
+pub(crate) fn reason(error: &dyn Error) -> String {
+    innermost(error).unwrap_or(error).to_string()
+}
+
 /// The last cause in a chain of errors, which is the most specific one.
-pub(crate) fn innermost(error: &dyn Error) -> Option<&dyn Error> {
+fn innermost(error: &dyn Error) -> Option<&dyn Error> {
     let first = error.source();
     core::iter::successors(first, |&error| error.source()).last()
 }

@@ -5,20 +5,20 @@
 //! connection could not be repeated elsewhere.
 
 use core::time::Duration;
+use std::io;
 
-use hyper_util::rt::TokioIo;
+use raft_api::open_channel;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
-use tonic::transport::{self, Channel, Endpoint as Target};
-use tower::service_fn;
+use tonic::transport::{Channel, Endpoint as Target};
 
 use crate::client::options::Global;
 use crate::client::tls::{self, TlsArgs};
 use crate::endpoint::{Endpoint, Scheme};
-use crate::error::{Failure, innermost};
+use crate::error::{Failure, reason};
 use crate::output::eprint_line;
 
 /// The settings for opening connections.
@@ -111,11 +111,15 @@ impl Dialer {
                 .keep_alive_timeout(self.keepalive_timeout);
         }
         match scheme {
-            Scheme::Https => {
-                tls::connect(&self.tls, target, time_max).await.map_err(|error| error.to_string())
+            Scheme::Https => tls::connect(&self.tls, &target, time_max).await,
+            Scheme::Http => {
+                let open = |address: String| async move { raft_net::connect(&address).await };
+                connect_plain(&target, open).await
             }
-            Scheme::Http => over_tcp(target, address(to).unwrap_or_default()).await,
-            Scheme::Unix => over_socket(target, to.socket().unwrap_or_default()).await,
+            Scheme::Unix => {
+                let path = to.socket().unwrap_or_default().to_owned();
+                connect_plain(&target, move |_| UnixStream::connect(path.clone())).await
+            }
         }
     }
 }
@@ -126,52 +130,29 @@ fn address(endpoint: &Endpoint) -> Option<String> {
     uri.strip_prefix("http://").map(str::to_owned)
 }
 
-async fn over_tcp(target: Target, address: String) -> Result<Channel, String> {
-    let (sender, first_read) = watch::channel(None);
-    let connector = service_fn(move |_: http::Uri| {
-        let (address, sender) = (address.clone(), sender.clone());
-        async move { raft_net::connect(&address).await.map(|stream| observed(stream, sender)) }
-    });
-    wait_for_first_read(target.connect_with_connector(connector).await, first_read).await
-}
-
-async fn over_socket(target: Target, path: &str) -> Result<Channel, String> {
-    let (sender, first_read) = watch::channel(None);
-    let path = path.to_owned();
-    let connector = service_fn(move |_: http::Uri| {
-        let (path, sender) = (path.clone(), sender.clone());
-        async move { UnixStream::connect(path).await.map(|stream| observed(stream, sender)) }
-    });
-    wait_for_first_read(target.connect_with_connector(connector).await, first_read).await
-}
-
-/// The length of the first read: 0 if the server closed the connection, `None` before the read.
-type FirstRead = Option<usize>;
-
-/// Wraps a stream so that it reports the length of its first read.
-fn observed<S: AsyncRead + AsyncWrite>(
-    stream: S,
-    sender: watch::Sender<FirstRead>,
-) -> TokioIo<InspectReader<S, impl FnMut(&[u8])>> {
-    let report = move |bytes: &[u8]| {
-        sender.send_if_modified(|len| len.is_none() && len.replace(bytes.len()).is_none());
+/// Connects over the streams of `open`, and waits for the first bytes of the server.
+async fn connect_plain<S, F>(
+    target: &Target,
+    mut open: impl FnMut(String) -> F + Send + 'static,
+) -> Result<Channel, String>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = io::Result<S>> + Send + 'static,
+{
+    // The length of the first read is 0 if the server closed the connection.
+    let (sender, mut first_read) = watch::channel(None::<usize>);
+    let open_observed = move |address| {
+        let (opening, sender) = (open(address), sender.clone());
+        let report = move |bytes: &[u8]| {
+            sender.send_if_modified(|len| len.is_none() && len.replace(bytes.len()).is_none());
+        };
+        async move { opening.await.map(|stream| InspectReader::new(stream, report)) }
     };
-    TokioIo::new(InspectReader::new(stream, report))
-}
-
-async fn wait_for_first_read(
-    connected: Result<Channel, transport::Error>,
-    mut first_read: watch::Receiver<FirstRead>,
-) -> Result<Channel, String> {
-    let channel = connected.map_err(|error| reason(&error))?;
+    let channel = open_channel(target, open_observed).await.map_err(|error| reason(&error))?;
     match first_read.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(1..)) => Ok(channel),
         Ok(_) | Err(_) => Err("the server closed the connection".to_owned()),
     }
-}
-
-fn reason(error: &transport::Error) -> String {
-    innermost(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 /// gRPC servers close connections that ping more often; etcdctl has the same limit.

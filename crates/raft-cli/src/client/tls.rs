@@ -3,20 +3,18 @@
 //! An endpoint with `https://` speaks TLS, one with `http://` does not. An endpoint without a
 //! scheme uses TLS if a certificate or CA is given, or `--insecure-transport=false`.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use clap::Args;
-use http::Uri;
-use hyper_util::rt::TokioIo;
+use raft_api::open_channel;
 use raft_net::{Keyring, KeyringError, Tls, TlsIdentity, Trust};
 use tonic::transport::{self, Channel};
-use tower::service_fn;
 
 use crate::endpoint::{Endpoint, Scheme};
-use crate::error::innermost;
+use crate::error::reason;
 
 /// The options about TLS, of all commands.
 #[derive(Args, Clone, Debug, Default)]
@@ -66,47 +64,24 @@ impl TlsArgs {
     }
 }
 
-/// Connects with TLS.
+/// Connects with TLS. The error is the reason, for the user.
 pub(crate) async fn connect(
     args: &TlsArgs,
-    target: transport::Endpoint,
+    target: &transport::Endpoint,
     limit: Duration,
-) -> Result<Channel, ConnectError> {
-    let keyring = Keyring::open(args.tls()).map_err(ConnectError::Keyring)?;
-    let connector = service_fn(move |uri: Uri| {
+) -> Result<Channel, String> {
+    let keyring = Keyring::open(args.tls()).map_err(|error| {
+        let KeyringError::File { path, source } = &error else { return error.to_string() };
+        format!("cannot read {}: {source}", path.display())
+    })?;
+    let open = move |address: String| {
         let keyring = Arc::clone(&keyring);
         async move {
-            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
             let stream = raft_net::connect(&address).await?;
-            let protected = keyring.dial(&address, stream, limit).await;
-            protected.map(TokioIo::new).map_err(io::Error::other)
+            keyring.dial(&address, stream, limit).await.map_err(io::Error::other)
         }
-    });
-    target.connect_with_connector(connector).await.map_err(ConnectError::Transport)
-}
-
-/// The reason why no TLS connection was established.
-#[derive(Debug)]
-pub(crate) enum ConnectError {
-    /// The files that the options name cannot be used.
-    Keyring(KeyringError),
-    /// The connection or its handshake failed.
-    Transport(transport::Error),
-}
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Keyring(KeyringError::File { path, source }) => {
-                write!(formatter, "cannot read {}: {source}", path.display())
-            }
-            Self::Keyring(error) => fmt::Display::fmt(error, formatter),
-            Self::Transport(error) => match innermost(error) {
-                Some(cause) => fmt::Display::fmt(cause, formatter),
-                None => fmt::Display::fmt(error, formatter),
-            },
-        }
-    }
+    };
+    open_channel(target, open).await.map_err(|error| reason(&error))
 }
 
 #[cfg(test)]

@@ -7,13 +7,11 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use http::Uri;
-use hyper_util::rt::TokioIo;
 use raft_api::health::HealthCheckRequest;
 use raft_api::health::health_client::HealthClient;
+use raft_api::open_channel;
 use raft_api::tonic::transport::{Channel, Endpoint};
 use raft_runtime::{Keyring, Protection, Tls};
-use tower::service_fn;
 
 use crate::config::Ports;
 
@@ -60,26 +58,18 @@ pub async fn connect(url: String, tls: &Tls) -> Result<Channel, Box<dyn Error + 
     let is_tls = url.starts_with("https:");
     let endpoint = Endpoint::from_shared(url)?;
     if !is_tls {
-        let connector = service_fn(async |uri: Uri| {
-            raft_runtime::connect(&address(&uri)).await.map(TokioIo::new)
-        });
-        return Ok(endpoint.connect_with_connector(connector).await?);
+        let open = |address: String| async move { raft_runtime::connect(&address).await };
+        return Ok(open_channel(&endpoint, open).await?);
     }
     let keyring = Keyring::open(tls.clone())?;
-    let connector = service_fn(move |uri: Uri| {
+    let open = move |address: String| {
         let keyring = keyring.clone();
         async move {
-            let address = address(&uri);
             let stream = raft_runtime::connect(&address).await?;
-            let protected = keyring.dial(&address, stream, HANDSHAKE_TIME_MAX).await;
-            protected.map(TokioIo::new).map_err(io::Error::other)
+            keyring.dial(&address, stream, HANDSHAKE_TIME_MAX).await.map_err(io::Error::other)
         }
-    });
-    Ok(endpoint.connect_with_connector(connector).await?)
-}
-
-fn address(uri: &Uri) -> String {
-    uri.authority().map(ToString::to_string).unwrap_or_default()
+    };
+    Ok(open_channel(&endpoint, open).await?)
 }
 
 /// The time limit of the TLS handshake. Callers have shorter limits of their own.

@@ -1,0 +1,27 @@
+//! Opens a gRPC channel over a stream that the caller provides.
+
+use std::io;
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::codegen::http::Uri;
+use tonic::transport::{Channel, Endpoint, Error};
+
+/// Connects to an endpoint now, and not at the first request.
+///
+/// `open` gets the `host:port` of the endpoint and returns a stream to it, which includes TLS if
+/// the server needs that. The channel calls `open` again after it has lost its connection.
+pub async fn open_channel<S, F>(
+    endpoint: &Endpoint,
+    mut open: impl FnMut(String) -> F + Send + 'static,
+) -> Result<Channel, Error>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = io::Result<S>> + Send + 'static,
+{
+    let connector = tower::service_fn(move |uri: Uri| {
+        let opening = open(uri.authority().map(ToString::to_string).unwrap_or_default());
+        async move { opening.await.map(TokioIo::new) }
+    });
+    endpoint.connect_with_connector(connector).await
+}
