@@ -94,7 +94,7 @@ impl Router {
             return Box::pin(async { Reply::Http(not_found().map(Body::new)) });
         }
         if !is_grpc(incoming.head.field("content-type")) {
-            return self.answer_plain(incoming, client);
+            return self.answer_http2(incoming, client);
         }
         let needs_leader = incoming.head.field(HAS_LEADER).is_some_and(|value| value == b"true");
         // Streams end some time after the leader is lost.
@@ -114,31 +114,23 @@ impl Router {
         })
     }
 
-    /// Answers a request that is not gRPC.
-    fn answer_plain(self: &Arc<Self>, incoming: IncomingRequest, client: &Client) -> PendingReply {
-        let body =
-            if let IncomingBody::Complete(body) = incoming.body { body } else { Bytes::new() };
-        let Some(request) = request(&incoming.head, Body::empty(), client) else {
+    /// Answers a request over HTTP/2 that is not gRPC.
+    fn answer_http2(self: &Arc<Self>, incoming: IncomingRequest, client: &Client) -> PendingReply {
+        let IncomingRequest { head, body, refusal, reservation } = incoming;
+        let body = if let IncomingBody::Complete(body) = body { body } else { Bytes::new() };
+        let Some(request) = request(&head, Body::empty(), client) else {
             return malformed(None);
         };
         let (router, client) = (Arc::clone(self), client.clone());
         Box::pin(async move {
             let (request, _) = request.into_parts();
-            let mut answer = if request.method == Method::OPTIONS {
-                Response::new(Body::empty())
-            } else if !router.has_method(request.uri.path()) {
-                let mut answer = router.operate(&request, &client, &incoming.reservation).await;
-                let len = answer.body().size_hint().lower();
-                answer.headers_mut().insert(CONTENT_LENGTH, len.into());
-                answer.map(Body::new)
-            } else if let Some(status) = incoming.refusal {
-                gateway::refuse(&status)
-            } else {
-                gateway::answer(&router.services, &request, body, incoming.reservation, &client)
-                    .await
+            let call = async |reservation| match refusal {
+                Some(status) => gateway::refuse(&status),
+                None => {
+                    gateway::answer(&router.services, &request, body, reservation, &client).await
+                }
             };
-            let (origins, path) = (&router.member.config.cors, request.uri.path());
-            cors::allow(origins, path, &request.headers, answer.headers_mut());
+            let answer = router.answer_plain(&request, &client, reservation, call).await;
             let is_head = request.method == Method::HEAD;
             Reply::Http(answer.map(|body| if is_head { Body::empty() } else { body }))
         })
@@ -153,57 +145,68 @@ impl Router {
         if !client.is_served(request.uri().path()) {
             return not_found().map(Body::new);
         }
-        let (headers, uri) = (request.headers().clone(), request.uri().clone());
-        let mut answer = if request.method() == Method::OPTIONS {
+        let (mut request, body) = request.into_parts();
+        client.extend(&mut request.extensions);
+        let reservation = client.budget.begin();
+        if reservation.is_refused() && request.method != Method::OPTIONS {
+            self.refuse(Refusal::Busy, client);
+        }
+        let call = |reservation| self.call_http1(&request, body, reservation, client);
+        self.answer_plain(&request, client, reservation, call).await
+    }
+
+    /// Answers a request of either version of HTTP that is not gRPC. `call` answers for a method of
+    /// the gateway, because the versions differ in how a body arrives.
+    async fn answer_plain<F: Future<Output = Response<Body>>>(
+        &self,
+        request: &Parts,
+        client: &Client,
+        reservation: Arc<Reservation>,
+        call: impl FnOnce(Arc<Reservation>) -> F,
+    ) -> Response<Body> {
+        let path = request.uri.path();
+        let mut answer = if request.method == Method::OPTIONS {
             Response::new(Body::empty())
+        } else if self.has_method(path) {
+            call(reservation).await
         } else {
-            self.answer_served(request, client).await
+            let (mut parts, body) = self.operate(request, client, &reservation).await.into_parts();
+            let Ok(body) = body.collect().await;
+            let body = body.to_bytes();
+            parts.headers.insert(CONTENT_LENGTH, body.len().into());
+            Response::from_parts(parts, Body::new(Full::from(reservation.offer(body))))
         };
-        cors::allow(&self.member.config.cors, uri.path(), &headers, answer.headers_mut());
+        cors::allow(&self.member.config.cors, path, &request.headers, answer.headers_mut());
         answer
     }
 
-    async fn answer_served(
-        self: &Arc<Self>,
-        request: Request<Incoming>,
+    /// Calls a method of the gateway over HTTP/1.1: in a web socket, or once its body has arrived.
+    async fn call_http1(
+        &self,
+        request: &Parts,
+        body: Incoming,
+        reservation: Arc<Reservation>,
         client: &Client,
     ) -> Response<Body> {
-        let reservation = client.budget.begin();
         if reservation.is_refused() {
-            self.refuse(Refusal::Busy, client);
+            return overloaded().map(Body::new);
         }
-        let is_method = self.has_method(request.uri().path()) && !reservation.is_refused();
-        if is_method && gateway::is_websocket(request.headers()) {
+        if gateway::is_websocket(&request.headers) {
+            let request = Request::from_parts(request.clone(), body);
             return gateway::accept(&self.services, request, reservation, client);
         }
-        let (mut request, body) = request.into_parts();
-        if is_method {
-            let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
-            let Ok(body) =
-                timeout(gateway::ARRIVAL_TIME_MAX, take_body(body, &reservation, bytes_max)).await
-            else {
+        let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
+        let arriving = timeout(gateway::ARRIVAL_TIME_MAX, take_body(body, &reservation, bytes_max));
+        let body = match arriving.await {
+            Ok(Ok(body)) => body,
+            Ok(Err(Some(status))) => return gateway::refuse(&status),
+            Ok(Err(None)) => return gateway::refuse(&self.refuse_busy(client)),
+            Err(_elapsed) => {
                 return gateway::refuse(&Status::deadline_exceeded("the request did not arrive"));
-            };
-            return match body {
-                // Keeps the reservation until the answer, even if the service drops it earlier.
-                Ok(body) => {
-                    gateway::answer(
-                        &self.services,
-                        &request,
-                        body,
-                        Arc::clone(&reservation),
-                        client,
-                    )
-                    .await
-                }
-                Err(Some(status)) => gateway::refuse(&status),
-                Err(None) => gateway::refuse(&self.refuse_busy(client)),
-            };
-        }
-        client.extend(&mut request.extensions);
-        let (parts, body) = self.operate(&request, client, &reservation).await.into_parts();
-        let Ok(body) = body.collect().await;
-        Response::from_parts(parts, Body::new(Full::from(reservation.offer(body.to_bytes()))))
+            }
+        };
+        // The clone keeps the reservation until the answer, even if the service drops it earlier.
+        gateway::answer(&self.services, request, body, Arc::clone(&reservation), client).await
     }
 
     /// Whether the gateway is enabled and has a method at this path.
