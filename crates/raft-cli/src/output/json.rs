@@ -4,14 +4,14 @@
 //! their default value are left out. The JSON gateway of a server differs: it writes numbers as
 //! strings.
 
+use std::sync::LazyLock;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_api::etcdserverpb::response_op::Response;
-use raft_api::etcdserverpb::{
-    DeleteRangeResponse, Member, PutResponse, RangeResponse, ResponseHeader, ResponseOp,
-    StatusResponse, TxnResponse,
-};
-use raft_api::mvccpb::KeyValue;
+use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
+use raft_api::etcdserverpb::{ResponseHeader, TxnResponse};
+use raft_api::prost::Message;
+use serde_json::value::Serializer;
 use serde_json::{Map, Value};
 
 /// A JSON object, built in the order of its fields.
@@ -54,17 +54,42 @@ fn is_default(value: &Value) -> bool {
 
 /// An object that begins with a header, as all answers do.
 pub(crate) fn answer(header: Option<&ResponseHeader>) -> Object {
-    Object::new().with("header", header.map(self::header))
+    Object::new().with("header", header.map(message))
 }
 
-/// The header of every answer.
-pub(crate) fn header(header: &ResponseHeader) -> Value {
-    Object::new()
-        .with("cluster_id", header.cluster_id)
-        .with("member_id", header.member_id)
-        .with("revision", header.revision)
-        .with("raft_term", header.raft_term)
-        .done()
+/// A message that is printed as the protocol describes it.
+pub(crate) trait Named: Message {
+    /// The full name of the type in the protocol.
+    const NAME: &str;
+}
+
+macro_rules! named {
+    ($($package:ident::$type:ident),*) => {$(
+        impl Named for raft_api::$package::$type {
+            const NAME: &str = concat!(stringify!($package), ".", stringify!($type));
+        }
+    )*};
+}
+
+named!(mvccpb::Event, authpb::Permission, etcdserverpb::ResponseHeader, etcdserverpb::Member);
+named!(etcdserverpb::RangeResponse, etcdserverpb::PutResponse, etcdserverpb::DeleteRangeResponse);
+named!(etcdserverpb::TxnResponse, etcdserverpb::MemberListResponse, etcdserverpb::StatusResponse);
+named!(etcdserverpb::AlarmResponse, etcdserverpb::AuthStatusResponse);
+
+/// A message, with its fields in the order of their numbers, which is also the order of etcdctl.
+pub(crate) fn message<M: Named>(message: &M) -> Value {
+    static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+        DescriptorPool::decode(raft_api::FILE_DESCRIPTOR_SET)
+            .expect("the description of the protocol is made with the crate")
+    });
+    let options = SerializeOptions::new()
+        .use_proto_field_name(true)
+        .use_enum_numbers(true)
+        .stringify_64_bit_integers(false);
+    let descriptor = POOL.get_message_by_name(M::NAME).expect("the protocol has this message");
+    let mut dynamic = DynamicMessage::new(descriptor);
+    dynamic.transcode_from(message).expect("the message has the named type");
+    dynamic.serialize_with_options(Serializer, &options).expect("JSON can hold every message")
 }
 
 /// Converts the ids of members and clusters in a JSON value to hexadecimal text.
@@ -87,97 +112,21 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// A key with its value.
-pub(crate) fn key_value(kv: &KeyValue) -> Value {
-    Object::new()
-        .with("key", base64(&kv.key))
-        .with("create_revision", kv.create_revision)
-        .with("mod_revision", kv.mod_revision)
-        .with("version", kv.version)
-        .with("value", base64(&kv.value))
-        .with("lease", kv.lease)
-        .done()
-}
-
-/// The answer to a read.
-pub(crate) fn range(response: &RangeResponse) -> Value {
-    answer(response.header.as_ref())
-        .with("kvs", response.kvs.iter().map(key_value).collect::<Vec<_>>())
-        .with("more", response.more)
-        .with("count", response.count)
-        .done()
-}
-
-/// The answer to a put.
-pub(crate) fn put(response: &PutResponse) -> Value {
-    answer(response.header.as_ref())
-        .with("prev_kv", response.prev_kv.as_ref().map(key_value))
-        .done()
-}
-
-/// The answer to a deletion.
-pub(crate) fn delete_range(response: &DeleteRangeResponse) -> Value {
-    answer(response.header.as_ref())
-        .with("deleted", response.deleted)
-        .with("prev_kvs", response.prev_kvs.iter().map(key_value).collect::<Vec<_>>())
-        .done()
-}
-
 /// The answer to a transaction.
 pub(crate) fn txn(response: &TxnResponse) -> Value {
-    answer(response.header.as_ref())
-        .with("succeeded", response.succeeded)
-        .with("responses", response.responses.iter().map(response_op).collect::<Vec<_>>())
-        .done()
+    let mut txn = message(response);
+    wrap_responses(&mut txn);
+    txn
 }
 
-fn response_op(op: &ResponseOp) -> Value {
-    let inner = op.response.as_ref().map(|response| {
-        let object = Object::new();
-        match response {
-            Response::ResponseRange(response) => object.with("response_range", range(response)),
-            Response::ResponsePut(response) => object.with("response_put", put(response)),
-            Response::ResponseDeleteRange(response) => {
-                object.with("response_delete_range", delete_range(response))
-            }
-            Response::ResponseTxn(response) => object.with("response_txn", txn(response)),
+/// Go keeps a `oneof` in a field of its own, so etcdctl prints each response of a transaction
+/// inside of an object with the field `Response`.
+fn wrap_responses(txn: &mut Value) {
+    for response in txn.get_mut("responses").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(inner) = response.get_mut("response_txn") {
+            wrap_responses(inner);
         }
-        .done()
-    });
-    Object::new().with_always("Response", inner).done()
-}
-
-/// A member of a list.
-pub(crate) fn member(member: &Member) -> Value {
-    Object::new()
-        .with("ID", member.id)
-        .with("name", member.name.as_str())
-        .with("peerURLs", member.peer_urls.clone())
-        .with("clientURLs", member.client_urls.clone())
-        .with("isLearner", member.is_learner)
-        .done()
-}
-
-/// The status of a member.
-pub(crate) fn status(response: &StatusResponse) -> Value {
-    let downgrade = response.downgrade_info.as_ref().map(|downgrade| {
-        Object::new()
-            .with("enabled", downgrade.enabled)
-            .with("targetVersion", downgrade.target_version.as_str())
-            .done()
-    });
-    answer(response.header.as_ref())
-        .with("version", response.version.as_str())
-        .with("dbSize", response.db_size)
-        .with("leader", response.leader)
-        .with("raftIndex", response.raft_index)
-        .with("raftTerm", response.raft_term)
-        .with("raftAppliedIndex", response.raft_applied_index)
-        .with("errors", response.errors.clone())
-        .with("dbSizeInUse", response.db_size_in_use)
-        .with("isLearner", response.is_learner)
-        .with("storageVersion", response.storage_version.as_str())
-        .with("dbSizeQuota", response.db_size_quota)
-        .with("downgradeInfo", downgrade)
-        .done()
+        let is_set = response.as_object().is_some_and(|fields| !fields.is_empty());
+        *response = Object::new().with_always("Response", is_set.then(|| response.take())).done();
+    }
 }

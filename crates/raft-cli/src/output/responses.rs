@@ -63,7 +63,7 @@ impl Printable for Got {
     }
 
     fn json(&self) -> Value {
-        json::range(&self.response)
+        json::message(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -89,7 +89,7 @@ impl Printable for PutResponse {
     }
 
     fn json(&self) -> Value {
-        json::put(self)
+        json::message(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -114,7 +114,7 @@ impl Printable for DeleteRangeResponse {
     }
 
     fn json(&self) -> Value {
-        json::delete_range(self)
+        json::message(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -222,9 +222,7 @@ impl Printable for MemberListResponse {
     }
 
     fn json(&self) -> Value {
-        json::answer(self.header.as_ref())
-            .with("members", self.members.iter().map(json::member).collect::<Vec<_>>())
-            .done()
+        json::message(self)
     }
 
     fn json_in_hex(&self) -> Value {
@@ -285,7 +283,7 @@ impl Printable for Statuses {
         let entry = |(endpoint, status): &(Endpoint, StatusResponse)| {
             Object::new()
                 .with_always("Endpoint", endpoint.to_string())
-                .with_always("Status", json::status(status))
+                .with_always("Status", json::message(status))
                 .done()
         };
         self.0.iter().map(entry).collect()

@@ -122,7 +122,10 @@ impl Printable for Described {
             .with_always("appliedTerm", header.applied.term.get())
             .with_always("stateSize", header.state_bytes)
             .with_always("serverVersion", header.server_version.as_str())
-            .with("members", self.members().map(|member| json::member(&member)).collect::<Vec<_>>())
+            .with(
+                "members",
+                self.members().map(|member| json::message(&member)).collect::<Vec<_>>(),
+            )
             .done()
     }
 

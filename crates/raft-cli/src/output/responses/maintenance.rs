@@ -25,12 +25,7 @@ impl Printable for AlarmResponse {
     }
 
     fn json(&self) -> Value {
-        let alarm = |alarm: &AlarmMember| {
-            Object::new().with("memberID", alarm.member_id).with("alarm", alarm.alarm).done()
-        };
-        json::answer(self.header.as_ref())
-            .with("alarms", self.alarms.iter().map(alarm).collect::<Vec<_>>())
-            .done()
+        json::message(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {

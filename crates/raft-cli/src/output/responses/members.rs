@@ -80,8 +80,8 @@ impl Printable for Changed {
         let own = self.members.iter().find(|member| member.id == self.id);
         let own = own.filter(|_| self.start.is_some());
         json::answer(self.header.as_ref())
-            .with("member", own.map(json::member))
-            .with("members", self.members.iter().map(json::member).collect::<Vec<_>>())
+            .with("member", own.map(json::message))
+            .with("members", self.members.iter().map(json::message).collect::<Vec<_>>())
             .done()
     }
 

@@ -52,10 +52,7 @@ impl Printable for AuthStatusResponse {
     }
 
     fn json(&self) -> Value {
-        json::answer(self.header.as_ref())
-            .with("enabled", self.enabled)
-            .with("authRevision", self.auth_revision)
-            .done()
+        json::message(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
@@ -254,14 +251,7 @@ impl RoleShown {
 }
 
 fn permissions(response: &AuthRoleGetResponse) -> Vec<Value> {
-    let permission = |permission: &Permission| {
-        Object::new()
-            .with("permType", permission.perm_type)
-            .with("key", json::base64(&permission.key))
-            .with("range_end", json::base64(&permission.range_end))
-            .done()
-    };
-    response.perm.iter().map(permission).collect()
+    response.perm.iter().map(json::message).collect()
 }
 
 fn shown(permission: &Permission) -> String {

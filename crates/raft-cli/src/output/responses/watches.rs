@@ -28,16 +28,9 @@ impl Printable for WatchResponse {
     }
 
     fn json(&self) -> Value {
-        let event = |event: &Event| {
-            Object::new()
-                .with("type", event.r#type)
-                .with("kv", event.kv.as_ref().map(json::key_value))
-                .with("prev_kv", event.prev_kv.as_ref().map(json::key_value))
-                .done()
-        };
-        let events: Vec<_> = self.events.iter().map(event).collect();
+        let events: Vec<_> = self.events.iter().map(json::message).collect();
         Object::new()
-            .with_always("Header", self.header.as_ref().map(json::header))
+            .with_always("Header", self.header.as_ref().map(json::message))
             .with_always("Events", events)
             .with_always("CompactRevision", self.compact_revision)
             .with_always("Canceled", self.canceled)
