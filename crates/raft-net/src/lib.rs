@@ -27,6 +27,7 @@ mod fetch;
 mod frame;
 mod hello;
 mod inbox;
+mod lock;
 mod loopback;
 mod request;
 mod stats;

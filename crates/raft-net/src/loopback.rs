@@ -12,7 +12,7 @@ mod threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use raft_core::codec::{decode_message, encode_message};
@@ -25,6 +25,7 @@ use self::fetch::{LoopbackFetch, StoreSlot};
 use self::threads::Threads;
 use crate::fetch::OpenSink;
 use crate::hello::{Hello, Purpose, Refusal, UnknownPeerPolicy, VersionRange, check_hello};
+use crate::lock::Mutex;
 use crate::request::HandlerSlot;
 use crate::stats::{PeerStats, RefusalCount, SnapshotStats};
 use crate::{
@@ -80,7 +81,7 @@ impl Loopback {
 
     /// Changes the network, then reports the resulting events to the nodes.
     fn change<T>(&self, change: impl FnOnce(&mut Hub) -> T) -> T {
-        let mut hub = locked(&self.hub);
+        let mut hub = self.hub.lock();
         let result = change(&mut hub);
         let events = hub.relink();
         drop(hub); // a host may send from within `deliver`
@@ -255,7 +256,7 @@ enum Stage {
 
 impl LoopbackTransport {
     fn running(&self) -> Option<NodeId> {
-        match locked(&self.state).stage {
+        match self.state.lock().stage {
             Stage::Running(node) => Some(node),
             Stage::New | Stage::Stopped => None,
         }
@@ -290,11 +291,11 @@ impl Transport for LoopbackTransport {
 
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
         let node = me.peer.node;
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if state.stage != Stage::New {
             return Err(NetError::AlreadyStarted);
         }
-        let mut hub = locked(&self.network.hub);
+        let mut hub = self.network.hub.lock();
         if hub.nodes.contains_key(&node) {
             return Err(NetError::Taken { node });
         }
@@ -322,7 +323,7 @@ impl Transport for LoopbackTransport {
     }
 
     fn set_roster(&self, peer_list: PeerList) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         match state.stage {
             Stage::New => state.peer_list = peer_list,
             Stage::Running(node) => {
@@ -344,7 +345,7 @@ impl Transport for LoopbackTransport {
         let class = Class::of(&envelope.message.body);
         let (encoded, len) = self.pack(&envelope.message);
 
-        let mut hub = locked(&self.network.hub);
+        let mut hub = self.network.hub.lock();
         if !hub.knows(me, to) {
             return Err(SendError::Unknown { to });
         }
@@ -383,11 +384,11 @@ impl Transport for LoopbackTransport {
     }
 
     fn serve(&self, store: Arc<dyn ChunkStore>) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         match state.stage {
             Stage::New => state.store = StoreSlot(Some(store)),
             Stage::Running(node) => {
-                if let Some(node) = locked(&self.network.hub).nodes.get_mut(&node) {
+                if let Some(node) = self.network.hub.lock().nodes.get_mut(&node) {
                     node.store = StoreSlot(Some(store));
                 }
             }
@@ -397,7 +398,7 @@ impl Transport for LoopbackTransport {
 
     fn fetch(&self, from: NodeId, group: GroupId, id: SnapshotId, into: Box<dyn ChunkSink>) {
         let sink = OpenSink::new(into);
-        let state = locked(&self.state);
+        let state = self.state.lock();
         let node = (state.stage, state.runtime.clone());
         drop(state);
         match node {
@@ -410,7 +411,7 @@ impl Transport for LoopbackTransport {
 
     fn handle_requests(&self, handler: RequestHandler) {
         let Some(me) = self.running() else { return };
-        if let Some(node) = locked(&self.network.hub).nodes.get(&me) {
+        if let Some(node) = self.network.hub.lock().nodes.get(&me) {
             // The trait allows one call only, so a later handler is dropped.
             drop(node.request_handler.0.set(handler));
         }
@@ -418,7 +419,7 @@ impl Transport for LoopbackTransport {
 
     fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
         let handler = self.running().and_then(|me| {
-            let hub = locked(&self.network.hub);
+            let hub = self.network.hub.lock();
             let is_up = hub.links.get(&(me, to)) == Some(&Link::Up);
             hub.nodes.get(&to).filter(|_| is_up)?.request_handler.0.get().cloned()
         });
@@ -432,18 +433,18 @@ impl Transport for LoopbackTransport {
     }
 
     fn set_application_version(&self, version: u32) {
-        locked(&self.state).application_version = version;
+        self.state.lock().application_version = version;
     }
 
     fn application_versions(&self) -> BTreeMap<NodeId, u32> {
         let Some(me) = self.running() else { return BTreeMap::new() };
-        let hub = locked(&self.network.hub);
+        let hub = self.network.hub.lock();
         hub.nodes.get(&me).map_or_else(BTreeMap::new, |node| node.application_versions.clone())
     }
 
     fn stats(&self) -> NetStats {
         let Some(me) = self.running() else { return NetStats::default() };
-        let hub = locked(&self.network.hub);
+        let hub = self.network.hub.lock();
         let Some(node) = hub.nodes.get(&me) else { return NetStats::default() };
         NetStats {
             peers: node.peers.clone(),
@@ -460,7 +461,7 @@ impl Transport for LoopbackTransport {
     }
 
     fn stop(&self) {
-        let stage = std::mem::replace(&mut locked(&self.state).stage, Stage::Stopped);
+        let stage = std::mem::replace(&mut self.state.lock().stage, Stage::Stopped);
         if let Stage::Running(node) = stage {
             self.network.change(|hub| {
                 hub.nodes.remove(&node);
@@ -473,9 +474,4 @@ impl Drop for LoopbackTransport {
     fn drop(&mut self) {
         self.stop();
     }
-}
-
-/// Ignores poisoning: a panic leaves the data valid.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -40,9 +40,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{
-    Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
-};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -69,6 +67,7 @@ use self::snapshot_server::SnapshotServer;
 use self::warn_limiter::WarnLimiter;
 use crate::fetch::OpenSink;
 use crate::hello::{Hello, Refusal, RefusalCode, check_hello};
+use crate::lock::{Mutex, RwLock};
 use crate::request::HandlerSlot;
 use crate::stats::{Faults, RefusalCount, SnapshotStats};
 use crate::{
@@ -263,7 +262,7 @@ impl TcpTransport {
 
 impl Transport for TcpTransport {
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.early.lock();
         if early.is_none() {
             return Err(NetError::AlreadyStarted);
         }
@@ -286,7 +285,7 @@ impl Transport for TcpTransport {
     }
 
     fn set_roster(&self, peer_list: PeerList) {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.early.lock();
         if let Some(before) = early.as_mut() {
             before.peer_list = peer_list;
         } else if let Some(local) = self.running() {
@@ -298,7 +297,7 @@ impl Transport for TcpTransport {
         let Some(local) = self.running() else { return Err(SendError::Stopped) };
         let (from, to) = (envelope.message.from.node, envelope.message.to);
         assert!(from == local.me.peer.node, "a node sends in its own name only");
-        let peers = local.peers();
+        let peers = local.peers.read();
         let Some(peer) = peers.get(&to) else { return Err(SendError::Unknown { to }) };
         let (bytes, bytes_max) = (cost(&envelope.message.body), local.config.frame_bytes_max);
         if bytes > bytes_max {
@@ -320,7 +319,7 @@ impl Transport for TcpTransport {
     }
 
     fn serve(&self, store: Arc<dyn ChunkStore>) {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.early.lock();
         if let Some(before) = early.as_mut() {
             before.store = Some(store);
         } else if let Some(local) = self.running() {
@@ -360,7 +359,7 @@ impl Transport for TcpTransport {
     }
 
     fn set_application_version(&self, version: u32) {
-        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.early.lock();
         if let Some(before) = early.as_mut() {
             before.application_version = version;
         }
@@ -368,15 +367,15 @@ impl Transport for TcpTransport {
 
     fn application_versions(&self) -> BTreeMap<NodeId, u32> {
         let Some(local) = self.running() else { return BTreeMap::new() };
-        let peers = local.peers();
+        let peers = local.peers.read();
         let versions = peers.iter().map(|(node, peer)| Some((*node, peer.application_version()?)));
         versions.flatten().collect()
     }
 
     fn stats(&self) -> NetStats {
         let Some(local) = self.running.get() else { return NetStats::default() };
-        let peers = local.peers().iter().map(|(node, peer)| (*node, peer.stats())).collect();
-        let accepting = local.acceptor_stats().clone();
+        let peers = local.peers.read().iter().map(|(node, peer)| (*node, peer.stats())).collect();
+        let accepting = local.acceptor_stats.lock().clone();
         NetStats {
             peers,
             accepted: accepting.accepted,
@@ -384,7 +383,7 @@ impl Transport for TcpTransport {
             refused: accepting.refused,
             inbox_control: local.inbox.fill(Class::Control),
             inbox_bulk: local.inbox.fill(Class::Bulk),
-            snapshots: *local.snapshots(),
+            snapshots: *local.snapshots.lock(),
         }
     }
 
@@ -393,7 +392,7 @@ impl Transport for TcpTransport {
     }
 
     fn stop(&self) {
-        drop(self.early.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.early.lock().take());
         if let Some(local) = self.running.get() {
             local.is_stopped.store(true, Ordering::Relaxed);
             local.stop.send_replace(true);
@@ -490,7 +489,7 @@ impl LocalNode {
         if !self.advertised.is_empty() {
             return self.advertised.clone();
         }
-        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner);
+        let peer_list = self.peer_list.read();
         peer_list.get(&self.me.peer.node).map(|listed| listed.address.clone()).unwrap_or_default()
     }
 
@@ -509,8 +508,8 @@ impl LocalNode {
 
     /// Connects to the listed nodes, and disconnects from nodes that were removed.
     fn set_peer_list(self: &Arc<Self>, peer_list: PeerList) {
-        let mut listed = self.peer_list.write().unwrap_or_else(PoisonError::into_inner);
-        let mut peers = self.peers_mut();
+        let mut listed = self.peer_list.write();
+        let mut peers = self.peers.write();
         let before = std::mem::replace(&mut *listed, peer_list);
         for node in before.keys().filter(|node| !listed.contains_key(node)) {
             if let Some(peer) = peers.remove(node) {
@@ -536,7 +535,7 @@ impl LocalNode {
     /// task first waits until its predecessor has reported the loss, so that events stay in order.
     fn dial(self: &Arc<Self>, peer: Arc<Peer>) {
         let (ending, ended) = oneshot::channel::<Infallible>();
-        let mut dials = self.dials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dials = self.dials.lock();
         let before = dials.insert(peer.node, ended);
         drop(dials);
         let local = Arc::clone(self);
@@ -552,10 +551,10 @@ impl LocalNode {
 
     /// Checks the handshake of a connecting node.
     fn admit(self: &Arc<Self>, hello: &Hello) -> Result<(u8, Arc<Peer>), Refusal> {
-        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner);
+        let peer_list = self.peer_list.read();
         let version = check_hello(hello, self.me, &peer_list, self.config.strangers)?;
         let node = hello.identity.peer.node;
-        let mut peers = self.peers_mut();
+        let mut peers = self.peers.write();
         let unknown_peers = peers.values().filter(|peer| !peer.is_listed()).count();
         if !peers.contains_key(&node) && unknown_peers >= UNKNOWN_PEERS_MAX {
             let own = self.me.peer.node;
@@ -566,22 +565,6 @@ impl LocalNode {
             return Err(Refusal { code: RefusalCode::UnknownNode, sentence: message });
         }
         Ok((version, self.peer(&mut peers, node)))
-    }
-
-    fn peers(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
-        self.peers.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn peers_mut(&self) -> RwLockWriteGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
-        self.peers.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn snapshots(&self) -> MutexGuard<'_, SnapshotStats> {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn acceptor_stats(&self) -> MutexGuard<'_, AcceptorStats> {
-        self.acceptor_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

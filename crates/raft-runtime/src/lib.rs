@@ -71,6 +71,7 @@ mod clock;
 mod driver;
 mod error;
 mod handle;
+mod lock;
 mod metrics;
 mod node;
 pub mod port;

@@ -2,7 +2,7 @@
 //! gate that blocks either.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar};
 
 use raft_core::{
     Chunk, ChunkSink, ChunkStore, FetchOutcome, GroupId, NodeId, SnapshotError, SnapshotId,
@@ -13,6 +13,7 @@ use super::harness::Host;
 use super::sample::content;
 use super::{CheckResult, Finding, ensure};
 use crate::CHUNK_BYTES_MAX;
+use crate::lock::Mutex;
 
 /// The snapshot that stores of the suite hold.
 pub(super) const GROUP: GroupId = GroupId::new(5);
@@ -54,13 +55,13 @@ impl Gate {
 
     fn pass(&self) {
         self.reached.notify_one();
-        let is_open = locked(&self.is_open);
+        let is_open = self.is_open.lock();
         drop(self.opened.wait_while(is_open, |is_open| !*is_open));
     }
 
     /// Releases the blocked calls, and lets later ones pass.
     pub(super) fn open(&self) {
-        *locked(&self.is_open) = true;
+        *self.is_open.lock() = true;
         self.opened.notify_all();
     }
 
@@ -106,12 +107,11 @@ impl Store {
 
     /// The numbers of the requested chunks, in order.
     pub(super) fn requested(&self) -> Vec<u32> {
-        locked(&self.requested).clone()
+        self.requested.lock().clone()
     }
 
     fn times(&self, number: u32) -> u32 {
-        let times =
-            locked(&self.requested).iter().filter(|requested| **requested == number).count();
+        let times = self.requested.lock().iter().filter(|requested| **requested == number).count();
         u32::try_from(times).expect("a test sends few requests")
     }
 }
@@ -121,7 +121,7 @@ impl ChunkStore for Store {
         if (group, id) != (GROUP, SNAPSHOT) {
             return Err(SnapshotError::Gone);
         }
-        locked(&self.requested).push(number);
+        self.requested.lock().push(number);
         let index = usize::try_from(number).expect("a small number");
         let chunk = self.chunks.get(index).ok_or(SnapshotError::Gone)?;
         match &self.fault {
@@ -282,8 +282,4 @@ impl Fetch {
         })?;
         ensure(took == chunks, || "a chunk arrives changed".to_owned())
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use raft_core::{Chunk, ChunkStore, GroupId, NodeId, SnapshotError, SnapshotId};
 use tokio::sync::oneshot;
 
-use super::{Hub, Link, Loopback, locked};
+use super::{Hub, Link, Loopback};
 use crate::fetch::{ChunkError, ChunkSource, FetchEnd, OpenSink, blocking, bytes_max, run};
 use crate::stats::SnapshotStats;
 
@@ -59,7 +59,7 @@ impl Loopback {
         sink: OpenSink,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (sender, ended) = oneshot::channel();
-        let mut hub = locked(&self.hub);
+        let mut hub = self.hub.lock();
         hub.count(by, |counted| counted.begun += 1);
         let number = hub.fetches_begun;
         hub.fetches_begun += 1;
@@ -75,7 +75,7 @@ impl Loopback {
                 "the two nodes are disconnected"
             };
             let count = |ending: &FetchEnd| {
-                let mut hub = locked(&hub.hub);
+                let mut hub = hub.hub.lock();
                 hub.fetches.remove(&number);
                 hub.count(by, |counted| counted.end(&ending.outcome));
             };
@@ -95,7 +95,7 @@ struct LoopbackChunkSource {
 
 impl LoopbackChunkSource {
     fn count(&self, node: NodeId, count: impl FnOnce(&mut SnapshotStats)) {
-        locked(&self.network.hub).count(node, count);
+        self.network.hub.lock().count(node, count);
     }
 }
 
@@ -103,7 +103,7 @@ impl ChunkSource for LoopbackChunkSource {
     async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
         let (group, id, from) = (self.group, self.id, self.from);
         let store = {
-            let hub = locked(&self.network.hub);
+            let hub = self.network.hub.lock();
             hub.nodes.get(&from).and_then(|node| node.store.0.clone())
         };
         let found = match store {

@@ -4,11 +4,12 @@
 //! share threads: one for every two CPUs.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::thread::available_parallelism;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+
+use crate::lock::Mutex;
 
 /// A pool of threads, which end with the network.
 #[derive(Debug, Default)]
@@ -32,8 +33,7 @@ impl Threads {
     /// The runtime for the next node.
     pub(super) fn next(&self) -> io::Result<Handle> {
         let count = available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-        // Ignores poisoning: the list of threads is always valid.
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let place = state.nodes % count;
         if place == state.threads.len() {
             state.threads.push(Thread::start()?);

@@ -50,7 +50,7 @@ pub(super) async fn accept(local: Arc<LocalNode>, mut listeners: Listeners) {
         let permit = permit.expect("the semaphore is never closed");
         match listeners.accept().await {
             Ok((stream, from)) => {
-                local.acceptor_stats().accepted += 1;
+                local.acceptor_stats.lock().accepted += 1;
                 local.spawn(handshake(Arc::clone(&local), stream, from, permit));
             }
             Err(error) => {
@@ -145,7 +145,7 @@ pub(super) fn connected(local: &LocalNode, hello: &Hello, peer: &Peer) {
 
 fn handshake_failed(local: &LocalNode, from: impl fmt::Display, error: &HandshakeError) {
     if let Some(fault) = error.fault() {
-        local.acceptor_stats().faults.add(fault);
+        local.acceptor_stats.lock().faults.add(fault);
     }
     let me = local.me.peer.node;
     local.warnings.warn(format_args!("{me}: closed connection from {from}: {error}"));
@@ -154,7 +154,7 @@ fn handshake_failed(local: &LocalNode, from: impl fmt::Display, error: &Handshak
 fn record_refusal(local: &LocalNode, hello: &Hello, from: impl fmt::Display, refusal: &Refusal) {
     let dialer = hello.identity.peer.node;
     {
-        let mut stats = local.acceptor_stats();
+        let mut stats = local.acceptor_stats.lock();
         let before = stats.refused.remove(&dialer);
         if before.is_some() || stats.refused.len() < REFUSED_MAX {
             stats.refused.insert(dialer, RefusalCount::again(before, refusal.clone()));

@@ -1,7 +1,7 @@
 //! The addresses at which a node is dialled when it is unreachable at the address in the peer list.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use raft_core::NodeId;
 
@@ -34,7 +34,7 @@ impl LocalNode {
         if self.others.fallbacks.is_empty() {
             return Vec::new();
         }
-        let peer_list = self.peer_list.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let peer_list = self.peer_list.read().clone();
         let mut taken = vec![self.advertised.clone()];
         for (node, listed) in peer_list {
             taken.push(listed.address);

@@ -33,8 +33,8 @@ pub(super) fn begin(
 ) {
     // Held until the sink is closed, because `stopped` waits for it.
     let mut stop = local.stop.subscribe();
-    local.snapshots().begun += 1;
-    let peer = local.peers().get(&from).cloned();
+    local.snapshots.lock().begun += 1;
+    let peer = local.peers.read().get(&from).cloned();
     let local = Arc::clone(local);
     let runtime = local.runtime.clone();
     runtime.spawn(async move {
@@ -53,7 +53,7 @@ pub(super) fn begin(
         };
         let source = FetchClient { local: Arc::clone(&local), peer, group, id, connection: None };
         let ended = |ending: &FetchEnd| {
-            local.snapshots().end(&ending.outcome);
+            local.snapshots.lock().end(&ending.outcome);
             let me = local.me.peer.node;
             if matches!(ending.outcome, raft_core::FetchOutcome::Complete) {
                 info!("{me}: fetched snapshot {id} (group {group}) from {from}");
@@ -122,11 +122,11 @@ impl ChunkSource for FetchClient {
     }
 
     fn record_damaged(&mut self) {
-        self.local.snapshots().damaged += 1;
+        self.local.snapshots.lock().damaged += 1;
     }
 
     fn record_received(&mut self, bytes: u64) {
-        self.local.snapshots().fetched.add(bytes);
+        self.local.snapshots.lock().fetched.add(bytes);
     }
 }
 

@@ -6,7 +6,7 @@
 #![expect(clippy::missing_panics_doc, reason = "a panic is what a fuzzer looks for")]
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use raft_core::{Chunk, Envelope, Identity, NodeId};
 use tokio::io::{AsyncRead, join, sink};
@@ -23,6 +23,7 @@ use crate::chunk::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::fetch::bytes_max;
 use crate::frame::FrameReader;
 use crate::hello::{Hello, Purpose, VersionRange, check_hello};
+use crate::lock::Mutex;
 use crate::{
     Class, InboundHandler, Inbox, InboxLimits, PeerList, TransportEvent, UnknownPeerPolicy,
 };
@@ -50,7 +51,7 @@ impl InboundHandler for Host {
             | TransportEvent::PeerDown(_)
             | TransportEvent::Refused { .. } => None,
         });
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(envelopes);
+        self.0.lock().extend(envelopes);
     }
 }
 
@@ -100,7 +101,7 @@ async fn receive_messages(
     InboundConnection { local, peer, class, sender, generation: 0 }
         .read(&mut frames, &mut sink(), version)
         .await;
-    core::mem::take(&mut *host.0.lock().unwrap_or_else(PoisonError::into_inner))
+    core::mem::take(&mut *host.0.lock())
 }
 
 /// Feeds `bytes` to a node as the answers on a connection that it dialled.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::now;
 use super::warn_limiter::WarnLimiter;
+use crate::lock::Mutex;
 
 /// The socket addresses of `address` (`host:port`), of which there is at least one.
 ///
@@ -94,7 +95,7 @@ struct NameState {
 impl Name {
     /// The entry of a host, with a fresh answer or a lookup under way.
     fn get_and_refresh(host: &str) -> Arc<Self> {
-        let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = NAMES.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             names.retain(|_, name| Arc::strong_count(name) > 1);
         }
@@ -193,14 +194,14 @@ mod tests {
 
     pub(super) fn answer_for(host: &str) -> Option<Answer> {
         let (question, answer) = mpsc::channel();
-        drop(SERVERS.lock().unwrap().get(host)?.send(question));
+        drop(SERVERS.lock().get(host)?.send(question));
         Some(answer.recv().unwrap_or_else(|_| Err(io::Error::other("server failure"))))
     }
 
     /// Returns a function that waits for the next lookup of this name.
     fn name_server(host: &'static str) -> impl AsyncFnMut() -> Question {
         let (server, mut questions) = unbounded_channel();
-        SERVERS.lock().unwrap().insert(host, server);
+        SERVERS.lock().insert(host, server);
         async move || questions.recv().await.unwrap()
     }
 
@@ -210,7 +211,7 @@ mod tests {
 
     /// Marks the last answer for this name as stale.
     fn age(host: &str) {
-        NAMES.lock().unwrap()[host].state.send_modify(|state| state.found_at = None);
+        NAMES.lock()[host].state.send_modify(|state| state.found_at = None);
     }
 
     struct IgnoreEvents;
@@ -276,7 +277,7 @@ mod tests {
         age("moving.test");
         assert_eq!(ask().await.unwrap(), old, "the name server is silent");
         drop(next_question().await);
-        let mut state = NAMES.lock().unwrap()["moving.test"].state.subscribe();
+        let mut state = NAMES.lock()["moving.test"].state.subscribe();
         drop(state.wait_for(|state| !state.is_resolving).await);
         assert_eq!(ask().await.unwrap(), old, "the name server has failed");
 

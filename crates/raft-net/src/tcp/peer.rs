@@ -1,7 +1,7 @@
 //! The state of a peer: its address, queues and counters.
 
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use raft_core::{Incarnation, NodeId};
 use tokio::sync::{Notify, watch};
@@ -12,6 +12,7 @@ use super::queue::Queue;
 use super::rpc::RequestNumber;
 use super::warn_limiter::WarnLimiter;
 use crate::hello::Hello;
+use crate::lock::Mutex;
 use crate::stats::PeerStats;
 use crate::{Class, PeerAddress};
 
@@ -118,7 +119,7 @@ impl Peer {
     /// Updates the entry in the peer list. Closes connections of another incarnation than the
     /// recorded one.
     pub(super) fn set_listed_address(&self, listed: PeerAddress) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for reader in &mut state.readers {
             let is_foreign = reader.as_ref().is_some_and(|reader| {
                 listed.incarnation.is_some_and(|recorded| recorded != reader.incarnation)
@@ -134,7 +135,7 @@ impl Peer {
     /// Records the address and the version from the hello of the node. Its address in the peer list
     /// takes precedence.
     pub(super) fn note_hello(&self, hello: &Hello) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         hello.address.clone_into(&mut state.shown);
         state.application_version = Some(hello.application_version);
         self.update_dial_address(&state);
@@ -142,13 +143,13 @@ impl Peer {
 
     /// The version of the application in the last handshake; `None` before the first.
     pub(super) fn application_version(&self) -> Option<u32> {
-        self.state().application_version
+        self.state.lock().application_version
     }
 
     /// Uses an additional address at which the node was reached, until its address in the peer list
     /// changes.
     pub(super) fn use_found_address(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let listed = state.listed.as_ref().map(|listed| listed.address.clone());
         state.found = Some((listed.unwrap_or_default(), address.to_owned()));
         self.update_dial_address(&state);
@@ -156,7 +157,7 @@ impl Peer {
 
     /// Forgets an additional address at which the node is no longer reachable.
     pub(super) fn forget_found_address(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.found.take_if(|(_, found)| found == address).is_some() {
             self.update_dial_address(&state);
         }
@@ -191,14 +192,14 @@ impl Peer {
 
     /// Whether the membership has recorded this incarnation or none.
     pub(super) fn is_incarnation_accepted(&self, incarnation: Incarnation) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let recorded = state.listed.as_ref().and_then(|listed| listed.incarnation);
         recorded.is_none_or(|recorded| recorded == incarnation)
     }
 
     /// Whether the node is in the peer list.
     pub(super) fn is_listed(&self) -> bool {
-        self.state().listed.is_some()
+        self.state.lock().listed.is_some()
     }
 
     /// Starts a new task that receives from the node, and aborts the previous one of the same
@@ -216,7 +217,7 @@ impl Peer {
             *last += 1;
             *last
         };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let place = &mut state.readers[index(class)];
         let is_overtaken = place.as_ref().is_some_and(|reader| reader.generation > generation);
         if is_overtaken || *self.dial_address.borrow() == DialAddress::Gone {
@@ -255,7 +256,7 @@ impl Peer {
     }
 
     fn generation(&self, class: Class) -> MutexGuard<'_, u64> {
-        self.generations[index(class)].lock().unwrap_or_else(PoisonError::into_inner)
+        self.generations[index(class)].lock()
     }
 
     /// Opens the queues.
@@ -272,7 +273,7 @@ impl Peer {
     /// Closes all connections permanently. If the node is added again, it gets a new `Peer`.
     pub(super) fn disconnect(&self) {
         self.dial_address.send_replace(DialAddress::Gone);
-        for reader in self.state().readers.iter_mut().filter_map(Option::take) {
+        for reader in self.state.lock().readers.iter_mut().filter_map(Option::take) {
             reader.task.abort();
         }
         self.close();
@@ -280,7 +281,7 @@ impl Peer {
 
     /// Locks the counters for an update.
     pub(super) fn counters(&self) -> MutexGuard<'_, PeerStats> {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counters.lock()
     }
 
     /// A copy of the counters, with the levels of the queues.
@@ -290,10 +291,6 @@ impl Peer {
             queued_bulk: self.bulk.fill(),
             ..self.counters().clone()
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, PeerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The queue of messages to one node in one class: limited in bytes, drained in batches.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use raft_core::{Body, Content, Envelope, Payload, Usage};
 use tokio::sync::Notify;
+
+use crate::lock::Mutex;
 
 /// A queue between callers of `send` and one writer task.
 ///
@@ -41,19 +42,19 @@ impl Queue {
 
     /// Opens the queue.
     pub(super) fn open(&self) {
-        self.state().is_open = true;
+        self.state.lock().is_open = true;
     }
 
     /// Closes the queue, drops its messages and returns their number.
     pub(super) fn close(&self) -> u64 {
-        let state = std::mem::take(&mut *self.state());
+        let state = std::mem::take(&mut *self.state.lock());
         state.waiting.len() as u64
     }
 
     /// Adds a message of this size. A message larger than the limit is accepted if the queue is
     /// empty.
     pub(super) fn push(&self, envelope: Envelope, cost: u64) -> Result<(), PushError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_open {
             return Err(PushError::Closed);
         }
@@ -75,7 +76,7 @@ impl Queue {
     /// Moves the oldest messages to `batch`: up to `bytes_max`, but at least one. The previous
     /// batch counts as written.
     pub(super) fn take(&self, bytes_max: u64, batch: &mut Vec<Envelope>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         assert!(state.queued_bytes >= state.taken_bytes, "what was taken still counts");
         state.queued_bytes -= state.taken_bytes;
         state.taken_bytes = 0;
@@ -95,11 +96,7 @@ impl Queue {
 
     /// Bytes in the queue or being written, and the limit.
     pub(super) fn fill(&self) -> Usage {
-        Usage { bytes: self.state().queued_bytes, bytes_max: self.bytes_max }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        Usage { bytes: self.state.lock().queued_bytes, bytes_max: self.bytes_max }
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn send(
     to: NodeId,
     request: &[u8],
 ) -> Result<Bytes, RequestError> {
-    let peer = local.peers().get(&to).cloned().ok_or(RequestError::NotSent)?;
+    let peer = local.peers.read().get(&to).cloned().ok_or(RequestError::NotSent)?;
     let address = match &*peer.dial_address.borrow() {
         DialAddress::At(address) => address.clone(),
         DialAddress::Unknown | DialAddress::Gone => return Err(RequestError::NotSent),

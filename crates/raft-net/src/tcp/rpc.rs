@@ -24,7 +24,7 @@ use std::hash::BuildHasher;
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -135,7 +135,7 @@ impl RpcTransport {
 
 impl Transport for RpcTransport {
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
-        let mut early = self.node.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut early = self.node.early.lock();
         if early.is_none() {
             return Err(NetError::AlreadyStarted);
         }
@@ -233,7 +233,7 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
         return;
     }
     if number.is_first() {
-        local.acceptor_stats().accepted += 1;
+        local.acceptor_stats.lock().accepted += 1;
         connected(&local, &hello, &peer);
         // The first request has no messages, so it does not wait for free space in the inbox.
         return;

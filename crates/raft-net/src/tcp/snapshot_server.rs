@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -23,6 +23,7 @@ use super::{LocalNode, TcpConfig, now};
 use crate::chunk::{ChunkRequest, NoChunk, REQUEST_BYTES_MAX, Reason, encode_chunk};
 use crate::fetch::{blocking, bytes_max};
 use crate::frame::{FrameError, FrameReader, Kind, put_frame};
+use crate::lock::{Mutex, RwLock};
 use crate::stats::Fault;
 
 /// The store of this node, with the limits for transfers.
@@ -43,11 +44,11 @@ impl SnapshotServer {
     }
 
     pub(super) fn set(&self, store: Option<Arc<dyn ChunkStore>>) {
-        *self.store.write().unwrap_or_else(PoisonError::into_inner) = store;
+        *self.store.write() = store;
     }
 
     fn store(&self) -> Option<Arc<dyn ChunkStore>> {
-        self.store.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.store.read().clone()
     }
 }
 
@@ -111,14 +112,14 @@ impl TransferPermit {
     }
 
     fn new(local: &Arc<LocalNode>, permit: OwnedSemaphorePermit) -> Self {
-        local.snapshots().serving += 1;
+        local.snapshots.lock().serving += 1;
         Self { local: Arc::clone(local), _permit: permit }
     }
 }
 
 impl Drop for TransferPermit {
     fn drop(&mut self) {
-        self.local.snapshots().serving -= 1;
+        self.local.snapshots.lock().serving -= 1;
     }
 }
 
@@ -185,7 +186,7 @@ impl Transfer {
             let served_bytes = if permit.is_some() {
                 self.look_up(request, &mut out).await
             } else {
-                self.local.snapshots().busy += 1;
+                self.local.snapshots.lock().busy += 1;
                 let message = TransferClosed::Busy.to_string();
                 self.refuse(request.number, Reason::Busy, message, &mut out)
             };
@@ -193,7 +194,7 @@ impl Transfer {
                 return reason;
             }
             if let Some(bytes) = served_bytes {
-                self.local.snapshots().served.add(bytes);
+                self.local.snapshots.lock().served.add(bytes);
             }
             if permit.is_none() {
                 return TransferClosed::Busy;
@@ -216,11 +217,11 @@ impl Transfer {
             Some(Ok(chunk)) => {
                 let (bytes, bytes_max) = (chunk.bytes.len(), bytes_max(number));
                 let message = format!("chunk {number} has {bytes} bytes, the limit is {bytes_max}");
-                self.local.snapshots().unreadable += 1;
+                self.local.snapshots.lock().unreadable += 1;
                 self.refuse(number, Reason::Unreadable, message, out)
             }
             Some(Err(SnapshotError::Gone)) => {
-                self.local.snapshots().missed += 1;
+                self.local.snapshots.lock().missed += 1;
                 self.refuse(number, Reason::Gone, SnapshotError::Gone.to_string(), out)
             }
             Some(Err(error)) => {
@@ -228,7 +229,7 @@ impl Transfer {
                 let line =
                     format_args!("{me} cannot read chunk {number} of snapshot {id}: {error}");
                 self.local.warnings.warn(line);
-                self.local.snapshots().unreadable += 1;
+                self.local.snapshots.lock().unreadable += 1;
                 self.refuse(number, Reason::Unreadable, error.to_string(), out)
             }
             // The runtime is shutting down.
@@ -319,7 +320,7 @@ impl RateLimiter {
             return None;
         }
         let micros = (bytes as u64).saturating_mul(1_000_000) / self.bytes_per_second;
-        let mut paid = self.paid.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paid = self.paid.lock();
         let earliest = now.checked_sub(BURST).unwrap_or(now);
         let turn = paid.map_or(earliest, |paid| paid.max(earliest));
         *paid = Some(turn + Duration::from_micros(micros));

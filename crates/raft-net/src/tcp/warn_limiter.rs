@@ -1,13 +1,13 @@
 //! Rate-limited warnings.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::now;
+use crate::lock::Mutex;
 
 /// Logs at most one warning per interval, and counts the others.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl WarnLimiter {
     }
 
     fn decide(&self, now: Instant) -> Decision {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some((passed, suppressed)) = last.as_mut()
             && now.duration_since(*passed) < WARNING_INTERVAL
         {

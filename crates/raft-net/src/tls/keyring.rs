@@ -7,7 +7,7 @@ use std::fmt;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::Resumption;
@@ -29,6 +29,7 @@ use super::pem::{KEY, items};
 use super::provider::provider;
 use super::verify::Verifier;
 use super::{KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion, Trust};
+use crate::lock::Mutex;
 use crate::tcp::now;
 
 /// The loaded certificates and keys. They are reloaded when their files change.
@@ -119,7 +120,7 @@ impl Keyring {
     /// The configuration for a new connection. Checks the files first if the interval has passed.
     async fn configs(self: &Arc<Self>) -> TlsConfigs {
         let is_time = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let is_time = now() >= state.next_check;
             if is_time {
                 // Other connections use the current configuration during the check.
@@ -132,23 +133,23 @@ impl Keyring {
             // An error means that the runtime is shutting down.
             let _ = tokio::task::spawn_blocking(move || keyring.reload()).await;
         }
-        self.state().configs.clone()
+        self.state.lock().configs.clone()
     }
 
     /// Reads the files again, and uses them if they have changed and are valid.
     pub(super) fn reload(&self) {
         let read = Files::read(&self.tls);
         if let Ok(files) = &read
-            && *files == self.state().files
+            && *files == self.state.lock().files
         {
             return;
         }
         let built = read.and_then(|files| {
             let built = build_configs(&self.tls, &files);
-            self.state().files = files;
+            self.state.lock().files = files;
             built
         });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match built {
             Ok(configs) => {
                 state.configs = configs;
@@ -171,11 +172,7 @@ impl Keyring {
     /// The error of the last check.
     #[cfg(test)]
     pub(super) fn last_error(&self) -> Option<String> {
-        self.state().last_error.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().last_error.clone()
     }
 }
 

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use raft_core::{
@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 
 use crate::clock::Clock;
 use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs, SnapshotAccess};
+use crate::lock::Mutex;
 use crate::shared::group_state::Shared;
 use crate::shared::input::{Input, Inspect, panic_message};
 use crate::shared::pending::{Refusal, Response};
@@ -107,7 +108,7 @@ impl Application {
 
     pub(crate) fn submit(&self, job: Job) {
         if self.queue.pending.load(Ordering::Acquire) == 0 {
-            let mut worker = locked(&self.queue.worker);
+            let mut worker = self.queue.worker.lock();
             if worker.is_quick(&job) {
                 return worker.run_guarded(job);
             }
@@ -116,7 +117,7 @@ impl Application {
     }
 
     fn submit_to_pool(&self, job: Job) {
-        locked(&self.queue.jobs).push_back(job);
+        self.queue.jobs.lock().push_back(job);
         if self.queue.pending.fetch_add(1, Ordering::AcqRel) == 0 {
             let queue = Arc::clone(&self.queue);
             self.pool.spawn_blocking(move || queue.run());
@@ -143,22 +144,17 @@ impl PoolQueue {
     /// Does the jobs until there are no more.
     fn run(self: Arc<Self>) {
         loop {
-            let job = locked(&self.jobs).pop_front().expect("each is counted after it was added");
+            let job = self.jobs.lock().pop_front().expect("each is counted after it was added");
             if let Job::Stop(ended) = job {
                 drop(self);
                 return drop(ended);
             }
-            locked(&self.worker).run_guarded(job);
+            self.worker.lock().run_guarded(job);
             if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
                 return;
             }
         }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic under the lock was reported to the main loop, which stops the group.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Worker {

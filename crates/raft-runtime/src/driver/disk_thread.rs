@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use crate::clock::Clock;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::{Registry, guarded};
 use crate::driver::snapshot_thread::{self, SnapshotAccess};
+use crate::lock::Mutex;
 use crate::shared::disk_state::DiskState;
 use crate::shared::input::Input;
 use crate::shared::input_queue::InputQueue;
@@ -164,7 +165,7 @@ impl Disk {
     fn submit(&self, job: Job) {
         if !self.shared.is_inline {
             self.shared.jobs.push(job);
-        } else if let WorkerMode::Inline(worker) = &mut *self.lock()
+        } else if let WorkerMode::Inline(worker) = &mut *self.worker.lock()
             && let Err(error) = worker.work(job)
         {
             worker.fail(error);
@@ -179,16 +180,11 @@ impl Disk {
     pub(crate) fn stop(&self) {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         self.shared.jobs.push(Job::Stop);
-        let worker = std::mem::replace(&mut *self.lock(), WorkerMode::Stopped);
+        let worker = std::mem::replace(&mut *self.worker.lock(), WorkerMode::Stopped);
         if let WorkerMode::Thread(thread) = worker {
             // A panic of the thread was reported when it happened.
             let _ = thread.join();
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, WorkerMode> {
-        // A panic under the lock was reported to the main loop, which stops the node.
-        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -313,7 +309,7 @@ impl Worker {
     /// Logs damage that the storage found while scrubbing the log.
     fn report_damage(&self) {
         let found = self.storage.stats().damaged_segments;
-        let mut stats = self.shared.state.stats.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stats = self.shared.state.stats.lock();
         if found > stats.damaged_segments {
             stats.damaged_segments = found;
             tracing::error!(
@@ -391,8 +387,7 @@ impl Worker {
         let compacted = submitters.iter().zip(&bases).filter(|(_, base)| base.is_some());
         let compacted = compacted.map(|(submitter, _)| submitter.group);
         self.log_limit.check(&*self.storage, compacted, &self.registry);
-        *self.shared.state.stats.lock().unwrap_or_else(PoisonError::into_inner) =
-            self.storage.stats();
+        *self.shared.state.stats.lock() = self.storage.stats();
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
                 // The log starts from this snapshot now, so older ones can be deleted.

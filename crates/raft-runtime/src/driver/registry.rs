@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_core::{GroupId, Member, NodeId};
@@ -11,6 +11,7 @@ use raft_net::{InboundHandler, Transport, TransportEvent};
 
 use crate::driver::peers::set_peer_list;
 use crate::driver::running::Running;
+use crate::lock::{Mutex, RwLock};
 use crate::shared::input::{Input, panic_message};
 use crate::shared::input_queue::InputQueue;
 
@@ -39,7 +40,7 @@ struct Entry {
 impl Registry {
     /// Adds a group, whose queue gets inputs from now on. Returns `false` if it runs already.
     pub(crate) fn add(&self, id: GroupId, inputs: Arc<InputQueue>) -> bool {
-        let mut all = self.write();
+        let mut all = self.all.write();
         if all.contains_key(&id) {
             return false;
         }
@@ -49,41 +50,41 @@ impl Registry {
 
     /// Records that a group has started, so that other nodes can send it requests.
     pub(crate) fn started(&self, id: GroupId, running: &Arc<Running>) {
-        let mut all = self.write();
+        let mut all = self.all.write();
         if let Some(group) = all.get_mut(&id) {
             group.running = Arc::downgrade(running);
         }
     }
 
     pub(crate) fn remove(&self, id: GroupId) {
-        self.write().remove(&id);
+        self.all.write().remove(&id);
     }
 
     /// The handles of all groups.
     pub(crate) fn running(&self) -> Vec<Arc<Running>> {
-        self.read().values().filter_map(|group| group.running.upgrade()).collect()
+        self.all.read().values().filter_map(|group| group.running.upgrade()).collect()
     }
 
     /// Whether a group is running, starting or being deleted.
     pub(crate) fn contains(&self, id: GroupId) -> bool {
-        self.read().contains_key(&id)
+        self.all.read().contains_key(&id)
     }
 
     /// The handle of a group.
     pub(crate) fn get(&self, id: GroupId) -> Option<Arc<Running>> {
-        self.read().get(&id)?.running.upgrade()
+        self.all.read().get(&id)?.running.upgrade()
     }
 
     /// Passes an input to a group. Returns `false` if the group does not run.
     pub(crate) fn send(&self, id: GroupId, input: Input) -> bool {
-        self.read().get(&id).is_some_and(|group| group.inputs.push(input))
+        self.all.read().get(&id).is_some_and(|group| group.inputs.push(input))
     }
 
     /// How long a group waits before it reacts to the loss of a peer. If thousands of groups began
     /// their elections at once, the elections would delay each other until they time out. The delay
     /// derives from the group id, so that the members of a group wait equally long.
     pub(crate) fn peer_loss_delay(&self, id: GroupId) -> Duration {
-        let count = u32::try_from(self.read().len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(self.all.read().len()).unwrap_or(u32::MAX);
         // The multiplier spreads consecutive numbers evenly.
         let spread = id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let place = (spread * u64::from(count)) >> 32;
@@ -92,12 +93,12 @@ impl Registry {
 
     /// How much of its log each group may keep in memory.
     pub(crate) fn log_cache_bytes_max(&self) -> u64 {
-        LOG_CACHES_BYTES_MAX / self.read().len().max(1) as u64
+        LOG_CACHES_BYTES_MAX / self.all.read().len().max(1) as u64
     }
 
     /// Passes an input to every group.
     pub(crate) fn broadcast(&self, input: impl Fn() -> Input) {
-        for group in self.read().values() {
+        for group in self.all.read().values() {
             group.inputs.push(input());
         }
     }
@@ -110,8 +111,8 @@ impl Registry {
         members: BTreeMap<NodeId, Member>,
     ) {
         // The lock is held until the end, so that an earlier list cannot replace a later one.
-        let mut peer_list = self.peer_list.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut all = self.write();
+        let mut peer_list = self.peer_list.lock();
+        let mut all = self.all.write();
         let is_only = all.len() == 1;
         let Some(group) = all.get_mut(&id) else { return };
         let before = std::mem::replace(&mut group.members, members);
@@ -135,19 +136,11 @@ impl Registry {
         drop(all);
         set_peer_list(transport, &peer_list);
     }
-
-    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<GroupId, Entry>> {
-        self.all.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<GroupId, Entry>> {
-        self.all.read().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl InboundHandler for Registry {
     fn deliver(&self, arrivals: Vec<TransportEvent>) {
-        let all = self.read();
+        let all = self.all.read();
         let mut arrivals = arrivals.into_iter().peekable();
         while let Some(arrival) = arrivals.next() {
             let TransportEvent::Message { envelope, .. } = &arrival else {

@@ -6,7 +6,7 @@
 //!   the next one fetches the rest.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::Clock;
 use crate::driver::registry::{Registry, guarded};
+use crate::lock::Mutex;
 use crate::shared::input::Input;
 use crate::shared::input_queue::InputQueue;
 use crate::shared::job_queue::Queue;
@@ -114,7 +115,7 @@ impl Snapshots {
     /// Waits until the thread has finished its current job.
     pub(crate) fn stop(&self) {
         self.jobs.submit(Job::Stop);
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // A panic of the thread was reported when it happened.
             let _ = thread.join();

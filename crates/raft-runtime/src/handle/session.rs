@@ -7,8 +7,8 @@
 //!   use.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{Index, Payload, SessionTag};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::WriteError;
 use crate::handle::raft::Raft;
+use crate::lock::Mutex;
 
 /// A client session: every command proposed through it is applied exactly once, even if the leader
 /// changes or answers are lost. Cheap to clone; clones share the session.
@@ -68,13 +69,9 @@ struct Inner {
 }
 
 impl Serials {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// All requests up to this serial are answered or abandoned.
     fn answered(&self) -> u64 {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.open.first().map_or(inner.last, |first| first - 1)
     }
 
@@ -149,7 +146,7 @@ impl Session {
 
     /// Prepares a command that can be sent repeatedly until its outcome is known.
     pub fn request(&self, command: impl Into<Bytes>) -> Request {
-        let mut inner = self.serials.lock();
+        let mut inner = self.serials.inner.lock();
         inner.last += 1;
         let serial = inner.last;
         inner.open.insert(serial);
@@ -203,7 +200,7 @@ impl Request {
 impl Drop for Request {
     fn drop(&mut self) {
         let serials = &self.session.serials;
-        serials.lock().open.remove(&self.serial);
+        serials.inner.lock().open.remove(&self.serial);
         serials.moved.notify_waiters();
     }
 }

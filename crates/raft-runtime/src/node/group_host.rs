@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
@@ -22,6 +22,7 @@ use crate::driver::executor::Executor;
 use crate::driver::snapshot_thread::{self, GroupQueue};
 use crate::error::{ChangeError, Halted, StartError};
 use crate::handle::raft::Raft;
+use crate::lock::Mutex;
 use crate::node::builder::{Builder, GroupSettings, Host};
 use crate::node::open::{CompareTypes, Recover, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue};
@@ -157,7 +158,7 @@ impl GroupHost {
         id: GroupId,
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), StartError> {
-        if self.stored().contains(&id) {
+        if self.stored.lock().contains(&id) {
             return Ok(());
         }
         let config = self.first_config(members)?;
@@ -186,7 +187,7 @@ impl GroupHost {
         members: impl IntoIterator<Item = (u64, A)>,
         machine: &dyn StateMachine,
     ) -> Result<(), StartError> {
-        if self.stored().contains(&id) {
+        if self.stored.lock().contains(&id) {
             return Ok(());
         }
         let membership = Membership::bootstrap(self.first_config(members)?.initial_members());
@@ -224,7 +225,7 @@ impl GroupHost {
             storage.persist(&batch).map_err(StartError::Storage)
         };
         self.with_storage(create)??;
-        self.stored().insert(id);
+        self.stored.lock().insert(id);
         Ok(())
     }
 
@@ -236,10 +237,6 @@ impl GroupHost {
             .running()
             .into_iter()
             .map(move |running| Raft::new(running, timeout))
-    }
-
-    fn stored(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A builder that starts a group on this node. If the group is not on the disk, it waits until
@@ -307,7 +304,7 @@ impl GroupHost {
     fn delete(&self, id: GroupId) -> Result<(), StartError> {
         // The lock is held until the end, so that a second call waits and the group is not created
         // meanwhile.
-        let mut stored = self.stored();
+        let mut stored = self.stored.lock();
         let inputs = new_queue(id).inputs;
         drop(inputs.close());
         // A closed queue in the registry keeps the group from being started meanwhile.

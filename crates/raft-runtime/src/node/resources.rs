@@ -21,6 +21,7 @@ use crate::driver::running::{Running, Timeouts};
 use crate::driver::snapshot_thread::{GroupQueue, Jobs, SnapshotAccess, Snapshots};
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
+use crate::lock::Mutex;
 use crate::metrics::Metrics;
 use crate::node::builder::GroupSettings;
 use crate::shared::admission::Admission;
@@ -215,8 +216,8 @@ fn share(
         event_log: EventLog::default(),
         stages,
         late_heartbeats: AtomicU64::new(0),
-        refusal: std::sync::Mutex::default(),
-        troubles: std::sync::Mutex::new(node.troubles()),
+        refusal: Mutex::default(),
+        troubles: Mutex::new(node.troubles()),
     };
     (Arc::new(shared), status)
 }

@@ -1,9 +1,10 @@
 //! What the disk thread publishes about the storage, so that metrics never wait for a write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use raft_storage::StorageStats;
+
+use crate::lock::Mutex;
 
 /// The state of the storage after its last write or check.
 pub(crate) struct DiskState {
@@ -13,7 +14,7 @@ pub(crate) struct DiskState {
 
 impl DiskState {
     pub(crate) fn read(&self) -> StorageStats {
-        *self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.stats.lock()
     }
 
     pub(crate) fn has_room(&self) -> bool {

@@ -1,11 +1,11 @@
 //! The state that the threads of a group publish to its handles.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
 
+use crate::lock::Mutex;
 use crate::shared::admission::Admission;
 use crate::shared::pending::Tickets;
 use crate::telemetry::event_log::EventLog;
@@ -48,23 +48,23 @@ impl Shared {
 
     /// Why peers refuse this node, as long as they do.
     pub(crate) fn refusal(&self) -> Option<String> {
-        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusal = self.refusal.lock();
         refusal.as_ref().map(|(_, reason)| reason.clone())
     }
 
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.troubles.lock().clone()
     }
 
     /// Publishes the troubles of the node, and returns the earlier ones.
     pub(crate) fn replace_troubles(&self, troubles: Vec<Trouble>) -> Vec<Trouble> {
-        let mut published = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.troubles.lock();
         std::mem::replace(&mut published, troubles)
     }
 
     /// Records a refusal, or with `None` that a peer accepted this node.
     pub(crate) fn set_refusal(&self, by: NodeId, reason: Option<String>) {
-        let mut refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusal = self.refusal.lock();
         match reason {
             Some(reason) => *refusal = Some((by, reason)),
             None => drop(refusal.take_if(|(refused_by, _)| *refused_by == by)),

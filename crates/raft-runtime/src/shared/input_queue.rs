@@ -22,8 +22,8 @@
 //! the core).
 
 use std::future::poll_fn;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use raft_net::TransportEvent;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
+use crate::lock::Mutex;
 use crate::shared::input::{Input, Proposal};
 
 /// The inputs of a group, which its main loop takes.
@@ -166,7 +167,7 @@ impl InputQueue {
 
     /// Adds a proposal. Returns `false` and drops it if the queue is closed.
     fn propose(&self, proposal: Proposal) -> bool {
-        let mut proposals = locked(&self.proposals);
+        let mut proposals = self.proposals.lock();
         if proposals.is_closed {
             return false;
         }
@@ -175,7 +176,7 @@ impl InputQueue {
         proposals.waiting.push(proposal);
         drop(proposals);
         if before == 0 || (before..after).contains(&HELD_BYTES_MAX) {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             inner.proposed_bytes = inner.proposed_bytes.max(after);
             wake(inner);
         }
@@ -186,7 +187,7 @@ impl InputQueue {
     pub(crate) fn caller_left(&self) {
         let less = |callers: usize| callers.checked_sub(1);
         if self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) == Ok(1) {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             inner.has_callers = false;
             wake(inner);
         }
@@ -195,7 +196,7 @@ impl InputQueue {
     /// Stops holding proposals for the current callers.
     pub(crate) fn forget_callers(&self) {
         self.callers.0.store(0, Ordering::Relaxed);
-        self.lock().has_callers = false;
+        self.inner.lock().has_callers = false;
     }
 
     /// Adds an input. Returns `false` and drops it if the queue is closed.
@@ -205,7 +206,7 @@ impl InputQueue {
 
     /// Like `push`, for several inputs.
     pub(crate) fn extend(&self, inputs: impl IntoIterator<Item = Input>) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.is_closed {
             return false;
         }
@@ -216,19 +217,19 @@ impl InputQueue {
 
     /// Wakes the loop, which then takes the queued inputs without waiting for more.
     pub(crate) fn hurry(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_urgent = true;
         wake(inner);
     }
 
     /// Records that a write of the group has begun.
     pub(crate) fn begin_write(&self) {
-        self.lock().is_writing = true;
+        self.inner.lock().is_writing = true;
     }
 
     /// Records that the write of the group has ended, and queues its receipt.
     pub(crate) fn end_write(&self, receipt: Input) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_writing = false;
         if !inner.is_closed {
             inner.add(receipt);
@@ -237,17 +238,17 @@ impl InputQueue {
     }
 
     pub(crate) fn is_writing(&self) -> bool {
-        self.lock().is_writing
+        self.inner.lock().is_writing
     }
 
     /// Closes the queue, drops its inputs and returns the remaining proposals.
     pub(crate) fn close(&self) -> Vec<Proposal> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_closed = true;
         let inputs = [std::mem::take(&mut inner.inputs), std::mem::take(&mut inner.forwarded)];
         drop(inner);
         drop(inputs);
-        let mut proposals = locked(&self.proposals);
+        let mut proposals = self.proposals.lock();
         proposals.is_closed = true;
         std::mem::take(&mut proposals.waiting)
     }
@@ -255,13 +256,13 @@ impl InputQueue {
     /// Moves the due inputs into the empty batch `taken`, after waiting at most `wait_max`. Always
     /// yields once, so that other tasks on the thread run first and their inputs are included.
     pub(crate) async fn take(&self, interest: Interest, taken: &mut Batch, wait_max: Duration) {
-        if wait_max.is_zero() || self.lock().set(interest).has_work() {
+        if wait_max.is_zero() || self.inner.lock().set(interest).has_work() {
             yield_now().await;
         } else {
             // After a timeout the batch may be empty.
             let _ = timeout(wait_max, poll_fn(|context| self.poll_work(context))).await;
         }
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         std::mem::swap(&mut inner.inputs, &mut taken.inputs);
         let takes_proposals = inner.is_urgent || inner.has_due_proposals();
         (inner.is_urgent, inner.answers, taken.is_awaited) = (false, 0, false);
@@ -274,10 +275,10 @@ impl InputQueue {
 
     /// Adds all proposals to a batch, also those that would wait.
     pub(crate) fn take_proposals(&self, taken: &mut Batch) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         (inner.proposed_bytes, inner.forwarded_bytes) = (0, 0);
         taken.inputs.append(&mut inner.forwarded);
-        let mut proposals = locked(&self.proposals);
+        let mut proposals = self.proposals.lock();
         let count = proposals.waiting.len();
         if taken.proposals.is_empty() {
             std::mem::swap(&mut proposals.waiting, &mut taken.proposals);
@@ -293,22 +294,13 @@ impl InputQueue {
     }
 
     fn poll_work(&self, context: &Context<'_>) -> Poll<()> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.has_work() {
             return Poll::Ready(());
         }
         inner.task = Some(context.waker().clone());
         Poll::Pending
     }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        locked(&self.inner)
-    }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Only `Vec::push` can panic under the locks, which leaves valid items.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Inner {
@@ -521,6 +513,6 @@ mod tests {
         assert_eq!(queue.close().len(), 1);
         assert!(!queue.push(forget()) && !queue.propose(proposal(10)));
         queue.end_write(forget());
-        assert!(queue.lock().inputs.is_empty() && queue.close().is_empty());
+        assert!(queue.inner.lock().inputs.is_empty() && queue.close().is_empty());
     }
 }

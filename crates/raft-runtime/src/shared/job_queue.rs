@@ -8,8 +8,10 @@
 //!
 //! Queues are unbounded; the producers limit their items (limits of the core).
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, PoisonError};
 use std::time::Duration;
+
+use crate::lock::Mutex;
 
 /// A queue with one consumer.
 #[derive(Debug)]
@@ -35,7 +37,7 @@ impl<T> Queue<T> {
     /// Adds an item and wakes the consumer. Returns `false` and drops the item if the queue is
     /// closed.
     pub(crate) fn push(&self, item: T) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.is_closed {
             return false;
         }
@@ -50,7 +52,7 @@ impl<T> Queue<T> {
 
     /// Closes the queue and returns the remaining items.
     pub(crate) fn close(&self) -> Vec<T> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_closed = true;
         std::mem::take(&mut inner.items)
     }
@@ -58,7 +60,7 @@ impl<T> Queue<T> {
     /// Moves all items into the empty vector `taken`. If there are none, waits until the thread is
     /// woken, at most `wait_max`.
     pub(crate) fn take(&self, taken: &mut Vec<T>, wait_max: Duration) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.items.is_empty() && !wait_max.is_zero() {
             inner.is_asleep = true;
             let waited = self.woken.wait_timeout_while(inner, wait_max, |inner| inner.is_asleep);
@@ -66,11 +68,6 @@ impl<T> Queue<T> {
             inner.is_asleep = false;
         }
         std::mem::swap(&mut inner.items, taken);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        // Nothing panics under the lock.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

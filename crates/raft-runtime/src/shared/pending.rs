@@ -7,13 +7,15 @@
 //! * There are no timers per request. The main loop expires tickets at the earliest deadline
 //!   ([`Tickets::due`]).
 
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{ChangeError, EntryId, NodeId, SessionError, Ticket, Time};
+
+use crate::lock::Mutex;
 
 /// The result of a proposal, a read or a membership change.
 pub(crate) type RequestResult = Result<Response, Refusal>;
@@ -278,7 +280,7 @@ impl Tickets {
 
 impl Shard {
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,13 +7,15 @@
 //! * The wall-clock time is for display only.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::SystemTime;
 
 use raft_core::{
     Body, EntryId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
 };
 use tokio::sync::watch;
+
+use crate::lock::Mutex;
 
 /// Number of events that are kept: some days of a healthy cluster, some minutes of a failing one.
 pub const EVENTS_MAX: usize = 256;
@@ -156,7 +158,7 @@ impl EventLog {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, VecDeque<EventRecord>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

@@ -4,12 +4,14 @@
 //! * A waiting reader holds no lock: a future that is not polled cannot block commands.
 //! * Between long commands there is a short gap for waiting readers.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, TryLockError};
+use std::sync::{Condvar, PoisonError, RwLock, RwLockReadGuard, TryLockError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
+
+use crate::lock::Mutex;
 
 /// A lock with one writer.
 #[derive(Debug, Default)]
@@ -51,7 +53,7 @@ impl<S> StateLock<S> {
         drop(state);
         drop(notify);
         if began.elapsed() >= LONG_COMMAND {
-            let waiting = self.waiting();
+            let waiting = self.waiting.lock();
             // After the gap, the next command runs even if readers still wait.
             drop(self.fewer.wait_timeout_while(waiting, READER_GAP_MAX, |waiting| *waiting > 0));
         }
@@ -90,10 +92,6 @@ impl<S> StateLock<S> {
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
-
-    fn waiting(&self) -> MutexGuard<'_, usize> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Wakes readers when dropped, also by a panic.
@@ -110,14 +108,14 @@ struct WaitingReader<'a, S>(&'a StateLock<S>);
 
 impl<'a, S> WaitingReader<'a, S> {
     fn take(lock: &'a StateLock<S>) -> Self {
-        *lock.waiting() += 1;
+        *lock.waiting.lock() += 1;
         Self(lock)
     }
 }
 
 impl<S> Drop for WaitingReader<'_, S> {
     fn drop(&mut self) {
-        *self.0.waiting() -= 1;
+        *self.0.waiting.lock() -= 1;
         self.0.fewer.notify_all();
     }
 }
@@ -149,7 +147,7 @@ mod tests {
         });
         reported.recv().unwrap();
         timeout(Duration::from_millis(5), lock.read()).await.expect_err("the command goes on");
-        assert_eq!(*lock.waiting(), 0, "a cancelled reader is not counted");
+        assert_eq!(*lock.waiting.lock(), 0, "a cancelled reader is not counted");
         let mut read = Box::pin(lock.read());
         tokio::select! {
             biased;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use raft_core::NodeId;
 use tokio::sync::watch;
 
 use super::super::{Capabilities, Network, Property, Queueing, Subject};
+use crate::lock::Mutex;
 use crate::{RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, Transport};
 
 pub(super) struct OverCalls;
@@ -50,7 +51,7 @@ impl Exchange {
     /// Whether this call is lost with a cut: the first one after it, and those under way.
     fn is_cut(&self, pair: (NodeId, NodeId)) -> bool {
         let cuts = *self.cuts.borrow();
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         lines.noticed.insert(pair, cuts).is_some_and(|noticed| noticed != cuts)
     }
 }
@@ -67,7 +68,7 @@ impl Network for Exchange {
             ..TcpConfig::default()
         };
         let transport = RpcTransport::with_config(Line(node, self.clone()), config);
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         lines.servers.insert(node.to_string(), transport.server());
         Box::new(transport)
     }
@@ -92,7 +93,7 @@ impl RpcClient for Line {
             return Err("cut".into());
         }
         let server = {
-            let lines = exchange.lines.lock().unwrap_or_else(PoisonError::into_inner);
+            let lines = exchange.lines.lock();
             lines.servers.get(address).cloned().ok_or("nothing listens there")?
         };
         tokio::select! {
