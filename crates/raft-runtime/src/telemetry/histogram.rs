@@ -1,5 +1,4 @@
-//! Histograms of durations with doubling buckets. One thread records; any thread reads, without
-//! locks.
+//! Histograms of durations with doubling buckets. Any thread records and reads, without locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -42,14 +41,14 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// Records `count` operations that took `took` each. Only one thread may call this, so plain
-    /// loads and stores are enough.
+    /// Records `count` operations that took `took` each. The additions are atomic, because the
+    /// groups of a node share a histogram and run on several threads.
     pub(crate) fn record(&self, took: Duration, count: u64) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let eighths = nanos.div_ceil(1_000).saturating_sub(1) / FIRST_MICROS;
         let place = (u64::BITS - eighths.leading_zeros()) as usize;
-        add(&self.buckets[place.min(DurationStats::BOUNDS.len())], count);
-        add(&self.total_nanos, nanos.wrapping_mul(count));
+        self.buckets[place.min(DurationStats::BOUNDS.len())].fetch_add(count, Ordering::Relaxed);
+        self.total_nanos.fetch_add(nanos.wrapping_mul(count), Ordering::Relaxed);
     }
 
     /// The current counts.
@@ -61,13 +60,23 @@ impl Histogram {
     }
 }
 
-fn add(number: &AtomicU64, more: u64) {
-    number.store(number.load(Ordering::Relaxed).wrapping_add(more), Ordering::Relaxed);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// No count is lost when the apply threads of several groups record at the same time.
+    #[test]
+    fn concurrent_records_are_all_counted() {
+        const RECORDS: u64 = 500_000;
+        let (histogram, took) = (Histogram::default(), Duration::from_micros(1));
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..RECORDS).for_each(|_| histogram.record(took, 1)));
+            }
+        });
+        let stats = histogram.read();
+        assert_eq!((stats.count(), stats.total), (4 * RECORDS, Duration::from_micros(4 * RECORDS)));
+    }
 
     /// A duration is counted in the first bucket whose bound it does not exceed, or in the last
     /// one.

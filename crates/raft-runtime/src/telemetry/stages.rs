@@ -15,9 +15,9 @@ use crate::clock::Clock;
 use crate::telemetry::histogram::{DurationStats, Histogram};
 use crate::telemetry::traces::{Sampling, Stage, Traces};
 
-/// A histogram per stage, shared by writers and readers.
+/// A histogram per stage, shared by all groups of a node.
 ///
-/// The thread that applies entries records `Answered`; the main loop records all other stages.
+/// The threads that apply entries record `Answered`; the main loops record all other stages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StageTimes([Arc<Histogram>; Stage::ALL.len()]);
 
