@@ -19,7 +19,7 @@ use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
 use crate::node::group_host::GroupHost;
 use crate::node::open::{CompareTypes, Recover, open_storage, read_log, recover};
-use crate::node::resources::{Opened, Resources, close_group, new_queue};
+use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 use crate::shared::admission::Admission;
 
 impl Raft {
@@ -294,8 +294,8 @@ const GROUPS_TO_FILL_A_NODE: u64 = 4;
 /// With a thousand groups of three members, a node sends about seventy heartbeats a second.
 const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs the only group of a node in a new thread, because closing the node may block. The receiver
-/// gets the reason when it has stopped.
+/// Runs the only group of a node in a new thread. Unlike a group of a [`GroupHost`], it takes the
+/// node with it when it ends, and keeps its data when it is removed. The receiver gets the reason.
 fn run(
     group: Box<GroupLoop>,
     resources: Resources,
@@ -303,20 +303,15 @@ fn run(
     ended: watch::Sender<Option<End>>,
 ) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
     let (sender, result) = oneshot::channel();
-    let work = move || {
+    spawn_host(move || {
         let (group, outcome) = executor.run(group.run_guarded());
         let end = close_group(group, outcome, |group| {
-            resources.transport.stop();
-            drop(executor);
-            group.application.stop();
-            resources.stop();
+            resources.stop(executor, || group.application.stop());
         });
         // The receivers may have been dropped.
         let _ = sender.send(end.outcome.clone());
         ended.send_replace(Some(end));
-    };
-    let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
-    thread.map_err(|error| StartError::System(error.to_string()))?;
+    })?;
     Ok(result)
 }
 

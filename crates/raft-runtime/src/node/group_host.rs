@@ -25,7 +25,7 @@ use crate::handle::raft::Raft;
 use crate::lock::Mutex;
 use crate::node::builder::{Builder, GroupSettings, Host};
 use crate::node::open::{CompareTypes, Recover, read_log, recover};
-use crate::node::resources::{Opened, Resources, close_group, new_queue};
+use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 
 impl Host {
     /// Does what [`GroupHost::builder`] does.
@@ -118,20 +118,17 @@ impl GroupHost {
         let (ended, stopped) = watch::channel(false);
         let (resources, runtime) = (Arc::new(resources), executor.handle().clone());
         let shared = Arc::clone(&resources);
-        let work = move || {
+        spawn_host(move || {
             executor.run(async move {
                 if stop_requested.wait_for(|is_requested| *is_requested).await.is_err() {
                     // All handles were dropped, and the groups keep running.
                     pending::<()>().await;
                 }
             });
-            shared.transport.stop();
-            drop(executor);
-            shared.stop();
+            // Each group has stopped its own state machine.
+            shared.stop(executor, || ());
             ended.send_replace(true);
-        };
-        let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
-        thread.map_err(|error| StartError::System(error.to_string()))?;
+        })?;
         let stored = Arc::new(Mutex::new(stored));
         Ok(Self { resources, stored, settings: Arc::new(settings), runtime, stop, stopped })
     }

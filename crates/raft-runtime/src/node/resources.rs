@@ -165,11 +165,21 @@ impl Resources {
         (Raft::new(running, settings.operation_timeout), Box::new(group_loop), ended_sender)
     }
 
-    /// Stops the threads, after the network and all groups.
-    pub(crate) fn stop(&self) {
+    /// Stops the node: the network, the tasks, and then the threads. `stop_application` runs before
+    /// the threads stop, because a state machine may still pass them a snapshot.
+    pub(crate) fn stop(&self, executor: Executor, stop_application: impl FnOnce()) {
+        self.transport.stop();
+        drop(executor);
+        stop_application();
         self.disk.stop();
         self.snapshots.stop();
     }
+}
+
+/// Starts the thread that drives the runtime of a node and then closes the node, which may block.
+pub(crate) fn spawn_host(work: impl FnOnce() + Send + 'static) -> Result<(), StartError> {
+    let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
+    thread.map(drop).map_err(|error| StartError::System(error.to_string()))
 }
 
 /// Closes a group whose loop has ended. `stop` runs after the group has stopped receiving messages,
