@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft_runtime::{
-    Consistency, FileOptions, FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft,
-    RaftConfig, WriteError,
+    Consistency, FileOptions, FileStorage, GroupHost, GroupId, Halted, InMemoryStateMachine,
+    Loopback, Outcome, Raft, RaftConfig, WriteError,
 };
 use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, OpenMode, RealDisk};
 
@@ -17,6 +17,9 @@ use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, OpenMode, RealDi
 struct SharedDisk(Arc<AtomicU64>);
 
 const TOTAL: u64 = 1 << 40;
+
+/// With this value as the free space, every sync fails.
+const BROKEN: u64 = TOTAL - 1;
 
 impl Disk for SharedDisk {
     fn create_directory(&self, path: &Path) -> io::Result<()> {
@@ -59,6 +62,9 @@ impl DiskFile for SharedFile {
         self.0.read_at(bytes, offset)
     }
     fn sync_data(&mut self) -> io::Result<()> {
+        if self.1.load(Ordering::Relaxed) == BROKEN {
+            return Err(io::Error::other("the disk is broken"));
+        }
         self.0.sync_data()
     }
     fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
@@ -218,4 +224,26 @@ async fn selected_commands_use_the_reserve_but_not_its_last_part() {
 
 fn place(id: u64) -> usize {
     usize::try_from(id - 1).expect("a small number")
+}
+
+/// A disk error ends all groups of a node, and the host returns it, also after its shutdown.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_reports_the_failure_of_its_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let free = Arc::new(AtomicU64::new(TOTAL));
+    let (disk, environment) = (Arc::new(SharedDisk(Arc::clone(&free))), Environment::system());
+    let options = FileOptions::default().with_segment_bytes(1 << 20);
+    let storage = FileStorage::open_with(disk, environment.unwrap(), directory.path(), options);
+    let builder = GroupHost::builder(RaftConfig::join(1)).storage(storage.unwrap());
+    let host = builder.transport(Loopback::network().join()).start_host().unwrap();
+    let id = GroupId::new(7);
+    host.create(id, [(1, "")]).unwrap();
+    let group = host.group(id).state_machine(InMemoryStateMachine::new()).start().unwrap();
+    group.propose("key\0before").await.unwrap();
+
+    free.store(BROKEN, Ordering::Relaxed);
+    group.propose("key\0after").await.expect_err("the sync fails");
+    assert!(matches!(host.stopped().await, Err(Halted::Storage(_))));
+    host.shutdown().await;
+    assert!(matches!(host.stopped().await, Err(Halted::Storage(_))));
 }

@@ -383,3 +383,19 @@ async fn a_broken_state_machine_does_no_harm_to_other_groups() {
     host.shutdown().await;
     assert!(host.groups().is_err(), "it has stopped");
 }
+
+/// The end of a group is not the end of its node; a shutdown is.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_has_stopped_only_after_its_shutdown() {
+    let host = host(&Loopback::network(), 1, None);
+    host.create(GroupId::new(7), [(1, "")]).unwrap();
+    start(&host, 7).shutdown().await;
+    tokio::time::timeout(Duration::ZERO, host.stopped()).await.expect_err("the node runs");
+    let watcher = tokio::spawn({
+        let host = host.clone();
+        async move { host.stopped().await }
+    });
+    host.shutdown().await;
+    watcher.await.unwrap().unwrap();
+    host.stopped().await.unwrap();
+}

@@ -23,6 +23,7 @@ use crate::clock::Clock;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::{Registry, guarded};
 use crate::driver::snapshot_thread::{self, SnapshotAccess};
+use crate::error::Halted;
 use crate::lock::Mutex;
 use crate::shared::disk_state::DiskState;
 use crate::shared::input::Input;
@@ -303,7 +304,8 @@ impl Worker {
 
     fn fail(&self, error: StorageError) {
         let error = Arc::new(error);
-        self.registry.broadcast(|| Input::DiskFailed(Arc::clone(&error)));
+        let halted = Halted::Storage(Arc::clone(&error));
+        self.registry.fail(halted, || Input::DiskFailed(Arc::clone(&error)));
     }
 
     /// Logs damage that the storage found while scrubbing the log.

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use raft_core::{GroupId, Member, NodeId};
 use raft_net::{InboundHandler, Transport, TransportEvent};
+use tokio::sync::watch;
 
 use crate::driver::peers::set_peer_list;
 use crate::driver::running::Running;
+use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
 use crate::shared::input::{Input, panic_message};
 use crate::shared::input_queue::InputQueue;
@@ -27,6 +29,8 @@ pub(crate) struct Registry {
     all: RwLock<BTreeMap<GroupId, Entry>>,
     /// The members of all groups, as the transport knows them.
     peer_list: Mutex<BTreeMap<NodeId, Member>>,
+    /// The first error of the disk or of a thread that all groups share.
+    failure: watch::Sender<Option<Halted>>,
 }
 
 #[derive(Debug)]
@@ -101,6 +105,19 @@ impl Registry {
         for group in self.all.read().values() {
             group.inputs.push(input());
         }
+    }
+
+    /// Records an error that ends all groups, and passes `input` to each of them.
+    pub(crate) fn fail(&self, halted: Halted, input: impl Fn() -> Input) {
+        self.failure.send_modify(|first| *first = first.take().or(Some(halted)));
+        self.broadcast(input);
+    }
+
+    /// Waits for an error that ends all groups.
+    pub(crate) async fn failed(&self) -> Halted {
+        let mut failure = self.failure.subscribe();
+        let failure = failure.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        failure.expect("the registry holds the sender")
     }
 
     /// Passes the members of a group to the transport, together with those of all others.
@@ -184,6 +201,6 @@ fn copy(event: &TransportEvent) -> TransportEvent {
 pub(crate) fn guarded(thread: &'static str, registry: &Registry, work: impl FnOnce()) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
         let message = panic_message(&*panic);
-        registry.broadcast(|| Input::Panicked(thread, message.clone()));
+        registry.fail(Halted::Panicked(thread), || Input::Panicked(thread, message.clone()));
     }
 }

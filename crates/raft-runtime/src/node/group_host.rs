@@ -338,6 +338,25 @@ impl GroupHost {
         let _ = self.stopped.clone().wait_for(|has_stopped| *has_stopped).await;
     }
 
+    /// Waits until the node has been [shut down](Self::shutdown), or until an error has ended all
+    /// of its groups. An error of a single group is returned by [`Raft::stopped`] of that group.
+    ///
+    /// # Errors
+    ///
+    /// [`Halted`] if the disk failed, or if a thread that all groups share panicked. Call
+    /// [`shutdown`](Self::shutdown) then, which closes the connections and the storage.
+    pub async fn stopped(&self) -> Result<(), Halted> {
+        let mut stopped = self.stopped.clone();
+        tokio::select! {
+            // A failure is also returned after the shutdown that followed it.
+            biased;
+            halted = self.resources.registry.failed() => Err(halted),
+            ended = stopped.wait_for(|has_stopped| *has_stopped) => {
+                ended.map(drop).map_err(|_| Halted::Panicked("host"))
+            }
+        }
+    }
+
     /// As [`with_storage`](Self::with_storage), without blocking the caller's thread.
     async fn use_storage<T: Send + 'static>(
         &self,
