@@ -199,9 +199,9 @@ impl GroupLoop {
     fn propose(
         &mut self,
         now: Time,
-        Proposal { payload, ticket, requested_at, only_in }: Proposal,
+        Proposal { payload, ticket, requested_at, leader_term }: Proposal,
     ) {
-        let refused = if only_in.is_none_or(|term| self.leads_in(term)) {
+        let refused = if leader_term.is_none_or(|term| self.leads_in(term)) {
             self.node.propose(now, payload, ticket).err().map(refusal)
         } else {
             Some(Refusal::NotLeader { leader: self.node.state().leader() })

@@ -39,7 +39,7 @@ enum Step<'a> {
 impl<'a> Proposing<'a> {
     fn begin(&self, context: &Context<'_>) -> Step<'a> {
         let (raft, clock) = (self.raft, self.raft.node.metrics.clock);
-        let (requested_at, only_in) = (clock.now(), raft.only_in);
+        let (requested_at, leader_term) = (clock.now(), raft.leader_term);
         let payload = seal_command(self.command.clone());
         let Some(permit) = raft.node.shared.admission.try_enter(payload.cost()) else {
             return Step::Again(Box::pin(raft.submit(
@@ -48,7 +48,7 @@ impl<'a> Proposing<'a> {
                 false,
             )));
         };
-        let propose = |ticket| Proposal { payload, ticket, requested_at, only_in };
+        let propose = |ticket| Proposal { payload, ticket, requested_at, leader_term };
         let deadline = requested_at.after(raft.operation_timeout);
         match PendingRequest::begin(&raft.node, deadline, context, propose) {
             Ok(pending) => Step::First(requested_at, permit, pending),
@@ -127,7 +127,7 @@ impl Raft {
     pub async fn propose_at_leader(&self, command: impl Into<Bytes>) -> Result<Bytes, WriteError> {
         let (command, after) = (command.into(), self.operation_timeout);
         let leader = self.leader().ok_or(WriteError::NoLeader)?;
-        if leader == self.id() || self.only_in.is_some() {
+        if leader == self.id() || self.leader_term.is_some() {
             return self.propose(command).await;
         }
         let request = encode_command(self.node.group, &command, after);
@@ -142,15 +142,15 @@ impl Raft {
 
     /// Proposes a payload until its outcome is known or the time limit, counted from
     /// `requested_at`, is reached. In a session, attempts of unknown outcome are retried, too,
-    /// because commands are deduplicated. `is_doubtful` is set if an earlier attempt may have been
-    /// applied.
+    /// because commands are deduplicated. `may_be_applied` is set if the outcome of an earlier
+    /// attempt is unknown.
     pub(crate) async fn submit(
         &self,
         payload: Payload,
         requested_at: Instant,
-        is_doubtful: bool,
+        may_be_applied: bool,
     ) -> Result<Response, WriteError> {
-        self.submit_after(None, payload, requested_at, is_doubtful).await
+        self.submit_after(None, payload, requested_at, may_be_applied).await
     }
 
     /// Like [`submit`](Self::submit), after a first attempt was refused.
@@ -159,9 +159,10 @@ impl Raft {
         refused: Option<(AdmissionPermit<'_>, Refusal)>,
         payload: Payload,
         requested_at: Instant,
-        is_doubtful: bool,
+        may_be_applied: bool,
     ) -> Result<Response, WriteError> {
-        let result = self.submit_until_deadline(refused, payload, requested_at, is_doubtful).await;
+        let result =
+            self.submit_until_deadline(refused, payload, requested_at, may_be_applied).await;
         result.map_err(|error| match (&error, self.node.shared.refusal()) {
             (
                 WriteError::NoLeader | WriteError::Transferring | WriteError::TimedOut { .. },
@@ -176,7 +177,7 @@ impl Raft {
         refused: Option<(AdmissionPermit<'_>, Refusal)>,
         payload: Payload,
         requested_at: Instant,
-        mut is_doubtful: bool,
+        mut may_be_applied: bool,
     ) -> Result<Response, WriteError> {
         let (mut began, deadline) = (requested_at, self.deadline_from(requested_at));
         let (mut admitted, mut refusal) = refused.unzip();
@@ -189,7 +190,7 @@ impl Raft {
             began = Instant::now();
         }
         let Some(_admitted) = admitted else {
-            return Err(if is_doubtful { WriteError::Dropped } else { WriteError::Overloaded });
+            return Err(if may_be_applied { WriteError::Dropped } else { WriteError::Overloaded });
         };
         let is_repeatable = payload.session().is_some();
         loop {
@@ -199,9 +200,9 @@ impl Raft {
                 deadline
             };
             let requested_at = self.node.metrics.clock.at(began.into_std());
-            let only_in = self.only_in;
+            let leader_term = self.leader_term;
             let propose =
-                |ticket| Proposal { payload: payload.clone(), ticket, requested_at, only_in };
+                |ticket| Proposal { payload: payload.clone(), ticket, requested_at, leader_term };
             let answered = match refusal.take() {
                 Some(refusal) => Err(refusal),
                 None => self.send_request(attempt_ends, propose).await,
@@ -217,11 +218,11 @@ impl Raft {
             let is_dropped = refusal == Refusal::Dropped;
             let is_full = refusal == Refusal::Overloaded && self.waits_for_admission;
             if !(is_full || is_dropped && is_repeatable)
-                && let Some(error) = self.refused(&refusal, &payload, is_doubtful)
+                && let Some(error) = self.refused(&refusal, &payload, may_be_applied)
             {
                 return Err(error);
             }
-            is_doubtful |= is_dropped;
+            may_be_applied |= is_dropped;
             if !self.wait_for_leader(deadline).await {
                 let is_led = refusal == Refusal::TryAgain && self.leader().is_some();
                 let not_applied = match is_led {
@@ -229,19 +230,19 @@ impl Raft {
                     true => WriteError::Transferring,
                     false => WriteError::NoLeader,
                 };
-                return Err(if is_doubtful { WriteError::Dropped } else { not_applied });
+                return Err(if may_be_applied { WriteError::Dropped } else { not_applied });
             }
             began = Instant::now();
         }
     }
 
-    /// The error of a refused proposal; `None` if it can be retried. `is_doubtful` is set if an
-    /// earlier attempt may have been applied, whatever became of this one.
+    /// The error of a refused proposal; `None` if it can be retried. `may_be_applied` is set if
+    /// the outcome of an earlier attempt is unknown, whatever became of this one.
     fn refused(
         &self,
         refusal: &Refusal,
         payload: &Payload,
-        is_doubtful: bool,
+        may_be_applied: bool,
     ) -> Option<WriteError> {
         let error = match *refusal {
             Refusal::TryAgain | Refusal::NoLeader | Refusal::LeaseDisabled | Refusal::Change(_) => {
@@ -258,11 +259,11 @@ impl Raft {
                 return Some(WriteError::TimedOut { after: self.operation_timeout });
             }
             Refusal::Stopped { accepted } => {
-                return Some(WriteError::Stopped { accepted: accepted || is_doubtful });
+                return Some(WriteError::Stopped { accepted: accepted || may_be_applied });
             }
-            Refusal::Session(SessionError::Expired) if !is_doubtful => WriteError::NoSession,
+            Refusal::Session(SessionError::Expired) if !may_be_applied => WriteError::NoSession,
             Refusal::Session(error) => return Some(WriteError::Session(error)),
         };
-        Some(if is_doubtful { WriteError::Dropped } else { error })
+        Some(if may_be_applied { WriteError::Dropped } else { error })
     }
 }

@@ -61,7 +61,7 @@ pub struct Raft {
     /// Whether proposals wait when too many are pending; otherwise they fail at once.
     pub(crate) waits_for_admission: bool,
     /// Proposals are refused unless this node is the leader in this term.
-    pub(crate) only_in: Option<Term>,
+    pub(crate) leader_term: Option<Term>,
 }
 
 impl Consistency {
@@ -79,7 +79,7 @@ impl Consistency {
 impl Raft {
     /// Creates a handle on a running group.
     pub(crate) const fn new(node: Arc<Running>, operation_timeout: Duration) -> Self {
-        Self { node, operation_timeout, waits_for_admission: true, only_in: None }
+        Self { node, operation_timeout, waits_for_admission: true, leader_term: None }
     }
 
     /// The id of this node.
@@ -113,7 +113,7 @@ impl Raft {
     /// after them: see [`while_leading`](Self::while_leading).
     #[must_use]
     pub fn while_leading_in(&self, term: Term) -> Self {
-        Self { only_in: Some(term), ..self.clone() }
+        Self { leader_term: Some(term), ..self.clone() }
     }
 
     /// A handle whose proposals fail at once if too many are pending.

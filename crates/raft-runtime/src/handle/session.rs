@@ -192,8 +192,8 @@ impl Request {
         let (client, serial, answered) = (*client, self.serial, serials.answered());
         let tag = SessionTag { client, serial, answered };
         let payload = Payload::in_session(tag, self.command.clone());
-        let is_doubtful = self.is_sent.swap(true, Ordering::Relaxed);
-        Ok(raft.submit(payload, requested_at, is_doubtful).await?.bytes)
+        let may_be_applied = self.is_sent.swap(true, Ordering::Relaxed);
+        Ok(raft.submit(payload, requested_at, may_be_applied).await?.bytes)
     }
 }
 

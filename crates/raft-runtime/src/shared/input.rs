@@ -68,7 +68,7 @@ pub(crate) struct Proposal {
     /// When the caller made the request.
     pub(crate) requested_at: Time,
     /// If set, the proposal is refused unless this node is the leader in this term.
-    pub(crate) only_in: Option<Term>,
+    pub(crate) leader_term: Option<Term>,
 }
 
 /// Receives the result of a leadership transfer.

@@ -384,7 +384,7 @@ mod tests {
 
     fn proposal(bytes: usize) -> Proposal {
         let payload = Payload::command(vec![0; bytes]);
-        Proposal { payload, ticket: Ticket::new(1), requested_at: Time::ZERO, only_in: None }
+        Proposal { payload, ticket: Ticket::new(1), requested_at: Time::ZERO, leader_term: None }
     }
 
     fn forget() -> Input {
