@@ -29,7 +29,7 @@ use raft_core::{
 };
 
 pub use self::compression::SnapshotCompression;
-use self::compression::unpack;
+use self::compression::decompress;
 use self::files::{Writer, failed, read_file, read_verified, write_file};
 use self::manifest::{ChunkMeta, Manifest};
 pub use self::receive::Receiver;
@@ -108,9 +108,9 @@ impl SnapshotManager {
 
     /// The snapshots in a directory on any disk.
     ///
-    /// Incomplete snapshots are ignored: parts of builds are removed, and those of fetches are kept
-    /// unless there is a later snapshot. A damaged snapshot is kept, and reported when it is
-    /// requested.
+    /// Incomplete snapshots are ignored: the files of interrupted builds are removed, and the
+    /// partial files of fetches are kept unless there is a later snapshot. A damaged snapshot is
+    /// kept, and reported when it is requested.
     ///
     /// # Errors
     ///
@@ -331,16 +331,16 @@ impl SnapshotManager {
             let text = format!("another snapshot of group {group} is being built");
             return Err(SnapshotError::Io(text));
         }
-        let piece = self.directory.join(format!("{group}.data.building"));
-        let built = self.write_piece(source, &piece).and_then(|(chunks, digest)| {
+        let data = self.directory.join(format!("{group}.data.building"));
+        let built = self.write_data(source, &data).and_then(|(chunks, digest)| {
             let (membership, compression) = (membership.clone(), self.compression);
             let manifest =
                 Manifest { group, last_included, membership, compression, chunks, digest };
-            self.publish_piece(manifest, &piece)
+            self.publish_built(manifest, &data)
         });
         if built.is_err() {
             // Otherwise it occupies space until the next build or start.
-            let _ = self.disk.remove(&piece);
+            let _ = self.disk.remove(&data);
         }
         self.names().building.remove(&group);
         let mut state = self.state();
@@ -352,33 +352,33 @@ impl SnapshotManager {
         built
     }
 
-    fn write_piece(
+    fn write_data(
         &self,
         source: &mut dyn SnapshotSource,
-        piece: &Path,
+        data: &Path,
     ) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
-        let file = self.disk.open(piece, OpenMode::Create);
-        let file = file.map_err(|error| failed("create", piece, &error))?;
-        let mut writer = Writer::new(file, piece.into(), self.compression);
+        let file = self.disk.open(data, OpenMode::Create);
+        let file = file.map_err(|error| failed("create", data, &error))?;
+        let mut writer = Writer::new(file, data.into(), self.compression);
         while let Some(bytes) = source.next_chunk()? {
             writer.write(&bytes)?;
         }
         writer.finish()
     }
 
-    fn publish_piece(
+    fn publish_built(
         &self,
         manifest: Manifest,
-        piece: &Path,
+        data: &Path,
     ) -> Result<SnapshotMeta, SnapshotError> {
         let (bytes, id) = manifest.encode();
         let (group, meta) = (manifest.group, manifest.meta(id));
         let names = self.names();
         self.state().built.insert(group, id);
         if self.is_published(group, id) {
-            let _ = self.disk.remove(piece);
+            let _ = self.disk.remove(data);
         } else {
-            self.publish(id, piece, manifest, bytes)?;
+            self.publish(id, data, manifest, bytes)?;
             self.prune(group, &names);
         }
         Ok(meta)
@@ -417,8 +417,8 @@ impl SnapshotManager {
         Ok(())
     }
 
-    /// A sink for a snapshot that a peer offers. Parts of an earlier fetch of the same snapshot are
-    /// reused; those of others are removed.
+    /// A sink for a snapshot that a peer offers. The partial files of an earlier fetch of the same
+    /// snapshot are reused; those of others are removed.
     ///
     /// # Errors
     ///
@@ -550,8 +550,8 @@ impl SnapshotManager {
         Err(format!("{}: {found} bytes, not {expected}", path.display()))
     }
 
-    /// Removes the files that no snapshot needs: parts of builds, data without its manifest, and
-    /// parts of fetches for which there is a later snapshot.
+    /// Removes the files that no snapshot needs: those of interrupted builds, drafts, data without
+    /// its manifest, and partial files for which there is a later snapshot.
     fn sweep(&self) -> Result<(), SnapshotError> {
         let files = self.list()?;
         let state = self.state();
@@ -593,14 +593,15 @@ impl SnapshotManager {
         self.directory.join(format!("{name}.{ending}"))
     }
 
+    /// Reads the chunk at this position of the manifest's list, which is its number minus one.
     fn read_chunk(
         &self,
         published: &Published,
         id: SnapshotId,
-        place: usize,
+        position: usize,
     ) -> Result<Bytes, SnapshotError> {
         let manifest = &published.manifest;
-        let chunk_meta = *manifest.chunks.get(place).ok_or(SnapshotError::Gone)?;
+        let chunk_meta = *manifest.chunks.get(position).ok_or(SnapshotError::Gone)?;
         let path = self.path(&name(manifest.group, manifest.last_included.index.get(), id), "data");
         let file = self.disk.open(&path, OpenMode::Read);
         let file = file.map_err(|error| failed("open", &path, &error))?;
@@ -622,7 +623,7 @@ impl ChunkStore for SnapshotManager {
         let published = self.find(group, id)?;
         let bytes = match number.checked_sub(1) {
             None => published.bytes,
-            Some(place) => self.read_chunk(&published, id, place as usize)?,
+            Some(position) => self.read_chunk(&published, id, position as usize)?,
         };
         self.state().stats.chunks_served += 1;
         Ok(Chunk::new(number, bytes))
@@ -642,10 +643,10 @@ impl SnapshotSource for Source {
         if self.next == self.published.manifest.chunks.len() {
             return Ok(None);
         }
-        let place = self.next;
+        let position = self.next;
         self.next += 1;
-        let stored = self.manager.read_chunk(&self.published, self.id, place)?;
-        let raw = unpack(stored, self.published.manifest.chunks[place]);
+        let stored = self.manager.read_chunk(&self.published, self.id, position)?;
+        let raw = decompress(stored, self.published.manifest.chunks[position]);
         raw.map(Some).map_err(SnapshotError::Malformed)
     }
 }

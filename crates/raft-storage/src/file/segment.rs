@@ -1,7 +1,10 @@
-//! Segments: their names, their doubled header, and a window for reading them.
+//! Segments, the files of the log: their names, their header, and a buffer for reading them.
+//! `docs/internals/WAL_FORMAT.md` describes the format.
 //!
-//! * A file that has a segment's name has a durable header: the name comes after the sync.
-//! * A segment is written by one process only; the next process begins another one.
+//! * The header is stored twice, so that one damaged block does not make a segment unreadable.
+//! * A file is renamed to a segment's name only after its header is synced. A segment without a
+//!   valid header is therefore damaged, and never the result of a crash.
+//! * Only one process writes to a segment; after a restart the log continues in a new one.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -20,39 +23,42 @@ use crate::{Corruption, StorageError};
 /// The version of the formats this code writes, and the highest it reads.
 pub(super) const FORMAT_VERSION: u16 = 1;
 
-/// Bytes of one copy of the header.
+/// The size of one copy of the header.
 pub(super) const HEADER_BYTES: u64 = 4096;
 
-/// Where the first batch begins: after two copies of the header.
+/// The offset of the first batch, which follows the two copies of the header.
 pub(super) const BATCHES_AT: u64 = 2 * HEADER_BYTES;
 
-/// Kept free at the end of a segment for its trailer.
+/// The bytes at the end of a segment that are reserved for a trailer. Version 1 writes none.
 pub(super) const TRAILER_BYTES: u64 = 4096;
 
 const MAGIC: [u8; 8] = *b"RAFTWAL\n";
 
+/// The offset of the checksum in a header; it covers all bytes before it.
 const CRC_AT: usize = 4092;
 
 /// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) identity: Identity,
+    /// The number of the segment in the log, as in its file name.
     pub(super) seq: u64,
-    /// Secret and new for each use of the file; begins every checksum of a batch header.
+    /// A random number, drawn for each use of the file. The checksum of every batch header covers
+    /// it, so that neither a payload nor old content of the file can pass for a batch.
     pub(super) salt: u128,
     /// Batches begin at multiples of this many bytes: 8 or 4096.
     pub(super) alignment: u64,
-    /// Bytes the segment may grow to, a multiple of 4096.
+    /// The size that the segment may grow to, a multiple of 4096.
     pub(super) bytes: u64,
-    /// Counts the uses of the file, from one on. In a recycled file, old content follows the last
-    /// batch.
+    /// How often the file has become a segment, including this time. Above 1 the file is recycled,
+    /// and old content follows the last batch.
     pub(super) activation: u32,
     /// The time of creation, for operators only.
     pub(super) created_unix_ns: u64,
 }
 
 impl SegmentHeader {
-    /// One copy of the header.
+    /// Encodes one copy of the header.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(CRC_AT + 4);
         out.put_slice(&MAGIC);
@@ -108,17 +114,19 @@ impl SegmentHeader {
         })
     }
 
-    /// The header from the previous use of a free file; none if it was only filled.
+    /// Reads the header that a free file had as a segment; `None` if it has never been one.
     pub(super) fn former(file: &dyn DiskFile) -> io::Result<Option<Self>> {
         let bytes = read_copies(file)?;
         let copies = bytes.chunks_exact(CRC_AT + 4).filter(|copy| is_valid(copy));
         Ok(copies.filter_map(Self::decode).max_by_key(|header| header.activation))
     }
 
-    /// Reads a batch header with the salt of this segment. In a recycled file, bytes without this
-    /// salt are from its earlier use: a header inside a sector is complete or absent, and half of
-    /// one across two sectors proves no more. Either is the end of the log, unless there is other
-    /// proof.
+    /// Decodes a batch header with the salt of this segment.
+    ///
+    /// In a recycled file, an invalid header without this salt counts as old content, not as
+    /// damage. A crash leaves each sector old or new, so such a header was either never written,
+    /// or spans two sectors and was written in part. In both cases its batch was not acknowledged,
+    /// and recovery ends the log here, unless it has other evidence that the batch was durable.
     pub(super) fn batch(
         &self,
         bytes: &[u8; BATCH_HEADER_BYTES],
@@ -152,7 +160,7 @@ impl SegmentHeader {
     }
 }
 
-/// Both copies of a header. An unreadable one counts as damaged while the other is valid.
+/// Reads both copies of a header. A read error in one copy is ignored if the other is valid.
 fn read_copies(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; 2 * (CRC_AT + 4)];
     let Err(error) = read_exact(file, &mut bytes, 0) else { return Ok(bytes) };
@@ -182,7 +190,7 @@ pub(super) fn check_version(path: &Path, bytes: &[u8], known: u32) -> Result<(),
     }
 }
 
-/// Cluster, incarnation and node, as both file formats keep them.
+/// Decodes cluster, incarnation and node, which segments and `SUPER` store in the same layout.
 pub(super) fn take_identity(bytes: &[u8], at: usize) -> Option<Identity> {
     let cluster = ClusterId::new(u128_at(bytes, at));
     let incarnation = Incarnation::new(u128_at(bytes, at + 16));
@@ -190,12 +198,12 @@ pub(super) fn take_identity(bytes: &[u8], at: usize) -> Option<Identity> {
     Some(Identity { cluster, peer: Peer { node, incarnation } })
 }
 
-/// `wal/00-<seq>.wal`: stream and number in hexadecimal.
+/// The path of a segment, `wal/00-<seq>.wal`. `00` is the stream, of which a log has only one.
 pub(super) fn segment_path(wal: &Path, seq: u64) -> PathBuf {
     wal.join(format!("00-{seq:016x}.wal"))
 }
 
-/// `wal/free-<number>.wal`: a file that will be a segment.
+/// The path of a free file, `wal/free-<number>.wal`, which waits to become a segment.
 pub(super) fn free_path(wal: &Path, number: u16) -> PathBuf {
     wal.join(format!("free-{number:04x}.wal"))
 }
@@ -208,7 +216,7 @@ pub(super) enum WalFile {
 }
 
 impl WalFile {
-    /// `None` for other files.
+    /// Parses the name of a file; `None` if it is neither a segment nor a free file.
     pub(super) fn from_path(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?.strip_suffix(".wal")?;
         let hex = |digits: &str, len| {
@@ -225,12 +233,13 @@ impl WalFile {
     }
 }
 
-/// A piece of a segment in memory; beyond the end of the file there are zeros.
+/// A read-ahead buffer for a range of a segment. Bytes beyond the end of the file read as zeros.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     buffer: Vec<u8>,
-    /// The segment it shows, and from where on.
+    /// The segment that the buffer was read from.
     seq: u64,
+    /// The offset of the buffer in that segment.
     start: u64,
     /// At least this many bytes are read at once.
     ahead: usize,
@@ -241,12 +250,13 @@ impl Window {
         Self { buffer: Vec::new(), seq: 0, start: 0, ahead }
     }
 
-    /// Forgets what it holds: a file may have changed.
+    /// Empties the buffer. The caller does this when the file may have changed.
     pub(super) fn clear(&mut self) {
         self.buffer.clear();
     }
 
-    /// These bytes of the segment. Sequential callers read no byte twice.
+    /// Returns `len` bytes at `offset` of segment `seq`. Buffered bytes from `offset` on are kept,
+    /// so a sequential scan reads each byte from the disk once.
     pub(super) fn get(
         &mut self,
         file: &dyn DiskFile,
@@ -261,15 +271,15 @@ impl Window {
             let from = usize::try_from(from).expect("inside a buffer");
             self.buffer.copy_within(from.., 0);
             let kept = self.buffer.len() - from;
-            // Not cleared first: the bytes are overwritten anyway.
+            // The buffer is not cleared, because the read below overwrites its old bytes.
             let wanted = len.max(self.ahead);
             self.buffer.truncate(wanted);
-            // `resize` writes byte by byte without optimization, as in debug builds.
+            // `resize` would write byte by byte in a debug build, which slows the tests.
             self.buffer.extend_from_slice(&vec![0; wanted - self.buffer.len()]);
             (self.seq, self.start) = (seq, offset);
             let rest = &mut self.buffer[kept..];
             if read_exact(file, rest, offset + kept as u64).is_err() {
-                // Only the requested bytes have to be readable.
+                // The error may be in the read-ahead, so the requested bytes are read alone.
                 self.buffer.resize(len, 0);
                 if let Err(error) = read_exact(file, &mut self.buffer, offset) {
                     self.buffer.clear();
@@ -295,7 +305,7 @@ pub(crate) fn read_exact(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) ->
     Ok(())
 }
 
-/// Writes all the slices, one after the other, from `offset` on. They are used up.
+/// Writes all the slices, one after the other, from `offset` on. The call modifies `slices`.
 pub(crate) fn write_all(
     file: &mut dyn DiskFile,
     slices: &mut [IoSlice<'_>],
@@ -314,5 +324,5 @@ pub(crate) fn write_all(
     Ok(())
 }
 
-/// At most this many slices in one system call (`IOV_MAX` of Linux).
+/// The maximum number of slices in one system call (`IOV_MAX` of Linux).
 const SLICES_MAX: usize = 1024;

@@ -38,12 +38,13 @@ impl SnapshotCompression {
 const LEVEL: i32 = 1;
 
 /// Compresses a chunk; `None` unless the result is smaller and decompresses to the same bytes.
-pub(super) fn pack(raw: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
     // The manifest has a checksum of each chunk already.
     let options = CompressOptions { level: LEVEL, checksum: false };
-    let packed = rusty_zstd::compress_with(raw, options).ok()?;
-    let is_smaller = packed.len() < raw.len();
-    (is_smaller && unpack_into(&packed, raw.len()).is_ok_and(|back| back == raw)).then_some(packed)
+    let compressed = rusty_zstd::compress_with(raw, options).ok()?;
+    let is_smaller = compressed.len() < raw.len();
+    (is_smaller && decompress_to_len(&compressed, raw.len()).is_ok_and(|back| back == raw))
+        .then_some(compressed)
 }
 
 /// The data of a stored chunk for a state machine.
@@ -51,18 +52,18 @@ pub(super) fn pack(raw: &[u8]) -> Option<Vec<u8>> {
 /// # Errors
 ///
 /// The expected content, without the file name.
-pub(super) fn unpack(stored: Bytes, chunk_meta: ChunkMeta) -> Result<Bytes, String> {
-    if !chunk_meta.is_packed() {
+pub(super) fn decompress(stored: Bytes, chunk_meta: ChunkMeta) -> Result<Bytes, String> {
+    if !chunk_meta.is_compressed() {
         return Ok(stored);
     }
-    unpack_into(&stored, chunk_meta.raw_len as usize).map(Into::into)
+    decompress_to_len(&stored, chunk_meta.raw_len as usize).map(Into::into)
 }
 
-fn unpack_into(packed: &[u8], raw_len: usize) -> Result<Vec<u8>, String> {
+fn decompress_to_len(compressed: &[u8], raw_len: usize) -> Result<Vec<u8>, String> {
     let mut decoder = FrameDecoder::new();
     // A frame with a larger window was not written by this code.
     decoder.set_max_window_size(CHUNK_BYTES as u64);
     let mut raw = vec![0; raw_len];
-    let len = decoder.decode_all(packed, &mut raw).map_err(|error| error.to_string())?;
+    let len = decoder.decode_all(compressed, &mut raw).map_err(|error| error.to_string())?;
     if len == raw_len { Ok(raw) } else { Err(format!("{len} bytes unpacked, not {raw_len}")) }
 }

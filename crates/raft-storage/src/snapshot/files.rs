@@ -8,7 +8,7 @@ use crc_fast::crc32_iscsi;
 use raft_core::{Checksum, SnapshotError};
 use sha2::{Digest, Sha256};
 
-use super::compression::{SnapshotCompression, pack};
+use super::compression::{SnapshotCompression, compress};
 use super::manifest::{CHUNK_BYTES, ChunkMeta};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
@@ -79,11 +79,11 @@ impl Writer {
             return Ok(());
         }
         self.hasher.update(&self.buffer);
-        let packed = match self.compression {
+        let compressed = match self.compression {
             SnapshotCompression::None => None,
-            SnapshotCompression::Zstd => pack(&self.buffer),
+            SnapshotCompression::Zstd => compress(&self.buffer),
         };
-        let stored = packed.as_ref().unwrap_or(&self.buffer);
+        let stored = compressed.as_ref().unwrap_or(&self.buffer);
         let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("a chunk is small");
         let chunk_meta = ChunkMeta {
             offset: self.chunks.last().map_or(0, |chunk| chunk.end()),

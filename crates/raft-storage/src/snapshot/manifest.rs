@@ -51,7 +51,7 @@ pub(super) struct ChunkMeta {
 
 impl ChunkMeta {
     /// Whether the chunk is stored compressed. One that does not get smaller is stored as it is.
-    pub(super) const fn is_packed(self) -> bool {
+    pub(super) const fn is_compressed(self) -> bool {
         self.len < self.raw_len
     }
 
@@ -155,9 +155,9 @@ impl Manifest {
         let membership = decode_membership(reader.bytes("membership")?)?;
         let count = reader.count("chunks", 5)?;
         let mut chunks: Vec<ChunkMeta> = Vec::with_capacity(count);
-        for place in 1..=count {
+        for number in 1..=count {
             // Chunk sizes are fixed: equal data, equal manifests.
-            let least = if place < count { CHUNK_BYTES } else { 1 };
+            let least = if number < count { CHUNK_BYTES } else { 1 };
             let raw_len = length(&mut reader, least, CHUNK_BYTES)?;
             let len = match compression {
                 SnapshotCompression::None => raw_len,

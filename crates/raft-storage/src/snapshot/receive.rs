@@ -1,8 +1,8 @@
 //! Receives a snapshot from a peer: writes its chunks to files, and publishes it when it is
 //! complete.
 //!
-//! * The parts are `NAME.data.part` and `NAME.manifest.part`. A repeated fetch finds them, keeps
-//!   what matches the manifest, and requests the rest.
+//! * The partial files are `NAME.data.part` and `NAME.manifest.part`. A repeated fetch finds them,
+//!   keeps what matches the manifest, and requests the rest.
 //! * Only durable data is accepted: it is synced before it is read back, and discarded after a
 //!   failed sync.
 //! * Only the latest receiver of a group may publish a snapshot.
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use raft_core::{Chunk, ChunkSink, FetchOutcome, GroupId, SnapshotError, SnapshotMeta};
 use sha2::{Digest, Sha256};
 
-use super::compression::unpack;
+use super::compression::decompress;
 use super::files::{PeriodicSync, failed, read_file, read_verified, write_file};
 use super::manifest::Manifest;
 use super::{Names, SnapshotManager, name};
@@ -31,11 +31,11 @@ pub struct Receiver {
     /// Number of the receiver within the group.
     number: u64,
     is_published: bool,
-    draft: Option<Draft>,
+    partial: Option<PartialSnapshot>,
 }
 
 /// The manifest and the chunks that have arrived.
-struct Draft {
+struct PartialSnapshot {
     manifest: Manifest,
     bytes: Bytes,
     data: PathBuf,
@@ -56,7 +56,8 @@ impl Receiver {
         let number = *number;
         let is_published = manager.is_published(group, meta.id);
         let (meta, shared) = (meta.clone(), Arc::clone(manager));
-        let mut receiver = Self { manager: shared, group, meta, number, is_published, draft: None };
+        let mut receiver =
+            Self { manager: shared, group, meta, number, is_published, partial: None };
         if !is_published {
             receiver.clear_others()?;
             receiver.resume();
@@ -83,13 +84,13 @@ impl Receiver {
         self.manager.path(&self.name(), ending)
     }
 
-    /// Removes the parts of other snapshots of the group, which are no longer offered.
+    /// Removes the partial files of other snapshots of the group, which are no longer offered.
     fn clear_others(&self) -> Result<(), SnapshotError> {
         let (ours, group) = (self.name(), format!("{}-", self.group));
         for path in self.manager.list()? {
             let file = path.file_name().and_then(|file| file.to_str()).unwrap_or_default();
-            let is_piece = file.strip_suffix(".part").is_some() && file.starts_with(&group);
-            if is_piece && !file.starts_with(&ours) {
+            let is_partial = file.strip_suffix(".part").is_some() && file.starts_with(&group);
+            if is_partial && !file.starts_with(&ours) {
                 self.manager.disk.remove(&path).map_err(|error| failed("remove", &path, &error))?;
             }
         }
@@ -101,20 +102,24 @@ impl Receiver {
         let disk = self.manager.disk.as_ref();
         let Ok(bytes) = read_file(disk, &self.path("manifest.part")) else { return };
         let Ok(manifest) = self.checked(&bytes) else { return };
-        self.draft = self.draft(manifest, bytes).ok();
-        self.manager.state().stats.chunks_resumed += u64::from(self.draft.is_some());
+        self.partial = self.open_partial(manifest, bytes).ok();
+        self.manager.state().stats.chunks_resumed += u64::from(self.partial.is_some());
     }
 
     /// Opens or creates the data file, and finds out which chunks are missing or do not match the
     /// manifest.
-    fn draft(&self, manifest: Manifest, bytes: Bytes) -> Result<Draft, SnapshotError> {
+    fn open_partial(
+        &self,
+        manifest: Manifest,
+        bytes: Bytes,
+    ) -> Result<PartialSnapshot, SnapshotError> {
         let data = self.path("data.part");
         let numbers = (1..).zip(&manifest.chunks);
         let Some(file) = self.existing_data(&data, manifest.data_bytes()) else {
             let file = self.manager.disk.open(&data, OpenMode::Create);
             let file = file.map_err(|error| failed("create", &data, &error))?;
             let missing = numbers.map(|(number, _)| number).collect();
-            return Ok(Draft {
+            return Ok(PartialSnapshot {
                 manifest,
                 bytes,
                 data,
@@ -131,7 +136,14 @@ impl Receiver {
         }
         let present = manifest.chunks.len() - missing.len();
         self.manager.state().stats.chunks_resumed += present as u64;
-        Ok(Draft { manifest, bytes, data, file, missing, periodic_sync: PeriodicSync::default() })
+        Ok(PartialSnapshot {
+            manifest,
+            bytes,
+            data,
+            file,
+            missing,
+            periodic_sync: PeriodicSync::default(),
+        })
     }
 
     /// Existing data: of an earlier fetch, or under its final name without a readable manifest.
@@ -170,9 +182,9 @@ impl Receiver {
             return Ok(());
         }
         write_file(self.manager.disk.as_ref(), &self.path("manifest.part"), &bytes)?;
-        let draft = self.draft(manifest, bytes)?;
+        let partial = self.open_partial(manifest, bytes)?;
         drop(names);
-        self.draft = Some(draft);
+        self.partial = Some(partial);
         Ok(())
     }
 
@@ -201,24 +213,25 @@ impl Receiver {
     }
 
     fn publish(&mut self) -> Result<(), SnapshotError> {
-        let draft = self.draft.take().filter(|draft| draft.missing.is_empty());
-        let draft = draft.ok_or_else(|| SnapshotError::malformed("expected every chunk of it"))?;
-        let Draft { manifest, bytes, data, mut file, .. } = draft;
+        let partial = self.partial.take().filter(|partial| partial.missing.is_empty());
+        let partial =
+            partial.ok_or_else(|| SnapshotError::malformed("expected every chunk of it"))?;
+        let PartialSnapshot { manifest, bytes, data, mut file, .. } = partial;
         if let Err(error) = make_durable(file.as_mut()) {
             // It is unknown what is durable now, and reading back would show the page cache.
             self.discard()?;
             return Err(failed("sync", &data, &error));
         }
         let mut hasher = Sha256::new();
-        let mut is_packed_well = true;
+        let mut is_decompressed = true;
         for chunk_meta in &manifest.chunks {
             let stored = read_verified(file.as_ref(), &data, *chunk_meta)?;
-            match unpack(stored, *chunk_meta) {
+            match decompress(stored, *chunk_meta) {
                 Ok(raw) => hasher.update(&raw),
-                Err(_) => is_packed_well = false,
+                Err(_) => is_decompressed = false,
             }
         }
-        if !is_packed_well || <[u8; 32]>::from(hasher.finalize()) != manifest.digest {
+        if !is_decompressed || <[u8; 32]>::from(hasher.finalize()) != manifest.digest {
             // Every chunk matched its checksum, so the manifest itself is wrong.
             self.discard()?;
             return Err(SnapshotError::malformed("expected the data that the manifest describes"));
@@ -239,7 +252,7 @@ impl Receiver {
         self.manager.state().fetched.insert(self.group, self.meta.id);
     }
 
-    /// Removes the parts, so that the next fetch starts over.
+    /// Removes the partial files, so that the next fetch starts over.
     fn discard(&self) -> Result<(), SnapshotError> {
         let names = self.names()?;
         for ending in ["manifest.part", "data.part"] {
@@ -259,10 +272,10 @@ fn make_durable(file: &mut dyn DiskFile) -> io::Result<()> {
 
 impl ChunkSink for Receiver {
     fn wanted(&self) -> Option<u32> {
-        match &self.draft {
+        match &self.partial {
             _ if self.is_published => None,
             None => Some(0),
-            Some(draft) => draft.missing.first().copied(),
+            Some(partial) => partial.missing.first().copied(),
         }
     }
 
@@ -271,37 +284,38 @@ impl ChunkSink for Receiver {
             return Err(SnapshotError::malformed("expected a chunk that matches its checksum"));
         }
         let number = chunk.number;
-        let Some(draft) = self.draft.as_mut().filter(|_| number > 0) else {
-            if number == 0 && self.draft.is_none() && !self.is_published {
+        let Some(partial) = self.partial.as_mut().filter(|_| number > 0) else {
+            if number == 0 && self.partial.is_none() && !self.is_published {
                 self.begin(chunk.bytes)?;
                 self.manager.state().stats.chunks_received += 1;
             }
             return Ok(());
         };
-        if !draft.missing.contains(&number) {
+        if !partial.missing.contains(&number) {
             return Ok(());
         }
-        let place = number as usize - 1;
-        let chunk_meta = draft.manifest.chunks[place];
+        let chunk_meta = partial.manifest.chunks[number as usize - 1];
         if chunk.bytes.len() != chunk_meta.len as usize || chunk.checksum != chunk_meta.checksum {
             let text = format!("expected chunk {number} as the manifest describes it");
             return Err(SnapshotError::Malformed(text));
         }
-        write_all(draft.file.as_mut(), &mut [IoSlice::new(&chunk.bytes)], chunk_meta.offset)
-            .map_err(|error| failed("write", &draft.data, &error))?;
-        if let Err(error) = draft.periodic_sync.wrote(draft.file.as_mut(), chunk_meta.len.into()) {
+        write_all(partial.file.as_mut(), &mut [IoSlice::new(&chunk.bytes)], chunk_meta.offset)
+            .map_err(|error| failed("write", &partial.data, &error))?;
+        if let Err(error) =
+            partial.periodic_sync.wrote(partial.file.as_mut(), chunk_meta.len.into())
+        {
             // After a failed sync the content is unknown.
-            let error = failed("sync", &draft.data, &error);
+            let error = failed("sync", &partial.data, &error);
             self.discard()?;
             return Err(error);
         }
-        draft.missing.remove(&number);
+        partial.missing.remove(&number);
         self.manager.state().stats.chunks_received += 1;
         Ok(())
     }
 
-    /// Publishes a complete snapshot; parts are kept for the next fetch. To get the error, call
-    /// [`finish`](Receiver::finish) instead.
+    /// Publishes a complete snapshot; partial files are kept for the next fetch. To get the error,
+    /// call [`finish`](Receiver::finish) instead.
     fn close(self: Box<Self>, outcome: FetchOutcome) {
         if outcome == FetchOutcome::Complete {
             // `close` cannot return an error; `finish` does.
