@@ -116,9 +116,10 @@ pub use self::{
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
-/// The examples of the guide that are not complete programs are tested, too.
+/// The examples of the guide that are not complete programs are tested, too. One page needs the
+/// feature `tls`, which the tests of the workspace enable.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/errors.md")]
 #[doc = include_str!("../../../docs/library/many-groups.md")]
-#[doc = include_str!("../../../docs/library/operating.md")]
+#[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/operating.md"))]
 struct Guide;
