@@ -7,8 +7,8 @@
 //!   use.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{Index, Payload, SessionTag};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::WriteError;
 use crate::handle::raft::Raft;
+use crate::lock::Mutex;
 
 /// A client session: every command proposed through it is applied exactly once, even if the leader
 /// changes or answers are lost. Cheap to clone; clones share the session.
@@ -68,13 +69,9 @@ struct Inner {
 }
 
 impl Serials {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// All requests up to this serial are answered or abandoned.
     fn answered(&self) -> u64 {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.open.first().map_or(inner.last, |first| first - 1)
     }
 
@@ -149,7 +146,7 @@ impl Session {
 
     /// Prepares a command that can be sent repeatedly until its outcome is known.
     pub fn request(&self, command: impl Into<Bytes>) -> Request {
-        let mut inner = self.serials.lock();
+        let mut inner = self.serials.inner.lock();
         inner.last += 1;
         let serial = inner.last;
         inner.open.insert(serial);
@@ -195,15 +192,15 @@ impl Request {
         let (client, serial, answered) = (*client, self.serial, serials.answered());
         let tag = SessionTag { client, serial, answered };
         let payload = Payload::in_session(tag, self.command.clone());
-        let is_doubtful = self.is_sent.swap(true, Ordering::Relaxed);
-        Ok(raft.submit(payload, requested_at, is_doubtful).await?.bytes)
+        let may_be_applied = self.is_sent.swap(true, Ordering::Relaxed);
+        Ok(raft.submit(payload, requested_at, may_be_applied).await?.bytes)
     }
 }
 
 impl Drop for Request {
     fn drop(&mut self) {
         let serials = &self.session.serials;
-        serials.lock().open.remove(&self.serial);
+        serials.inner.lock().open.remove(&self.serial);
         serials.moved.notify_waiters();
     }
 }

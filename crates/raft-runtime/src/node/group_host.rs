@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
@@ -22,9 +22,10 @@ use crate::driver::executor::Executor;
 use crate::driver::snapshot_thread::{self, GroupQueue};
 use crate::error::{ChangeError, Halted, StartError};
 use crate::handle::raft::Raft;
+use crate::lock::Mutex;
 use crate::node::builder::{Builder, GroupSettings, Host};
 use crate::node::open::{CompareTypes, Recover, read_log, recover};
-use crate::node::resources::{Opened, Resources, close_group, new_queue};
+use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 
 impl Host {
     /// Does what [`GroupHost::builder`] does.
@@ -117,20 +118,17 @@ impl GroupHost {
         let (ended, stopped) = watch::channel(false);
         let (resources, runtime) = (Arc::new(resources), executor.handle().clone());
         let shared = Arc::clone(&resources);
-        let work = move || {
+        spawn_host(move || {
             executor.run(async move {
                 if stop_requested.wait_for(|is_requested| *is_requested).await.is_err() {
                     // All handles were dropped, and the groups keep running.
                     pending::<()>().await;
                 }
             });
-            shared.transport.stop();
-            drop(executor);
-            shared.stop();
+            // Each group has stopped its own state machine.
+            shared.stop(executor, || ());
             ended.send_replace(true);
-        };
-        let thread = std::thread::Builder::new().name("raft-host".into()).spawn(work);
-        thread.map_err(|error| StartError::System(error.to_string()))?;
+        })?;
         let stored = Arc::new(Mutex::new(stored));
         Ok(Self { resources, stored, settings: Arc::new(settings), runtime, stop, stopped })
     }
@@ -157,7 +155,7 @@ impl GroupHost {
         id: GroupId,
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), StartError> {
-        if self.stored().contains(&id) {
+        if self.stored.lock().contains(&id) {
             return Ok(());
         }
         let config = self.first_config(members)?;
@@ -186,7 +184,7 @@ impl GroupHost {
         members: impl IntoIterator<Item = (u64, A)>,
         machine: &dyn StateMachine,
     ) -> Result<(), StartError> {
-        if self.stored().contains(&id) {
+        if self.stored.lock().contains(&id) {
             return Ok(());
         }
         let membership = Membership::bootstrap(self.first_config(members)?.initial_members());
@@ -224,7 +222,7 @@ impl GroupHost {
             storage.persist(&batch).map_err(StartError::Storage)
         };
         self.with_storage(create)??;
-        self.stored().insert(id);
+        self.stored.lock().insert(id);
         Ok(())
     }
 
@@ -236,10 +234,6 @@ impl GroupHost {
             .running()
             .into_iter()
             .map(move |running| Raft::new(running, timeout))
-    }
-
-    fn stored(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A builder that starts a group on this node. If the group is not on the disk, it waits until
@@ -307,7 +301,7 @@ impl GroupHost {
     fn delete(&self, id: GroupId) -> Result<(), StartError> {
         // The lock is held until the end, so that a second call waits and the group is not created
         // meanwhile.
-        let mut stored = self.stored();
+        let mut stored = self.stored.lock();
         let inputs = new_queue(id).inputs;
         drop(inputs.close());
         // A closed queue in the registry keeps the group from being started meanwhile.
@@ -342,6 +336,25 @@ impl GroupHost {
         self.stop.send_replace(true);
         // An error means that the thread has ended already.
         let _ = self.stopped.clone().wait_for(|has_stopped| *has_stopped).await;
+    }
+
+    /// Waits until the node has been [shut down](Self::shutdown), or until an error has ended all
+    /// of its groups. An error of a single group is returned by [`Raft::stopped`] of that group.
+    ///
+    /// # Errors
+    ///
+    /// [`Halted`] if the disk failed, or if a thread that all groups share panicked. Call
+    /// [`shutdown`](Self::shutdown) then, which closes the connections and the storage.
+    pub async fn stopped(&self) -> Result<(), Halted> {
+        let mut stopped = self.stopped.clone();
+        tokio::select! {
+            // A failure is also returned after the shutdown that followed it.
+            biased;
+            halted = self.resources.registry.failed() => Err(halted),
+            ended = stopped.wait_for(|has_stopped| *has_stopped) => {
+                ended.map(drop).map_err(|_| Halted::Panicked("host"))
+            }
+        }
     }
 
     /// As [`with_storage`](Self::with_storage), without blocking the caller's thread.
