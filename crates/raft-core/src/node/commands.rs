@@ -70,8 +70,9 @@ impl RaftNode {
                 leader.on_propose(state, &mut self.out, payload, ticket).map(Proposed::Appended)
             }
             Role::Follower(follower) => {
+                let leader = follower.on_propose(state, payload, ticket)?;
                 self.out.counters.forwarded += 1;
-                follower.on_propose(state, payload, ticket).map(Proposed::Forwarded)
+                Ok(Proposed::Forwarded(leader))
             }
             Role::Candidate(_) => Err(ProposeError::NotLeader { leader: None }),
         }

@@ -85,6 +85,7 @@ fn a_follower_forwards_within_its_bound() {
     follower.propose("0123456789", 2);
     let full = follower.raft.propose(follower.now, Payload::command("x"), Ticket::new(3));
     assert_eq!(full, Err(ProposeError::Overloaded { max: 2 * cost }));
+    assert_eq!(follower.raft.counters().forwarded, 2, "a refused proposal is not counted");
 }
 
 /// An answer that is not for the reads that wait confirms none of them.
