@@ -34,7 +34,7 @@ fn render_stat(stat: &str, boot: Option<u64>, out: &mut Exposition) {
     let name = "process_cpu_seconds_total";
     out.head(name, "Total user and system CPU time spent in seconds.", MetricKind::Counter);
     out.sample(name, &[], seconds);
-    let resident = as_float(stat.resident_pages) * PAGE_BYTES;
+    let resident = as_float(stat.resident_pages * rustix::param::page_size() as u64);
     gauge(out, "process_resident_memory_bytes", "Resident memory size in bytes.", resident);
     let virtual_bytes = as_float(stat.virtual_bytes);
     gauge(out, "process_virtual_memory_bytes", "Virtual memory size in bytes.", virtual_bytes);
@@ -98,9 +98,6 @@ fn limit(limits: &str, name: &str) -> Option<f64> {
 
 /// The unit of times in `/proc`: `USER_HZ`, which Linux fixed at 100 for all programs.
 const TICKS_PER_SECOND: f64 = 100.0;
-
-/// The size of a page, in bytes, on the machines this server is built for.
-const PAGE_BYTES: f64 = 4096.0;
 
 #[cfg(test)]
 mod tests {
