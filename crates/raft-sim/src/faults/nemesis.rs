@@ -342,7 +342,7 @@ impl Simulation {
         let left = target.disk.job_end().saturating_sub(self.now);
         let at = self.now + self.choices.choose(Site::Nemesis, left + 1);
         let life = target.life;
-        self.push(at, Event::Repair(Repair::Power { machine, life, crash }));
+        self.push(at, Event::Repair(Repair::DelayedCrash { machine, life, crash }));
         true
     }
 
@@ -679,7 +679,7 @@ impl Simulation {
             }
             Repair::Leading(machine) => self.avoid_leading(machine, false),
             Repair::Swap => self.unswap(),
-            Repair::Power { machine, life, crash } => {
+            Repair::DelayedCrash { machine, life, crash } => {
                 if self.machines[machine].life == life {
                     self.kill(machine, crash);
                 }

@@ -106,7 +106,7 @@ pub(crate) enum Repair {
     Swap,
     /// Not the end of a fault, but its second half: a crash that was scheduled for later, such as
     /// while a disk is opened or closed.
-    Power {
+    DelayedCrash {
         machine: usize,
         life: u64,
         crash: Crash,

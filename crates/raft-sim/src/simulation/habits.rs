@@ -283,7 +283,7 @@ impl Simulation {
             let (life, crash) = (self.machines[machine].life, Crash::Process);
             self.push(
                 self.now + self.parameters.heartbeat_ns,
-                Event::Repair(Repair::Power { machine, life, crash }),
+                Event::Repair(Repair::DelayedCrash { machine, life, crash }),
             );
         }
     }
