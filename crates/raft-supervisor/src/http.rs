@@ -1,16 +1,21 @@
-//! A minimal HTTP/1.1 client, for probes and for reading metrics.
+//! Single requests of HTTP/1.1, for probes and for reading metrics.
 
+use std::error::Error as _;
 use std::io;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use http_body_util::BodyExt as _;
+use hyper::client::conn::http1::handshake;
+use hyper::{HeaderMap, Request};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A parsed HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpAnswer {
     /// The status code.
     pub status: u16,
-    /// Names in lower case, and values.
-    pub headers: Vec<(String, String)>,
+    /// The headers.
+    pub headers: HeaderMap,
     /// The body.
     pub body: String,
 }
@@ -18,7 +23,7 @@ pub struct HttpAnswer {
 impl HttpAnswer {
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.headers.get(name)?.to_str().ok()
     }
 }
 
@@ -28,44 +33,31 @@ impl HttpAnswer {
 ///
 /// The connection failed, or the answer is not HTTP/1.1.
 pub async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     (method, path): (&str, &str),
     headers: &[(&str, &str)],
     body: &str,
 ) -> io::Result<HttpAnswer> {
-    let mut request = format!("{method} {path} HTTP/1.1\r\n");
-    let len = body.len().to_string();
-    let len = ("content-length", len.as_str());
-    for (name, value) in headers.iter().copied().chain((!body.is_empty()).then_some(len)) {
-        request.extend([name, ": ", value, "\r\n"]);
-    }
-    stream.write_all(format!("{request}\r\n{body}").as_bytes()).await?;
-    stream.flush().await?;
-    let mut bytes = Vec::new();
-    // Some servers announce that they close the connection, but wait for the client to do it.
-    while !is_whole(&bytes) && stream.read_buf(&mut bytes).await? > 0 {}
-    let answer = String::from_utf8(bytes).map_err(io::Error::other)?;
-    parse(&answer).ok_or_else(|| io::Error::other(format!("this is not HTTP/1.1: {answer:?}")))
-}
-
-/// Whether an answer with a known length has arrived completely.
-fn is_whole(answer: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(answer) else { return false };
-    let answer = parse(text);
-    answer.is_some_and(|answer| {
-        let len = answer.header("content-length").and_then(|len| len.parse().ok());
-        len.is_some_and(|len: usize| answer.body.len() >= len)
-    })
-}
-
-fn parse(answer: &str) -> Option<HttpAnswer> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let mut lines = head.split("\r\n");
-    let status = lines.next()?.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
-    let header = |line: &str| {
-        let (name, value) = line.split_once(':')?;
-        Some((name.to_ascii_lowercase(), value.trim().to_owned()))
+    let request = Request::builder().method(method).uri(path);
+    let request =
+        headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    let request = request.body(body.to_owned()).map_err(io::Error::other)?;
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(cause)?;
+    let answer = async move {
+        let (head, body) = sender.send_request(request).await.map_err(cause)?.into_parts();
+        let body = body.collect().await.map_err(cause)?.to_bytes();
+        let body = String::from_utf8(body.into()).map_err(io::Error::other)?;
+        Ok(HttpAnswer { status: head.status.as_u16(), headers: head.headers, body })
     };
-    let headers = lines.map(header).collect::<Option<Vec<_>>>()?;
-    Some(HttpAnswer { status, headers, body: body.to_owned() })
+    // The connection ends when `answer` drops the sender, and passes its errors to `answer`.
+    tokio::join!(answer, connection).0
+}
+
+/// Returns the error of the system if there is one, because hyper's text does not include it.
+#[expect(clippy::needless_pass_by_value, reason = "`map_err` passes the error by value")]
+fn cause(error: hyper::Error) -> io::Error {
+    match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
+        Some(source) => io::Error::new(source.kind(), source.to_string()),
+        None => io::Error::other(format!("this is not HTTP/1.1: {error}")),
+    }
 }

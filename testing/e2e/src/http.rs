@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.1 client that sends what a probe or scraper sends, and returns the raw answer.
+//! Requests of HTTP/1.1 to a port of this machine, as a probe or a scraper sends them.
 
 use std::io;
 
