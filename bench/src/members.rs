@@ -9,9 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use raft_supervisor::{Cluster, Member, Ports, Process};
+use raft_supervisor::{Cluster, Member, Ports, Process, agreed_leader};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 use tokio::time::interval;
 
 use crate::clock::now;
@@ -122,21 +121,20 @@ impl Members {
     ) -> Result<Self, BenchError> {
         let directory = scratch(dir)?;
         let ports = Ports::lease();
-        let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let member = |place: usize| {
-            let ports = [ports.client(place), ports.peer(place)];
-            let mut member = Member::local(place, "http", ports, directory.path());
+            let mut member = Member::local(place, "http", ports.base(), directory.path());
             // A fast store writes a lot of history between compactions, so the quota is large.
             member.flags =
                 vec!["--quota-backend-bytes=8589934592".into(), "--log-level=error".into()];
             member
         };
+        let processes = Cluster::new("raft-bench", (0..count).map(member).collect());
         let mut members = Self {
             name,
             program: program.to_owned(),
-            processes: Cluster::new("raft-bench", (0..count).map(member).collect()),
-            clients: (0..count).map(|place| local(ports.client(place))).collect(),
-            tls: local(ports.proxy(0)),
+            clients: processes.members.iter().map(|member| member.address).collect(),
+            processes,
+            tls: (Ipv4Addr::LOCALHOST, ports.proxy(0)).into(),
             _leased: (ports, directory),
         };
         let more = flags(&members);
@@ -174,9 +172,7 @@ impl Members {
 
     /// Waits until each member is ready, which requires contact with a leader.
     pub(crate) async fn wait(&mut self) -> Result<(), BenchError> {
-        let connect = |place: usize| TcpStream::connect(self.clients[place]);
-        let ready =
-            self.processes.ready(self.processes.running(), START_TIME_MAX, connect, |_| {}).await;
+        let ready = self.processes.ready(self.processes.running(), START_TIME_MAX).await;
         ready.map_err(|why| BenchError::server("serve")(std::io::Error::other(format!("{why:?}"))))
     }
 
@@ -190,19 +186,16 @@ impl Members {
         let (began, mut every) = (now(), interval(Duration::from_millis(20)));
         while began.elapsed() < START_TIME_MAX {
             every.tick().await;
-            let (mut ids, mut leaders) = (Vec::new(), Vec::new());
+            let mut views = Vec::new();
             for place in 0..self.clients.len() {
                 let status = async {
                     self.connect(place).await?.call("/etcdserverpb.Maintenance/Status", &[]).await
                 };
                 let status = status.await.map_err(BenchError::server("tell its status"))?;
-                ids.push(number_of(bytes_of(&status, 1), 2));
-                leaders.push(number_of(&status, 4));
+                views.push((number_of(bytes_of(&status, 1), 2), number_of(&status, 4)));
             }
-            leaders.dedup();
-            let place = ids.iter().position(|id| leaders == [*id]);
-            if let Some(place) = place {
-                return Ok(Leader { place, ids });
+            if let Some(place) = agreed_leader(&views) {
+                return Ok(Leader { place, ids: views.iter().map(|(id, _)| *id).collect() });
             }
         }
         let error = std::io::Error::other("no leader");

@@ -2,14 +2,17 @@
 
 use std::future::Future;
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::http::exchange;
+use crate::ports::PEER_PORT_OFFSET;
 use crate::process::Process;
 
 /// The addresses and settings of one member.
@@ -19,7 +22,9 @@ pub struct Member {
     pub name: String,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The URL at which it serves clients.
+    /// The address at which it serves clients.
+    pub address: SocketAddr,
+    /// The URL of that address.
     pub client_url: String,
     /// The URL at which it listens for its peers.
     pub listen_url: String,
@@ -33,13 +38,20 @@ pub struct Member {
 
 impl Member {
     /// Creates the initial member with the index `place`, named n1 for index 0. It runs on this
-    /// machine, with its data below `dir`; `ports` are those for clients and for peers.
-    pub fn local(place: usize, scheme: &str, ports: [u16; 2], dir: &Path) -> Self {
+    /// machine, with its data below `dir`; `base_port` is the client port of n1.
+    ///
+    /// # Panics
+    ///
+    /// If a port of the member would exceed 65535.
+    pub fn local(place: usize, scheme: &str, base_port: u16, dir: &Path) -> Self {
+        let port = |offset| base_port.checked_add(offset)?.checked_add(place.try_into().ok()?);
+        let ports = [0, PEER_PORT_OFFSET].map(|offset| port(offset).expect("the caller left room"));
         let [client_url, peer_url] = ports.map(|port| format!("{scheme}://127.0.0.1:{port}"));
         let name = format!("n{}", place + 1);
         Self {
             data_dir: dir.join(&name),
             name,
+            address: (Ipv4Addr::LOCALHOST, ports[0]).into(),
             client_url,
             listen_url: peer_url.clone(),
             peer_url,
@@ -156,16 +168,26 @@ impl Cluster {
         }
     }
 
-    /// Waits until these members are ready. Calls `is_ready` for each.
+    /// Waits until these members, which serve clients without TLS, are ready.
     ///
     /// # Errors
     ///
     /// One of them ended, or they took longer than `limit`.
-    pub async fn ready<S, F>(
+    pub async fn ready(&mut self, members: Vec<usize>, limit: Duration) -> Result<(), NotReady> {
+        self.ready_with(members, limit, TcpStream::connect, |_| {}).await
+    }
+
+    /// Waits until these members are ready, and reaches them with `connect`. Calls `is_ready` for
+    /// each.
+    ///
+    /// # Errors
+    ///
+    /// One of them ended, or they took longer than `limit`.
+    pub async fn ready_with<S, F>(
         &mut self,
         mut waiting: Vec<usize>,
         limit: Duration,
-        connect: impl Fn(usize) -> F,
+        connect: impl Fn(SocketAddr) -> F,
         mut is_ready: impl FnMut(usize),
     ) -> Result<(), NotReady>
     where
@@ -182,7 +204,8 @@ impl Cluster {
                     self.processes[index] = None;
                     return Err(NotReady::Ended(index, status));
                 }
-                match probe_readiness(|| connect(index)).await {
+                let address = self.members[index].address;
+                match probe_readiness(|| connect(address)).await {
                     Ok(()) => is_ready(index),
                     Err(answer) => {
                         last_answer = format!("{}: {answer}", self.members[index].name);
@@ -225,6 +248,12 @@ impl Cluster {
         }
         killed
     }
+}
+
+/// Returns the position of the member that all members name as their leader. `views` has the id of
+/// each member, and the id of the leader that it knows.
+pub fn agreed_leader(views: &[(u64, u64)]) -> Option<usize> {
+    views.iter().position(|(id, _)| views.iter().all(|(_, leader)| leader == id))
 }
 
 /// Asks a member whether it is ready; the error is its answer.

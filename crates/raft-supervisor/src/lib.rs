@@ -12,7 +12,7 @@ mod http;
 mod ports;
 mod process;
 
-pub use cluster::{Cluster, Member, NotReady};
+pub use cluster::{Cluster, Member, NotReady, agreed_leader};
 pub use http::{HttpAnswer, exchange};
-pub use ports::Ports;
+pub use ports::{PEER_PORT_OFFSET, Ports, is_port_free};
 pub use process::{Process, SUPERVISED};

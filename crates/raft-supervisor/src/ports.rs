@@ -1,4 +1,4 @@
-//! Blocks of free ports, leased by one cluster at a time.
+//! The ports of a local cluster, and blocks of free ports that one cluster at a time leases.
 //!
 //! * A member's port must be known before it starts, because its flags and its id are made from it,
 //!   and it must stay free while the member is dead.
@@ -11,10 +11,12 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Ports of a block: clients from 0, proxies from 50, peers from 100, as `raftd dev` has them.
+/// How far a member's peer port lies above its client port. Client ports are consecutive.
+pub const PEER_PORT_OFFSET: u16 = 100;
+
+/// Ports of a block: clients from 0, proxies from 50, peers from [`PEER_PORT_OFFSET`].
 const BLOCK: u16 = 128;
 const PROXIES: u16 = 50;
-const PEERS: u16 = 100;
 
 /// The number of members for which a block has ports.
 const MEMBERS_MAX: u16 = 9;
@@ -49,7 +51,7 @@ impl Ports {
                 continue;
             }
             let ports = Self { base: FIRST + block * BLOCK, _lease: lease };
-            if ports.all().all(is_free) {
+            if ports.all().all(is_port_free) {
                 return ports;
             }
         }
@@ -68,7 +70,7 @@ impl Ports {
 
     /// Where a member listens for its peers.
     pub fn peer(&self, member: usize) -> u16 {
-        self.base + PEERS + number(member)
+        self.base + PEER_PORT_OFFSET + number(member)
     }
 
     /// Where a proxy listens for a member's peers.
@@ -78,7 +80,7 @@ impl Ports {
 
     fn all(&self) -> impl Iterator<Item = u16> {
         let base = self.base;
-        [0, PROXIES, PEERS]
+        [0, PROXIES, PEER_PORT_OFFSET]
             .into_iter()
             .flat_map(move |kind| (0..MEMBERS_MAX).map(move |member| base + kind + member))
     }
@@ -90,6 +92,7 @@ fn number(member: usize) -> u16 {
     number
 }
 
-fn is_free(port: u16) -> bool {
+/// Whether this machine can listen at a port now.
+pub fn is_port_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }

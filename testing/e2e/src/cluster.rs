@@ -14,9 +14,8 @@ use std::{fs, io};
 use raft_api::etcdserverpb::StatusRequest;
 use raft_server::config::Config;
 use raft_server::tls;
-use raft_supervisor::{Cluster as Supervisor, Member, NotReady, Ports, Process};
+use raft_supervisor::{Cluster as Supervisor, Member, NotReady, Ports, Process, agreed_leader};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 
 use crate::binary;
 use crate::client::Client;
@@ -150,15 +149,14 @@ impl Cluster {
             // A cluster that starts anew with other ports begins with empty directories.
             Some(disk) => disk.join(self.dir.path().file_name().expect("it has a name")),
         };
-        let ports = [self.ports.client(index), self.ports.peer(index)];
-        let mut member = Member::local(index, "http", ports, &dir);
+        let mut member = Member::local(index, "http", self.ports.base(), &dir);
         let has_cable = self.settings.switch.is_some();
         let host = if has_cable { Switch::address(index) } else { "127.0.0.1".to_owned() };
         let is_tls = self.settings.certificates.is_some();
         let url = |port| format!("{}://{host}:{port}", if is_tls { "https" } else { "http" });
-        member.listen_url = url(ports[1]);
-        let is_proxied = self.settings.is_proxied;
-        member.peer_url = url(if is_proxied { self.ports.proxy(index) } else { ports[1] });
+        member.listen_url = url(self.ports.peer(index));
+        let port = if self.settings.is_proxied { Ports::proxy } else { Ports::peer };
+        member.peer_url = url(port(&self.ports, index));
         member.is_founder = is_founder;
         member.flags = self.flags(index);
         self.supervisor.add(member);
@@ -340,10 +338,7 @@ impl Cluster {
     }
 
     async fn wait_ready(&mut self, members: Vec<usize>) -> Result<(), NotUp> {
-        let ports = &self.ports;
-        let connect = |member| TcpStream::connect(("127.0.0.1", ports.client(member)));
-        let (member, status) = match self.supervisor.ready(members, TIMEOUT, connect, |_| {}).await
-        {
+        let (member, status) = match self.supervisor.ready(members, TIMEOUT).await {
             Ok(()) => return Ok(()),
             Err(NotReady::Ended(member, status)) => (member, status),
             Err(late) => return Err(NotUp::Failed(format!("{late:?}"))),
@@ -412,17 +407,13 @@ impl Cluster {
         let clients: Vec<(usize, Client)> =
             running.map(|member| (member, self.client(member))).collect();
         eventually("all running members agree on a leader", || async {
-            let (mut leaders, mut leader) = (Vec::new(), None);
-            for (member, client) in &clients {
+            let mut views = Vec::new();
+            for (_, client) in &clients {
                 let status = client.status(StatusRequest {}).await?;
-                leaders.push(status.leader);
-                if status.header.is_some_and(|header| header.member_id == status.leader) {
-                    leader = Some(*member);
-                }
+                views.push((status.header.unwrap_or_default().member_id, status.leader));
             }
-            leaders.dedup();
-            let agreed = leader.filter(|_| leaders.len() == 1);
-            agreed.ok_or_else(|| raft_api::tonic::Status::not_found(format!("{leaders:x?}")))
+            let agreed = agreed_leader(&views).map(|place| clients[place].0);
+            agreed.ok_or_else(|| raft_api::tonic::Status::not_found(format!("{views:x?}")))
         })
         .await
     }

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -29,7 +30,8 @@ use crate::clock;
 use crate::config::ids::MemberId;
 use crate::error_chain::chain;
 
-pub use self::layout::{Block, Layout, Wanted, is_port_free};
+pub use self::layout::{Block, Layout, Wanted};
+pub use raft_supervisor::is_port_free;
 
 /// Why a cluster did not start, or stopped, as a sentence for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,12 +144,13 @@ impl Cluster {
         let keyring = keyring.map(Keyring::open).transpose();
         let keyring = keyring.map_err(|error| ClusterError(chain(&error)))?;
         let (began, members) = (clock::now(), &self.layout.members);
-        let connect = |index: usize| {
-            let (address, keyring) = (self.layout.address(index), keyring.clone());
+        let connect = |address: SocketAddr| {
+            let keyring = keyring.clone();
             async move {
-                let stream = TcpStream::connect(&address).await?;
+                let stream = TcpStream::connect(address).await?;
                 let Some(keyring) = keyring else { return Ok(Socket::from(stream)) };
-                let protected = keyring.dial(&address, stream, HANDSHAKE_TIME_MAX).await;
+                let protected =
+                    keyring.dial(&address.to_string(), stream, HANDSHAKE_TIME_MAX).await;
                 protected.map_err(io::Error::other)
             }
         };
@@ -155,7 +158,7 @@ impl Cluster {
             let seconds = began.elapsed().as_secs_f64();
             progress(&format!("{} is ready after {seconds:.1} s", members[index].name));
         };
-        match self.members.ready(self.members.running(), limit, connect, is_ready).await {
+        match self.members.ready_with(self.members.running(), limit, connect, is_ready).await {
             Ok(()) => Ok(()),
             Err(NotReady::Ended(index, status)) => Err(self.exit_report(index, status)),
             Err(NotReady::Late(late, last_answer)) => {

@@ -7,10 +7,9 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use raft_supervisor::Member;
+use raft_supervisor::{Member, PEER_PORT_OFFSET};
 use serde_json::{Value, json};
 
 use super::ClusterError;
@@ -112,11 +111,6 @@ impl Layout {
         Ok(Self { dir: dir.to_owned(), members, block, is_known, lock })
     }
 
-    /// The host and port at which a member serves clients.
-    pub fn address(&self, index: usize) -> String {
-        format!("127.0.0.1:{}", usize::from(self.block.base) + index)
-    }
-
     /// The log file of a member.
     pub fn log(&self, index: usize) -> PathBuf {
         self.dir.join(&self.members[index].name).join("log")
@@ -146,11 +140,6 @@ impl Layout {
     pub fn endpoints(&self) -> String {
         self.members.iter().map(|member| &*member.client_url).collect::<Vec<_>>().join(",")
     }
-}
-
-/// Whether this machine can listen at a port now.
-pub fn is_port_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 /// Locks the directory for this process and writes its process id into the file.
@@ -227,12 +216,12 @@ impl Block {
 
     fn members(self, dir: &Path) -> Vec<Member> {
         let scheme = self.scheme.to_string();
-        let member = |(place, ports)| {
-            let mut member = Member::local(place, &scheme, ports, dir);
+        let member = |place| {
+            let mut member = Member::local(place, &scheme, self.base, dir);
             member.data_dir.push("data");
             member
         };
-        self.ports().enumerate().map(member).collect()
+        (0..usize::from(self.nodes)).map(member).collect()
     }
 
     fn check_free(self, is_free: &dyn Fn(u16) -> bool, remedy: &str) -> Result<(), ClusterError> {
@@ -287,9 +276,6 @@ fn write_whole(path: &Path, text: &str) -> Result<(), ClusterError> {
 fn file(action: &str, path: &Path, error: &io::Error) -> ClusterError {
     ClusterError(format!("cannot {action} {}: {error}", path.display()))
 }
-
-/// How far a member's peer port lies above its client port.
-const PEER_PORT_OFFSET: u16 = 100;
 
 /// The name of the record of members and ports.
 const RECORD: &str = "cluster.json";
