@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_net::{Keyring, Socket};
+use raft_supervisor::http2::{
+    DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, SETTINGS, WINDOW_UPDATE, frame, headers,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use crate::wire::{
-    DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, PREFIX_BYTES, SETTINGS, WINDOW_UPDATE,
-    field, frame, headers, preface, prefixed,
-};
+use crate::wire::{PREFIX_BYTES, field, preface, prefixed};
 
 /// The address of a server, and whether to use TLS.
 #[derive(Clone, Debug)]

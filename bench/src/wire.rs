@@ -1,62 +1,23 @@
-//! Encodes requests and reads answers without a library: the frames of HTTP/2 (RFC 9113), its
-//! headers (RFC 7541), and as much of gRPC and Protocol Buffers as a benchmark needs.
+//! Encodes requests and reads answers without a library: the headers of HTTP/2 (RFC 7541), and as
+//! much of gRPC and Protocol Buffers as a benchmark needs. [`http2`] has the frames.
 //!
 //! A library would cost too much for idle clients, and cannot send malicious frames. All set the
 //! server's header table to zero, so that the headers of each answer can be read alone.
 
-pub(crate) const DATA: u8 = 0;
-pub(crate) const HEADERS: u8 = 1;
-pub(crate) const RST_STREAM: u8 = 3;
-pub(crate) const SETTINGS: u8 = 4;
-pub(crate) const PING: u8 = 6;
-pub(crate) const GO_AWAY: u8 = 7;
-pub(crate) const WINDOW_UPDATE: u8 = 8;
-pub(crate) const CONTINUATION: u8 = 9;
-
-/// On DATA and HEADERS this flag ends the stream. On SETTINGS and PING the same bit is ACK.
-pub(crate) const END_STREAM: u8 = 1;
-pub(crate) const END_HEADERS: u8 = 4;
-
-/// The header of a frame.
-pub(crate) const HEAD_BYTES: usize = 9;
+use raft_supervisor::http2;
 
 /// What gRPC puts before a message: a byte for compression, and four for the length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// Returns the client's preface, with a setting that makes the header table empty.
 pub(crate) fn preface() -> Vec<u8> {
-    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &*frame(SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 0])].concat()
-}
-
-/// The first nine bytes of a frame.
-pub(crate) fn head(kind: u8, flags: u8, stream: u32, len: u32) -> [u8; HEAD_BYTES] {
-    let mut head = [0; HEAD_BYTES];
-    head[..3].copy_from_slice(&len.to_be_bytes()[1..]);
-    head[3..5].copy_from_slice(&[kind, flags]);
-    head[5..].copy_from_slice(&stream.to_be_bytes());
-    head
-}
-
-/// A frame.
-pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let len = u32::try_from(payload.len()).expect("frames are small");
-    [&head(kind, flags, stream, len), payload].concat()
+    http2::preface(&[0, 1, 0, 0, 0, 0])
 }
 
 /// A message as gRPC sends it.
 pub(crate) fn prefixed(message: &[u8]) -> Vec<u8> {
     let len = u32::try_from(message.len()).expect("messages are small");
     [&[0][..], &len.to_be_bytes(), message].concat()
-}
-
-/// The headers of a gRPC call to this path. Names come from the table of RFC 7541: POST, http,
-/// :path, content-type.
-pub(crate) fn headers(path: &str) -> Vec<u8> {
-    let text = |text: &str| {
-        let len = u8::try_from(text.len()).ok().filter(|len| *len < 127).expect("it is short");
-        [&[len], text.as_bytes()].concat()
-    };
-    [&[0x83, 0x86, 0x04][..], &text(path), &[0x0f, 0x10], &text("application/grpc")].concat()
 }
 
 /// Returns the gRPC status in a header block: 0 (success) if it has none, and [`UNREADABLE`] if it

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use raft_supervisor::http2::{CONTINUATION, DATA, HEADERS, frame, head, headers};
 use rustix::process::setpriority_process;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 use crate::connection::Dial;
-use crate::wire::{CONTINUATION, DATA, HEADERS, frame, head, headers, preface};
+use crate::wire::preface;
 
 /// The running malicious clients.
 pub(super) struct MaliciousClients {

@@ -9,6 +9,10 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use raft_supervisor::http2::{
+    DATA, END_STREAM, GO_AWAY, HEAD_BYTES, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE,
+    frame,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -17,10 +21,7 @@ use tokio::time::sleep_until;
 use super::Tally;
 use super::request::{Request, Template, random_key};
 use crate::clock::now;
-use crate::wire::{
-    DATA, END_STREAM, GO_AWAY, HEAD_BYTES, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE,
-    frame, preface, status,
-};
+use crate::wire::{preface, status};
 
 pub(super) struct Pipeline {
     stream: TcpStream,

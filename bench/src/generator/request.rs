@@ -1,12 +1,10 @@
 //! The requests of the generator: calls that are encoded once and then copied.
 
 use clap::ValueEnum;
+use raft_supervisor::http2::{DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, frame, headers};
 
 use crate::payloads::{PAYLOAD_BYTES, random};
-use crate::wire::{
-    DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, PREFIX_BYTES, field, frame, headers,
-    number, prefixed,
-};
+use crate::wire::{PREFIX_BYTES, field, number, prefixed};
 
 /// Keys that are written and read.
 pub(crate) const KEYS: u32 = 10_000;

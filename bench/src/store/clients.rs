@@ -3,6 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use raft_supervisor::http2::END_STREAM;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -10,7 +11,7 @@ use crate::clock::now;
 use crate::connection::Connection;
 use crate::error::BenchError;
 use crate::members::Members;
-use crate::wire::{END_STREAM, bytes_of, field, number, number_of};
+use crate::wire::{bytes_of, field, number, number_of};
 
 /// Keys to write, many in a transaction.
 #[derive(Clone, Copy)]

@@ -2,6 +2,7 @@
 //!
 //! `raftd dev` and `raftd demo`, the tests with real processes and the benches all run their
 //! servers with it. It knows the flags that `raftd` and etcd share, and nothing else of either.
+//! Tests and benches also talk to members with [`exchange`] and the frames of [`http2`].
 //!
 //! * Members end when their [`Cluster`] or [`Process`] is dropped. Should this process be killed,
 //!   those that look at [`SUPERVISED`] stop when their stdin closes.
@@ -9,6 +10,7 @@
 
 mod cluster;
 mod http;
+pub mod http2;
 mod ports;
 mod process;
 

@@ -25,7 +25,6 @@ mod cluster;
 #[cfg(target_os = "linux")]
 mod disk;
 mod http;
-pub mod http2;
 mod load;
 pub mod lost_disks;
 mod process;

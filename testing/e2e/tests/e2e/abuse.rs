@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 
 use raft_runtime::{Keyring, Socket, Tls, Trust};
 use raft_server::tls::found;
-use raft_tests::http2::{self, END_HEADERS, END_STREAM, Kind, frame, head};
+use raft_supervisor::http2::{
+    self, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, SETTINGS, frame, head,
+};
 use raft_tests::{Client, Cluster, Settings, TIMEOUT, eventually, http};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::net::{TcpSocket, TcpStream};
@@ -83,26 +85,22 @@ async fn metric(cluster: &Cluster, name: &str) -> f64 {
 async fn a_client_that_sends_without_end_is_disconnected() {
     let cluster = Cluster::with_members(1).await;
     let mut honest = Honest::start(cluster.client(0));
-    let after_preface = |frames: &[u8]| [&http2::preface(), frames].concat();
-    let call = http2::call("/etcdserverpb.KV/Put");
+    let after_preface = |frames: &[u8]| [&http2::preface(&[]), frames].concat();
+    let call = http2::headers("/etcdserverpb.KV/Put");
     let header = b"\x00\x01x\x7e".iter().copied().chain([b'y'; 126]).collect::<Vec<_>>();
     let floods = [
         ("headers of HTTP/1.1", b"GET /health HTTP/1.1\r\n".to_vec(), b"x: y\r\n".repeat(100)),
         (
             "headers of HTTP/2",
-            after_preface(&frame(Kind::Headers, 0, 1, &call)),
-            frame(Kind::Continuation, 0, 1, &header.repeat(8)),
+            after_preface(&frame(HEADERS, 0, 1, &call)),
+            frame(CONTINUATION, 0, 1, &header.repeat(8)),
         ),
         (
             "empty headers of HTTP/2",
-            after_preface(&frame(Kind::Headers, 0, 1, &call)),
-            frame(Kind::Continuation, 0, 1, &[]),
+            after_preface(&frame(HEADERS, 0, 1, &call)),
+            frame(CONTINUATION, 0, 1, &[]),
         ),
-        (
-            "a frame of 16 MB",
-            after_preface(&head(Kind::Data, 0, 1, (1 << 24) - 1)),
-            vec![0; 1 << 14],
-        ),
+        ("a frame of 16 MB", after_preface(&head(DATA, 0, 1, (1 << 24) - 1)), vec![0; 1 << 14]),
         ("no HTTP", b"\x00\x01\x02".to_vec(), vec![0; 1 << 10]),
     ];
     for (what, first, more) in floods {
@@ -119,12 +117,12 @@ async fn calls_that_are_reset_at_once_leave_nothing_behind() {
     let mut honest = Honest::start(cluster.client(0));
     let (mut reads, mut writes) = split(connect(&cluster).await);
     let answers = tokio::spawn(async move { reads.read_to_end(&mut Vec::new()).await });
-    writes.write_all(&http2::preface()).await.unwrap();
-    let call = http2::call("/etcdserverpb.KV/Put");
+    writes.write_all(&http2::preface(&[])).await.unwrap();
+    let call = http2::headers("/etcdserverpb.KV/Put");
     for number in 0..50_000 {
         let stream = 2 * number + 1;
-        let made = frame(Kind::Headers, END_HEADERS, stream, &call);
-        let reset = frame(Kind::Reset, 0, stream, &8_u32.to_be_bytes());
+        let made = frame(HEADERS, END_HEADERS, stream, &call);
+        let reset = frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes());
         if writes.write_all(&[made, reset].concat()).await.is_err() {
             // The member has closed the connection, which is also correct.
             break;
@@ -146,10 +144,10 @@ async fn a_client_with_too_many_calls_is_refused_alone() {
     let mut honest = Honest::start(cluster.client(0));
     let (mut reads, mut writes) = split(connect(&cluster).await);
     let answers = tokio::spawn(async move { reads.read_to_end(&mut Vec::new()).await });
-    writes.write_all(&http2::preface()).await.unwrap();
-    let call = http2::call("/etcdserverpb.KV/Put");
+    writes.write_all(&http2::preface(&[])).await.unwrap();
+    let call = http2::headers("/etcdserverpb.KV/Put");
     for number in 0..20_000 {
-        let begun = frame(Kind::Headers, END_HEADERS, 2 * number + 1, &call);
+        let begun = frame(HEADERS, END_HEADERS, 2 * number + 1, &call);
         writes.write_all(&begun).await.unwrap();
     }
     let refused = "raftd_client_refusals_total{reason=\"busy\"}";
@@ -180,15 +178,15 @@ async fn a_client_that_reads_no_answers_is_disconnected() {
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], cluster.ports().client(0)));
     let mut stream = socket.connect(address).await.unwrap();
-    let call = http2::call("/x/y");
+    let call = http2::headers("/x/y");
     let asking = async {
-        let mut sent = stream.write_all(&http2::preface()).await;
+        let mut sent = stream.write_all(&http2::preface(&[])).await;
         for first in (1..).step_by(200) {
             if sent.is_err() {
                 break;
             }
             let streams = (first..first + 200).step_by(2);
-            let calls = streams.flat_map(|stream| frame(Kind::Headers, END_HEADERS, stream, &call));
+            let calls = streams.flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &call));
             sent = stream.write_all(&calls.collect::<Vec<_>>()).await;
         }
     };
@@ -203,16 +201,16 @@ async fn a_client_that_reads_no_answers_is_disconnected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_wait_for_a_window_count() {
     let cluster = Cluster::with_members(1).await;
-    let call = http2::call("/grpc.health.v1.Health/Check");
+    let call = http2::headers("/grpc.health.v1.Health/Check");
     for window in [0, 1] {
         let mut stream = connect(&cluster).await;
         // The fourth setting is the first window of each stream.
-        let settings = frame(Kind::Settings, 0, 0, &[0, 4, 0, 0, 0, window]);
+        let settings = frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, window]);
         let calls = (1..200).step_by(2).flat_map(|stream| {
-            let message = frame(Kind::Data, END_STREAM, stream, &[0; 5]);
-            [frame(Kind::Headers, END_HEADERS, stream, &call), message].concat()
+            let message = frame(DATA, END_STREAM, stream, &[0; 5]);
+            [frame(HEADERS, END_HEADERS, stream, &call), message].concat()
         });
-        let bytes = [http2::preface(), settings, calls.collect()].concat();
+        let bytes = [http2::preface(&[]), settings, calls.collect()].concat();
         stream.write_all(&bytes).await.unwrap();
         eventually("all of them were answered", async || {
             let name = "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Check\"";
@@ -247,13 +245,13 @@ async fn handshakes_that_never_end_are_ended() {
         Cluster::start(Settings { members: 1, certificates, ..Settings::default() }).await;
     let mut honest = Honest::start(cluster.client(0));
     let mut early = connect(&cluster).await;
-    early.write_all(&http2::preface()).await.unwrap();
+    early.write_all(&http2::preface(&[])).await.unwrap();
 
     let keyring = Keyring::open(Tls::believing(Trust::Anybody)).unwrap();
     let tls = cluster.tls_url(0).replace("https://", "");
     let mut stuck = Vec::new();
     for _ in 0..10 {
-        let half = &http2::preface()[..20];
+        let half = &http2::preface(&[])[..20];
         for bytes in [&b""[..], half] {
             stuck.push(send_and_stall(connect(&cluster).await, bytes).await);
             let stream = TcpStream::connect(&tls).await.unwrap();
@@ -270,11 +268,11 @@ async fn handshakes_that_never_end_are_ended() {
     }
     honest.is_served().await;
 
-    let request = frame(Kind::Headers, END_HEADERS | END_STREAM, 1, &http2::call("/x/y"));
+    let request = frame(HEADERS, END_HEADERS | END_STREAM, 1, &http2::headers("/x/y"));
     early.write_all(&request).await.unwrap();
     let answered = async {
         let mut head = [0; 9];
-        while head[3] != Kind::Headers as u8 {
+        while head[3] != HEADERS {
             early.read_exact(&mut head).await.unwrap();
             let len = u32::from_be_bytes([0, head[0], head[1], head[2]]);
             early.read_exact(&mut vec![0; len as usize]).await.unwrap();
