@@ -1,6 +1,5 @@
 //! Why a measurement ends without figures.
 
-use core::fmt;
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
@@ -9,30 +8,40 @@ use raft_core::SnapshotError;
 use raft_storage::StorageError;
 
 /// The error of a measurement, with its place.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BenchError {
     /// Our own storage.
-    Storage(StorageError),
+    #[error("our own storage")]
+    Storage(#[from] StorageError),
     /// Our own snapshots.
-    Snapshot(SnapshotError),
+    #[error("our own snapshots")]
+    Snapshot(#[from] SnapshotError),
     /// An error of a peer.
+    #[error("{name}")]
     Peer {
         /// The name of the system or program.
         name: &'static str,
         /// Its error.
+        #[source]
         error: Box<dyn Error + Send + Sync>,
     },
     /// A file of this tool.
+    #[error("{doing} {path}")]
     Io {
         /// What was tried.
         doing: &'static str,
         /// With which file.
         path: PathBuf,
         /// The error of the system.
+        #[source]
         error: io::Error,
     },
     /// A directory on a file system where a sync has no effect.
+    #[error(
+        "{path} is on {kind}, where a sync costs nothing and says nothing: name a directory on a \
+         disk with --dir"
+    )]
     Volatile {
         /// The directory.
         path: PathBuf,
@@ -40,13 +49,20 @@ pub enum BenchError {
         kind: String,
     },
     /// A server that is measured, or its clients.
+    #[error("the server did not {doing}")]
     Server {
         /// What the server could not do.
         doing: &'static str,
         /// The error of the system or of a client.
+        #[source]
         error: io::Error,
     },
     /// This process may not open as many files as there are clients.
+    #[error(
+        "{needed} files are needed, but only {} may be open: run ulimit -Hn {needed} as root \
+         before, or take fewer clients with --idle",
+        .maximum.unwrap_or(u64::MAX)
+    )]
     Files {
         /// How many it needs.
         needed: u64,
@@ -54,6 +70,7 @@ pub enum BenchError {
         maximum: Option<u64>,
     },
     /// A log that was read holds another number of entries than were written.
+    #[error("the log of {name} holds {found} entries, but {expected} were written")]
     Short {
         /// The name of the log.
         name: &'static str,
@@ -77,56 +94,5 @@ impl BenchError {
     /// Says what a server could not do.
     pub(crate) fn server(doing: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Server { doing, error }
-    }
-}
-
-impl fmt::Display for BenchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Storage(_) => f.write_str("our own storage"),
-            Self::Snapshot(_) => f.write_str("our own snapshots"),
-            Self::Peer { name, .. } => f.write_str(name),
-            Self::Io { doing, path, .. } => write!(f, "{doing} {}", path.display()),
-            Self::Volatile { path, kind } => write!(
-                f,
-                "{} is on {kind}, where a sync costs nothing and says nothing: name a directory \
-                 on a disk with --dir",
-                path.display()
-            ),
-            Self::Server { doing, .. } => write!(f, "the server did not {doing}"),
-            Self::Files { needed, maximum } => write!(
-                f,
-                "{needed} files are needed, but only {} may be open: run ulimit -Hn {needed} as \
-                 root before, or take fewer clients with --idle",
-                maximum.unwrap_or(u64::MAX)
-            ),
-            Self::Short { name, expected, found } => {
-                write!(f, "the log of {name} holds {found} entries, but {expected} were written")
-            }
-        }
-    }
-}
-
-impl Error for BenchError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Storage(error) => Some(error),
-            Self::Snapshot(error) => Some(error),
-            Self::Peer { error, .. } => Some(error.as_ref()),
-            Self::Io { error, .. } | Self::Server { error, .. } => Some(error),
-            Self::Volatile { .. } | Self::Files { .. } | Self::Short { .. } => None,
-        }
-    }
-}
-
-impl From<SnapshotError> for BenchError {
-    fn from(error: SnapshotError) -> Self {
-        Self::Snapshot(error)
-    }
-}
-
-impl From<StorageError> for BenchError {
-    fn from(error: StorageError) -> Self {
-        Self::Storage(error)
     }
 }

@@ -9,16 +9,16 @@ mod layout;
 mod table;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_runtime::{Keyring, Socket, Tls, Trust};
 use raft_supervisor::{Cluster as Supervisor, NotReady};
 use tokio::net::TcpStream;
@@ -34,16 +34,9 @@ pub use self::layout::{Block, Layout, Wanted};
 pub use raft_supervisor::is_port_free;
 
 /// Why a cluster did not start, or stopped, as a sentence for the user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct ClusterError(pub String);
-
-impl fmt::Display for ClusterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ClusterError {}
 
 /// For errors of the supervisor itself: its runtime, its signals, the path of its program.
 impl From<io::Error> for ClusterError {
@@ -179,8 +172,7 @@ impl Cluster {
         let (name, log) = (&self.layout.members[index].name, self.layout.log(index));
         let mut text =
             format!("{name} exited with {}; see its log {}", describe(status), log.display());
-        // A panic cannot leave a queue of lines half changed.
-        let lines = self.last_lines[index].lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.last_lines[index].lock();
         if !lines.is_empty() {
             text.push_str("; the last lines:");
         }
@@ -268,7 +260,7 @@ impl Sink {
                 // A terminal that is too slow misses lines, which the file still has.
                 _ = lines.try_send(Line { name, text, is_warning });
             }
-            let mut last = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last_lines.lock();
             if last.len() == LAST_LINES {
                 last.pop_front();
             }

@@ -1,8 +1,9 @@
 //! Observes the members of the demo: their roles and progress, and, at the end, all keys.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_api::etcdserverpb::kv_client::KvClient;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
@@ -58,7 +59,7 @@ impl Observer {
 
     /// What was seen last of each member.
     pub(super) fn views(&self) -> Vec<View> {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.views.lock().clone()
     }
 
     /// Polls all members until it is dropped.
@@ -66,7 +67,7 @@ impl Observer {
         loop {
             for index in 0..self.channels.len() {
                 let view = self.ask(index).await;
-                self.views.lock().unwrap_or_else(PoisonError::into_inner)[index] = view;
+                self.views.lock()[index] = view;
             }
             sleep(POLL_INTERVAL).await;
         }

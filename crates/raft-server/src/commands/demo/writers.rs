@@ -6,7 +6,6 @@
 //! * After an error, a writer continues with the next member and the next write.
 
 use std::error::Error as _;
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -78,17 +77,22 @@ pub enum Outcome {
 }
 
 /// The source of an error, and what it means for the request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The server answered with an error of etcd's table.
+    #[error("{0}")]
     Etcd(EtcdError),
     /// Another write to the same key came first.
+    #[error("another write came first")]
     Race,
     /// There was no connection, so nothing was sent.
+    #[error("connection: {0}")]
     Unsent(String),
     /// The connection was lost, or there was no response in time.
+    #[error("connection: {0}")]
     Connection(String),
     /// The server returned an error that is not in etcd's API.
+    #[error("unexpected answer: {0}")]
     Strange(String),
 }
 
@@ -343,17 +347,6 @@ impl Failure {
             Self::Etcd(error) => !error.is_ambiguous() && *error != EtcdError::NoSpace,
             Self::Race | Self::Unsent(_) => true,
             Self::Connection(_) | Self::Strange(_) => false,
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Etcd(error) => error.fmt(f),
-            Self::Race => write!(f, "another write came first"),
-            Self::Unsent(text) | Self::Connection(text) => write!(f, "connection: {text}"),
-            Self::Strange(text) => write!(f, "unexpected answer: {text}"),
         }
     }
 }
