@@ -281,11 +281,14 @@ where
             Ok::<_, BenchError>(times)
         });
     }
-    let mut times = Histogram::default();
+    let mut lists = Vec::with_capacity(clients.len());
     while let Some(client) = clients.join_next().await {
         let client =
             client.map_err(|panic| BenchError::Peer { name: "a client", error: panic.into() })?;
-        client?.into_iter().for_each(|took| times.record(took));
+        lists.push(client?);
     }
-    Ok(Slice { entries: times.count(), took: now() - began, times, cpu: Duration::ZERO })
+    // The clock stops first, because counting millions of durations takes milliseconds.
+    let (took, mut times) = (now() - began, Histogram::default());
+    lists.into_iter().flatten().for_each(|took| times.record(took));
+    Ok(Slice { entries: times.count(), took, times, cpu: Duration::ZERO })
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use procfs::{CpuInfo, Current as _, LoadAverage, Meminfo, MountEntry};
 use serde_json::{Value, json};
 
 use crate::baseline;
@@ -39,18 +40,18 @@ impl Conditions {
     pub(crate) fn observe(directory: &Path) -> Result<Self, BenchError> {
         fs::create_dir_all(directory).map_err(BenchError::io("create", directory))?;
         let directory = directory.canonicalize().map_err(BenchError::io("find", directory))?;
-        let file_system = FileSystem::containing(&directory, &read("/proc/self/mounts"));
+        let file_system = FileSystem::containing(&directory, &procfs::mounts().unwrap_or_default());
         if ["tmpfs", "ramfs", "overlay"].contains(&file_system.kind.as_str()) {
             return Err(BenchError::Volatile { path: directory, kind: file_system.kind });
         }
-        let cpuinfo = read("/proc/cpuinfo");
-        let cpu = cpuinfo.lines().find_map(|line| line.strip_prefix("model name"));
+        let cpuinfo = CpuInfo::current().ok();
+        let cpu = cpuinfo.as_ref().and_then(|cpuinfo| cpuinfo.model_name(0));
         let baseline = baseline::measure(&directory)?;
         Ok(Self {
             baseline,
             cpus: std::thread::available_parallelism().map_or(0, usize::from),
-            cpu: cpu.unwrap_or("unknown").trim_start_matches(['\t', ' ', ':']).into(),
-            kernel: read("/proc/sys/kernel/osrelease").trim().into(),
+            cpu: cpu.unwrap_or("unknown").into(),
+            kernel: rustix::system::uname().release().to_string_lossy().into(),
             file_system,
             directory,
             load_before: load(),
@@ -63,7 +64,7 @@ impl Conditions {
         let machine = json!({
             "cpus": self.cpus,
             "cpu": self.cpu,
-            "memory_kib": memory_kib(),
+            "memory_kib": Meminfo::current().ok().map(|memory| memory.mem_total / 1024),
             "kernel": self.kernel,
             "file_system": self.file_system.kind,
             "device": self.file_system.device,
@@ -111,47 +112,34 @@ fn commit() -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).trim().into())
 }
 
-fn memory_kib() -> Option<u64> {
-    let text = read("/proc/meminfo");
-    text.lines()
-        .find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok())
-}
-
 impl FileSystem {
     /// Finds the file system of `directory`: that of the longest mount point above it.
-    fn containing(directory: &Path, mounts: &str) -> Self {
-        let found = mounts
-            .lines()
-            .filter_map(|line| {
-                let mut words = line.split(' ');
-                Some((words.next()?, words.next()?, words.next()?))
-            })
-            .filter(|(_, at, _)| directory.starts_with(at))
-            .max_by_key(|(_, at, _)| at.len());
-        let (device, _, kind) = found.unwrap_or(("unknown", "", "unknown"));
+    fn containing(directory: &Path, mounts: &[MountEntry]) -> Self {
+        let above = mounts.iter().filter(|mount| directory.starts_with(&mount.fs_file));
+        let found = above.max_by_key(|mount| mount.fs_file.len());
+        let (kind, device) =
+            found.map_or(("unknown", "unknown"), |mount| (&mount.fs_vfstype, &mount.fs_spec));
         Self { kind: kind.into(), device: device.into() }
     }
 }
 
 /// How busy the machine was in the last minute.
 fn load() -> String {
-    read("/proc/loadavg").split(' ').next().unwrap_or_default().into()
-}
-
-/// Reads a file of the kernel; returns an empty string if it is missing.
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
+    LoadAverage::current().map(|load| format!("{:.2}", load.one)).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+
     use super::*;
 
     /// The longest mount point decides, and `/tm` is not taken for a parent of `/tmp`.
     #[test]
     fn the_longest_mount_point_decides() {
         let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /tm tmpfs rw 0 0\n/dev/b /tmp/x xfs rw 0 0\n";
-        let kind = |path: &str| FileSystem::containing(Path::new(path), mounts).kind;
+        let mounts = Vec::<MountEntry>::from_read(mounts.as_bytes()).unwrap();
+        let kind = |path: &str| FileSystem::containing(Path::new(path), &mounts).kind;
         assert_eq!(kind("/tmp/y"), "ext4");
         assert_eq!(kind("/tmp/x/y"), "xfs");
         assert_eq!(kind("/tm/y"), "tmpfs");

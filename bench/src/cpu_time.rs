@@ -3,8 +3,10 @@
 //! The disk probe does not notice a compiler that runs on the same machine, which slows runs with
 //! many threads most. Where the kernel has no such counters, other processes are ignored.
 
-use std::fs;
 use std::time::Duration;
+
+use procfs::process::Stat;
+use procfs::{CpuTime, CurrentSI as _, FromRead as _, KernelStats};
 
 /// Ticks of all CPUs since the machine started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,17 +27,16 @@ const TICKS_MIN: u64 = 20;
 impl CpuTicks {
     /// Reads the counters. The processes in `servers` count as our own.
     pub(crate) fn now(servers: &[u32]) -> Self {
-        let own = ticks_of(&read("/proc/self/stat")).unwrap_or_default() + ticks_of_all(servers);
-        Self::parse(&read("/proc/stat"), own).unwrap_or_default()
+        let own = ticks_of(&[std::process::id()]) + ticks_of(servers);
+        KernelStats::current().map(|machine| Self::of(&machine.total, own)).unwrap_or_default()
     }
 
-    fn parse(machine: &str, own: u64) -> Option<Self> {
-        let line = machine.lines().next()?.strip_prefix("cpu ")?;
-        let numbers: Vec<u64> = line.split_whitespace().filter_map(|n| n.parse().ok()).collect();
-        // user, nice, system, idle, iowait, irq, softirq, steal; the rest is contained in these.
-        let all: u64 = numbers.iter().take(8).sum();
-        let unused: u64 = numbers.get(3..5)?.iter().sum();
-        Some(Self { all, others: (all - unused).saturating_sub(own), own })
+    fn of(machine: &CpuTime, own: u64) -> Self {
+        // The time of guests is contained in `user` and `nice`.
+        let interrupted: u64 = [machine.irq, machine.softirq, machine.steal].iter().flatten().sum();
+        let used = machine.user + machine.nice + machine.system + interrupted;
+        let all = used + machine.idle + machine.iowait.unwrap_or_default();
+        Self { all, others: used.saturating_sub(own), own }
     }
 
     /// Returns our own CPU time between `self` and `now`.
@@ -54,46 +55,36 @@ impl CpuTicks {
 
 /// The CPU time of these processes since they started.
 pub(crate) fn used_by(processes: &[u32]) -> Duration {
-    duration(ticks_of_all(processes))
+    duration(ticks_of(processes))
 }
 
 fn duration(ticks: u64) -> Duration {
-    let per_second = rustix::param::clock_ticks_per_second();
-    Duration::from_secs(ticks) / u32::try_from(per_second).unwrap_or(100)
+    Duration::from_secs(ticks) / u32::try_from(procfs::ticks_per_second()).unwrap_or(100)
 }
 
-fn ticks_of_all(processes: &[u32]) -> u64 {
-    let stat = |id| read(&format!("/proc/{id}/stat"));
-    processes.iter().filter_map(|id| ticks_of(&stat(id))).sum()
-}
-
-/// The CPU time of a process, from its `stat` file.
-fn ticks_of(stat: &str) -> Option<u64> {
-    // The name in brackets may contain spaces. User and system time follow 11 fields after it.
-    let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-    Some(fields.filter_map(|n| n.parse::<u64>().ok()).sum())
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
+/// The user and system time of those processes that still exist.
+fn ticks_of(processes: &[u32]) -> u64 {
+    let stat = |id| Stat::from_file(format!("/proc/{id}/stat")).ok();
+    processes.iter().filter_map(stat).map(|stat| stat.utime + stat.stime).sum()
 }
 
 #[cfg(test)]
 mod tests {
+    use procfs::{FromBufReadSI as _, current_system_info};
+
     use super::*;
 
     /// Ticks that are neither idle nor ours are attributed to other processes.
     #[test]
     fn what_is_neither_idle_nor_ours_is_others() {
         let at = |user, idle, own| {
-            let machine = format!("cpu  {user} 0 10 {idle} 5 0 0 0 0 0\ncpu0 1 1\n");
-            let own = format!("7 (a b) c) R 1 1 1 0 -1 0 0 0 0 0 {own} 3 0 0 20 0");
-            CpuTicks::parse(&machine, ticks_of(&own).unwrap()).unwrap()
+            let text = format!("cpu  {user} 0 10 {idle} 5 0 0 0 0 0\nctxt 1\nbtime 1\nprocesses 1");
+            let machine = KernelStats::from_buf_read(text.as_bytes(), current_system_info());
+            CpuTicks::of(&machine.unwrap().total, own)
         };
-        let before = at(100, 1000, 50);
+        let before = at(100, 1000, 53);
         assert_eq!(before, CpuTicks { all: 1115, others: 57, own: 53 });
-        assert!(!before.is_disturbed_until(at(150, 1050, 100)), "all of it was ours");
-        assert!(before.is_disturbed_until(at(150, 1050, 70)), "thirty of a hundred were others'");
-        assert_eq!(CpuTicks::parse("", 0), None);
+        assert!(!before.is_disturbed_until(at(150, 1050, 103)), "all of it was ours");
+        assert!(before.is_disturbed_until(at(150, 1050, 73)), "thirty of a hundred were others'");
     }
 }

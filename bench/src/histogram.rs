@@ -1,56 +1,47 @@
-//! A histogram of durations, with buckets that grow with their values, as in `HdrHistogram`.
-//!
-//! * A duration is off by less than one part in 128, from a nanosecond to 18 minutes.
-//! * Counting costs a shift and an addition, so that the measurement is not disturbed.
+//! A histogram of durations, and its percentiles as reports have them.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// Buckets that a power of two is divided into.
-const PARTS: u64 = 1 << PARTS_LOG2;
-const PARTS_LOG2: u32 = 7;
+/// Longer durations, from 18 minutes on, share the last bucket.
+const NS_MAX: u64 = (1 << 40) - 1;
 
-/// Durations of this many nanoseconds and more share the last bucket.
-const END_LOG2: u32 = 40;
-
-const BUCKETS: usize = ((END_LOG2 - PARTS_LOG2 + 1) as usize) << PARTS_LOG2;
+/// With two significant digits, a duration is off by less than one part in 128.
+const DIGITS: u8 = 2;
 
 /// A histogram of durations.
 #[derive(Clone, Debug)]
 pub struct Histogram {
-    counts: Vec<u64>,
-    total: u64,
+    /// Its range is fixed, so that recording never allocates.
+    ns: hdrhistogram::Histogram<u64>,
+    /// The buckets know it only roughly.
     longest: Duration,
 }
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self { counts: vec![0; BUCKETS], total: 0, longest: Duration::ZERO }
+        let ns = hdrhistogram::Histogram::new_with_max(NS_MAX, DIGITS);
+        Self { ns: ns.expect("the range and the digits are valid"), longest: Duration::ZERO }
     }
 }
 
 impl Histogram {
     /// Records a duration.
     pub fn record(&mut self, took: Duration) {
-        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.counts[bucket(ns)] += 1;
-        self.total += 1;
+        self.ns.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
         self.longest = self.longest.max(took);
     }
 
     /// Adds the counts of another histogram.
     pub fn add(&mut self, other: &Self) {
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
-        }
-        self.total += other.total;
+        self.ns += &other.ns;
         self.longest = self.longest.max(other.longest);
     }
 
     /// Number of recorded durations.
-    pub const fn count(&self) -> u64 {
-        self.total
+    pub fn count(&self) -> u64 {
+        self.ns.len()
     }
 
     /// The longest recorded duration.
@@ -59,25 +50,21 @@ impl Histogram {
     }
 
     /// Returns a quantile, given in thousandths, in microseconds; NaN if the histogram is empty.
-    pub fn per_mille_us(&self, per_mille: u64) -> f64 {
-        self.ranked_us((self.total * per_mille).div_ceil(1000).max(1))
+    pub fn per_mille_us(&self, per_mille: u16) -> f64 {
+        self.quantile_us(f64::from(per_mille) / 1e3)
     }
 
-    /// Returns the duration with this rank in ascending order, in microseconds.
-    fn ranked_us(&self, rank: u64) -> f64 {
-        let mut below = 0;
-        let found = self.counts.iter().position(|count| {
-            below += count;
-            below >= rank
-        });
-        #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
-        found.map_or(f64::NAN, |bucket| middle(bucket) as f64 / 1e3)
+    /// Returns the middle of the bucket that holds a quantile, in microseconds.
+    #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
+    fn quantile_us(&self, quantile: f64) -> f64 {
+        let ns = self.ns.median_equivalent(self.ns.value_at_quantile(quantile));
+        if self.ns.is_empty() { f64::NAN } else { ns as f64 / 1e3 }
     }
 
     /// Returns the count and the usual percentiles, in microseconds.
     pub(crate) fn json(&self) -> Value {
         json!({
-            "count": self.total,
+            "count": self.count(),
             "p50_us": self.per_mille_us(500),
             "p90_us": self.per_mille_us(900),
             "p99_us": self.per_mille_us(990),
@@ -92,42 +79,27 @@ impl Histogram {
     fn percentiles_us(&self) -> Vec<(f64, f64)> {
         let halves = (2..40).map(|half| 1.0 - 0.5_f64.powf(f64::from(half) / 2.0));
         #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
-        let total = self.total as f64;
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "below total")]
-        let ranked = |share: f64| (share * 100.0, self.ranked_us((total * share).ceil() as u64));
+        let total = self.count() as f64;
+        let ranked = |share: f64| (share * 100.0, self.quantile_us(share));
         halves.take_while(|share| (1.0 - share) * total >= 10.0).map(ranked).collect()
     }
-}
-
-/// Below `PARTS` a bucket per nanosecond, then `PARTS` buckets per power of two.
-fn bucket(ns: u64) -> usize {
-    let ns = ns.min((1 << END_LOG2) - 1);
-    let shift = (u64::BITS - ns.leading_zeros()).saturating_sub(PARTS_LOG2 + 1);
-    let bucket = u64::from(shift) * PARTS + (ns >> shift);
-    usize::try_from(bucket).expect("there are few buckets")
-}
-
-/// The middle of what a bucket holds, in nanoseconds.
-fn middle(bucket: usize) -> u64 {
-    let bucket = bucket as u64;
-    let shift = (bucket / PARTS).saturating_sub(1);
-    ((bucket - shift * PARTS) << shift) + (1 << shift) / 2
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The bucket of a duration is off by less than one part in 128.
+    /// A recorded duration is off by less than one part in 128, and the longest one is exact.
     #[test]
     fn a_duration_is_found_again() {
-        for exponent in 0..END_LOG2 {
-            for ns in [1 << exponent, (1_u64 << exponent) * 5 / 3] {
-                let found = middle(bucket(ns));
-                assert!(found.abs_diff(ns) <= ns / 128, "{found} for {ns}");
-            }
+        for ns in (0..40).flat_map(|exponent| [1 << exponent, (1 << exponent) * 5 / 3]) {
+            let (mut times, took) = (Histogram::default(), Duration::from_nanos(ns));
+            times.record(took);
+            let (found, us) = (times.per_mille_us(500), took.as_secs_f64() * 1e6);
+            assert!((found - us).abs() <= us / 128.0, "{found} for {us}");
+            times.record(Duration::MAX);
+            assert_eq!((times.count(), times.longest()), (2, Duration::MAX));
         }
-        assert_eq!(bucket(u64::MAX), BUCKETS - 1);
     }
 
     /// Percentiles are those of the sorted durations, also over two histograms.

@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use procfs::FromRead as _;
+use procfs::process::StatM;
 use tempfile::TempDir;
 
 use crate::error::BenchError;
@@ -53,9 +55,8 @@ pub(crate) fn build(package: &str, program: &str) -> Result<PathBuf, BenchError>
 
 /// Returns the resident memory of a process, or zero if it has ended.
 pub(crate) fn resident_bytes(process: u32) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{process}/statm")).unwrap_or_default();
-    let pages = text.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or_default() * rustix::param::page_size() as u64
+    let pages = StatM::from_file(format!("/proc/{process}/statm"));
+    pages.map_or(0, |pages| pages.resident * procfs::page_size())
 }
 
 /// Returns the resident memory of this process.

@@ -110,8 +110,8 @@ impl ConcurrentLog for ConcurrentEngine {
                 .map(|log| {
                     let start = &start;
                     scope.spawn(move || {
-                        start.wait();
                         let mut times = Histogram::default();
+                        start.wait();
                         let mut before = now();
                         let end = before + load.length;
                         let payloads = [load.payload.clone()];

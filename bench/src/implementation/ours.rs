@@ -101,8 +101,8 @@ impl ConcurrentLog for OursConcurrent {
             for (group, last) in lasts {
                 let (job_queue, start) = (&job_queue, &start);
                 appenders.push(scope.spawn(move || {
-                    start.wait();
                     let mut times = Histogram::default();
+                    start.wait();
                     let mut before = now();
                     let end = before + load.length;
                     let payloads = [load.payload.clone()];
