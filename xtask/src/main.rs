@@ -6,6 +6,7 @@
 //! * `mutants` puts known bugs back and checks that the simulator finds them.
 //! * `upgrade` upgrades a cluster from each released version.
 //! * `disks` wipes or sets back the disks of real members.
+//! * `picture` takes the picture of the console for the README.
 //! * `package` builds the Debian package, and `crates` the packages of the libraries.
 //! * `api` compares the public API of the libraries with the released ones.
 //! * `ci` runs what CI runs, with the time each step took.
@@ -20,6 +21,7 @@ mod crates;
 mod disks;
 mod mutants;
 mod package;
+mod picture;
 mod seeds;
 mod sources;
 mod tidy;
@@ -43,6 +45,7 @@ usage: cargo xtask COMMAND
   mutants --simulator ...  run raft-sim from the copy
   upgrade            upgrade a cluster from each released version under load
   disks [TEXT...]    wipe or set back the disks of real members: all cases, or those with a TEXT
+  picture            take the picture of the console for the README, with chromium
   package            build the Debian package of raftd and raftctl
   api                compare the public API of the libraries with each released version
   crates [URL]       package the committed libraries for a crate registry; URL: their repository";
@@ -58,6 +61,7 @@ fn main() -> ExitCode {
         ["disks", texts @ ..] => {
             done("disks", disks::run(&root(), texts).map(|()| ExitCode::SUCCESS))
         }
+        ["picture"] => done("picture", picture::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["package"] => done("package", package::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["api"] => done("api", api::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["crates"] => done("crates", crates::run(&root(), None).map(|()| ExitCode::SUCCESS)),
@@ -112,6 +116,18 @@ fn cargo() -> Command {
         }
     }
     command
+}
+
+/// Makes debug builds of `raftd` and of a program of `testing/e2e`. Returns the command of that
+/// program, with the path of `raftd` as its first argument.
+fn with_raftd(root: &Path, program: &str) -> Result<Command, Box<dyn Error>> {
+    let target = root.join("target");
+    let mut build = cargo();
+    build.args(["build", "--locked", "--workspace", "--bin", "raftd", "--bin", program]);
+    succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
+    let mut command = Command::new(target.join("debug").join(program));
+    command.arg(target.join("debug/raftd"));
+    Ok(command)
 }
 
 fn succeed(command: &mut Command) -> Result<(), Box<dyn Error>> {

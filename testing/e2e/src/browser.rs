@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -113,6 +114,28 @@ impl Browser {
     pub async fn write(&self, selector: &str, text: &str) {
         let element = self.find(selector).await;
         self.send(&format!("element/{element}/value"), &json!({ "text": text })).await;
+    }
+
+    /// Gives the page a window of this size in CSS pixels, and `scale` pixels of a screenshot for
+    /// each of them. The window has no scroll bars.
+    pub async fn resize(&self, [width, height]: [u32; 2], scale: f64) {
+        let size = json!({
+            "width": width, "height": height, "deviceScaleFactor": scale, "mobile": false,
+        });
+        self.dev_tools("Emulation.setDeviceMetricsOverride", &size).await;
+        self.dev_tools("Emulation.setScrollbarsHidden", &json!({ "hidden": true })).await;
+    }
+
+    /// Returns what the window shows, as a PNG file.
+    pub async fn screenshot(&self) -> Vec<u8> {
+        let taken = self.dev_tools("Page.captureScreenshot", &json!({ "format": "png" })).await;
+        let text = taken["data"].as_str().expect("a screenshot has data");
+        BASE64_STANDARD.decode(text).expect("the data is Base64")
+    }
+
+    /// Sends a command of Chromium's own protocol, because `WebDriver` cannot set the scale.
+    async fn dev_tools(&self, command: &str, parameters: &Value) -> Value {
+        self.send("goog/cdp/execute", &json!({ "cmd": command, "params": parameters })).await
     }
 
     async fn find(&self, selector: &str) -> String {
