@@ -21,12 +21,6 @@ const SCALE: f64 = 1.5;
 /// The width that each leader's band on the timeline has to reach, in CSS pixels.
 const BAND_WIDTH_MIN: u32 = 75;
 
-/// The scale above the logs.
-const RULER: &str = "#ruler > div";
-
-/// Failovers to try. The scale changes when the rate of writes rises, or the logs reach its end.
-const ATTEMPTS_MAX: usize = 5;
-
 /// Every clone of the repository carries each version of the picture.
 const FILE_BYTES_MAX: usize = 200_000;
 
@@ -39,23 +33,15 @@ async fn main() {
     let mut arguments = std::env::args_os().skip(1).map(PathBuf::from);
     let (program, file) = arguments.next().zip(arguments.next()).expect("RAFTD FILE are needed");
     let browser = Browser::start().await.expect("chromium and chromedriver are installed");
-    let mut picture = None;
-    for _ in 0..ATTEMPTS_MAX {
-        picture = take(&browser, &program).await;
-        if picture.is_some() {
-            break;
-        }
-    }
-    let picture = picture.expect("the logs keep their scale in one of the attempts");
+    let picture = take(&browser, &program).await;
     let len = picture.len();
     assert!(len <= FILE_BYTES_MAX, "the picture has {len} bytes, more than {FILE_BYTES_MAX}");
     std::fs::write(&file, picture).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     println!("picture: {}, {len} bytes", file.display());
 }
 
-/// Runs a failover, and returns the picture. Returns `None` if the scale of the logs changed after
-/// the kill, because the console keeps the log of an unreachable member on its last scale.
-async fn take(browser: &Browser, program: &Path) -> Option<Vec<u8>> {
+/// Runs a failover, and returns the picture.
+async fn take(browser: &Browser, program: &Path) -> Vec<u8> {
     // A snapshot would distract from the election.
     let flags = vec!["--snapshot-count=1000000".to_owned()];
     // A busy machine must not cause an election of its own.
@@ -72,7 +58,6 @@ async fn take(browser: &Browser, program: &Path) -> Option<Vec<u8>> {
     browser.open(&format!("{}/console", cluster.url((old + 1) % cluster.len()))).await;
     wait_for_bands(browser, 1).await;
 
-    let ruler = browser.text(RULER).await;
     cluster.kill(old).await;
     wait_for_bands(browser, 2).await;
     let new = cluster.leader().await;
@@ -80,10 +65,9 @@ async fn take(browser: &Browser, program: &Path) -> Option<Vec<u8>> {
     browser.shows("#headline", &format!("{} cannot be reached", cluster.name(old))).await;
     load.progress(100).await;
     let picture = browser.screenshot().await;
-    let is_to_scale = browser.text(RULER).await == ruler;
 
     load.stop().await.check(&cluster.client(new)).await;
-    is_to_scale.then_some(picture)
+    picture
 }
 
 /// Waits until the timeline has this many bands of leaders that are wide enough to be read.

@@ -7,6 +7,7 @@ import { bytes, count } from "./words.js";
 const POSITIONS = { applied: "applied", committed: "commit", durable: "durable", last: "last" };
 let axis = { from: 0, to: 50 };
 let lens = 20;
+const lastViews = new WeakMap();
 
 export function drawTape(cluster, history) {
   const reached = cluster.members.filter((member) => member.view);
@@ -82,14 +83,15 @@ const stretch = (bar, name, part) => {
 };
 
 function draw(row, member, leader) {
-  const view = member.view;
-  row.dataset.role = view?.role ?? "gone";
+  if (member.view) lastViews.set(row, member.view);
+  const view = lastViews.get(row);
+  row.dataset.role = member.view?.role ?? "gone";
   row.querySelector("h3").textContent = member.name;
-  const role = view ? `${view.role}, term ${count(view.term)}`
+  const role = member.view ? `${view.role}, term ${count(view.term)}`
     : member.trouble ? "serves nothing" : `not reached: ${member.error}`;
   row.querySelector(".member p").textContent = role;
   drawFlight(row, member, leader);
-  // The last known state of an unreachable member stays, without colour.
+  // The last known state of an unreachable member stays, without colour, and follows the scale.
   if (!view) return;
   const tape = row.querySelector(".tape");
   for (const [name, field] of Object.entries(POSITIONS)) stretch(tape, name, onTape(view[field]));
