@@ -21,6 +21,7 @@ mod range;
 mod switches;
 
 use std::io::{self, Write as _};
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
@@ -41,13 +42,20 @@ async fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return print_parser_error(&error),
     };
-    match run(cli).await.and_then(|report| print(&report)) {
+    match run_boxed(cli).await.and_then(|report| print(&report)) {
         Ok(code) => code,
         Err(error) => {
             print_error(&error.to_string());
             ExitCode::from(error.exit_code())
         }
     }
+}
+
+/// Hides the type of the future. The compiler would otherwise generate the code of all commands
+/// once for each part of tokio that polls it.
+#[inline(never)]
+fn run_boxed(cli: Cli) -> Pin<Box<dyn Future<Output = Result<Report, CliError>>>> {
+    Box::pin(run(cli))
 }
 
 async fn run(mut cli: Cli) -> Result<Report, CliError> {

@@ -3,6 +3,8 @@
 //! The order of the start is: the disk, the ids of member and cluster, the node and its peers, then
 //! the client ports. `ready to serve client requests` is logged when a request would be answered.
 
+mod process;
+
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
+pub use self::process::run;
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::data_dir;

@@ -1,0 +1,50 @@
+//! The process around a member: its log, its async runtime, signals, and the allocator.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::serve;
+use crate::config::Config;
+use crate::error_chain::chain;
+use crate::shutdown::Shutdown;
+use crate::telemetry::logging;
+
+/// How long freed memory is kept for reuse, in milliseconds. With the default of a second, one
+/// thread would return all that a large compaction frees at once, and stall its requests.
+const PURGE_DELAY_MS: std::ffi::c_long = 25;
+
+/// Runs a member until a signal stops it, and returns the exit status.
+pub fn run(config: Config) -> ExitCode {
+    logging::start(config.log_level, config.log_format);
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let failed = |error: &dyn std::error::Error, status: u8| {
+        tracing::error!("{}", chain(error));
+        ExitCode::from(status)
+    };
+    let runtime = match runtime {
+        Ok(runtime) => runtime,
+        Err(error) => return failed(&error, 1),
+    };
+    runtime.block_on(async {
+        let mut shutdown = match Shutdown::listen() {
+            Ok(shutdown) => shutdown,
+            Err(error) => return failed(&error, 1),
+        };
+        tokio::spawn(return_freed_memory());
+        let stop = async { _ = shutdown.requested().await };
+        match serve(config, stop).await {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => failed(&error, error.exit_status()),
+        }
+    })
+}
+
+async fn return_freed_memory() {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        // The allocator has no thread of its own, so an idle member would never return the last
+        // freed memory.
+        mimalloc::collect(false);
+    }
+}
