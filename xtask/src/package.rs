@@ -56,9 +56,8 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     }
     for program in PROGRAMS {
         let mut build = cargo();
-        build.args(["rustc", "--release", "--locked", "--package", program, "--bin", program]);
-        // Debugging information is five times the size of the program.
-        succeed(build.args(["--", "-Cstrip=symbols"]).current_dir(root))?;
+        build.args(["build", "--release", "--locked", "--package", program, "--bin", program]);
+        succeed(build.current_dir(root))?;
         copy(&root.join("target/release").join(program), &tree.join("usr/bin").join(program))?;
     }
     for (source, target) in FILES {
