@@ -144,7 +144,7 @@ etcd_errors! {
     ClusterIdMismatch => FailedPrecondition, "cluster ID mismatch";
     /// The request is larger than the server allows.
     RequestTooLarge => InvalidArgument, "request is too large";
-    /// The server has more committed entries to apply than it allows.
+    /// The server is at a limit, such as that of pending requests, memory, backups or alarms.
     TooManyRequests => ResourceExhausted, "too many requests";
     /// Authentication needs a user root.
     RootUserNotExist => FailedPrecondition, "root user does not exist";
@@ -176,7 +176,7 @@ etcd_errors! {
     AuthNotEnabled => FailedPrecondition, "authentication is not enabled";
     /// The token is unknown or has expired.
     InvalidAuthToken => Unauthenticated, "invalid auth token";
-    /// The change would lock out all users.
+    /// The change would lock out all users, or a permission has an invalid type, key or range.
     InvalidAuthMgmt => InvalidArgument, "invalid auth management";
     /// Users, roles or permissions changed after the request was checked.
     AuthOldRevision => InvalidArgument, "revision of auth store is old";

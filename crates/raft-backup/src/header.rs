@@ -22,7 +22,7 @@ pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
 pub(crate) const CHECKSUM_BYTES: u64 = 4;
 
 /// The data before the hash is padded to a multiple of this, because etcd's clients accept a stream
-/// as complete if 32 bytes are left over.
+/// as complete if its length modulo 512 is 32, the size of the hash.
 const BLOCK_BYTES: u64 = 512;
 
 /// The largest header: a thousand members with long names.
@@ -113,7 +113,7 @@ impl Header {
         out
     }
 
-    /// Decodes the fields.
+    /// Decodes the bytes between the preamble and the checksum, both of which the caller verifies.
     pub(crate) fn decode(fields: Bytes) -> Result<Self, CodecError> {
         let mut reader = Reader::new(fields);
         let cluster = ClusterId::new(reader.u128("cluster")?);

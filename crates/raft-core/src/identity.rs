@@ -340,9 +340,9 @@ impl ServerState {
         offer: Option<(Epoch, Offer)>,
     ) {
         let settled = self.log.membership_at(self.commit_index()).filter(|it| !it.is_empty());
-        // An initial member that the first entry does not record is admitted after the first commit.
-        // If the first leader failed, that member could not campaign with what it had taken, and the
-        // founders would wait for it.
+        // An initial member that the first entry does not record is admitted after the first
+        // commit. If the first leader failed, that member could not campaign with what it had
+        // taken, and the founders would wait for it.
         let is_left_out = self.membership.awaits_record(to);
         let settled = settled.filter(|it| it.id() != EntryId::ZERO || !is_left_out);
         let mut membership = self.membership.clone();

@@ -112,7 +112,7 @@ pub struct Status {
     pub id: NodeId,
     /// `currentTerm`.
     pub term: Term,
-    /// Follower, candidate or leader.
+    /// The role of this node.
     pub role: RoleName,
     /// The leader of the term, if known.
     pub leader: Option<NodeId>,

@@ -61,11 +61,11 @@
 //!
 //! A node has three threads. The *host* thread runs the Raft core and the network between nodes, on
 //! its own tokio runtime; the *disk* thread writes and syncs the log; the *snapshot* thread writes
-//! and receives snapshots. Slow commands of state machines run on *apply* threads, which start when
-//! they are needed.
+//! snapshots and starts to fetch those of peers. Slow commands of state machines run on *apply*
+//! threads, which start when they are needed.
 
 #[cfg(raft_mutants)]
-compile_error!("known bugs are compiled in: this is no build to run");
+compile_error!("`--cfg raft_mutants` compiles known bugs in: use it for raft-sim only");
 
 mod clock;
 mod driver;

@@ -22,8 +22,9 @@ pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, Input
     line
 }
 
-/// The user that is named as NAME or NAME:PASSWORD. A password that is missing or empty is asked
-/// for.
+/// Returns the user and its password, as etcdctl does. With a `password` that is not empty, all of
+/// `user` is the name. Otherwise `NAME:PASSWORD` is split at the first colon, and a plain `NAME`
+/// prompts for the password.
 pub(crate) fn user(
     user: &str,
     password: Option<&str>,

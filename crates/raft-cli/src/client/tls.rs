@@ -28,7 +28,7 @@ pub(crate) struct TlsArgs {
     pub(crate) cert: Option<PathBuf>,
 
     /// Private key for --cert, in PEM
-    // Commands have an argument `key` of their own.
+    // The id `key` would collide with the argument of commands such as `get`.
     #[arg(id = "cert_key", long = "key", global = true, value_name = "FILE", requires = "cert")]
     pub(crate) key: Option<PathBuf>,
 

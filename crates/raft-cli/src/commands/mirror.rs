@@ -1,7 +1,8 @@
 //! `make-mirror`: copies the keys of one cluster into another one, then every change.
 //!
-//! Keys and values are copied; leases, revisions and users are not, unless the other cluster was
-//! restored from a snapshot of this one (`mirror/revisions.rs`).
+//! Keys and values are copied; leases, revisions and users are not. With `--same-revisions`,
+//! revisions and leases are copied too, into a cluster that was restored from a snapshot of this
+//! one (`mirror/revisions.rs`).
 
 mod leases;
 mod link;
@@ -30,7 +31,7 @@ use crate::commands::watch::{Progress, follow};
 use crate::endpoint::{Endpoint, parse_listed};
 use crate::error::{CallError, CliError};
 use crate::output::{Report, print_line};
-use crate::range::KeyRange;
+use crate::range::{Extent, KeyRange};
 
 /// Copy all keys to another cluster, then every change.
 ///
@@ -188,7 +189,7 @@ impl Mirror<'_> {
     }
 
     fn range(&self) -> KeyRange {
-        KeyRange::named(self.prefix.as_bytes(), None, true, false)
+        KeyRange::new(self.prefix.as_bytes(), Extent::Prefix)
     }
 
     /// Copies all keys as they are at one revision, which is returned.

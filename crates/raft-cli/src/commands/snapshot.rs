@@ -86,7 +86,8 @@ const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
 
 /// Verify a backup of raftd or etcd against its checksums.
 ///
-/// Reports the position of damage, and records that the database had lost before. Works offline.
+/// Reports where the file is damaged, and whether the database had already lost records when it was
+/// saved. Works offline.
 #[derive(Args, Debug)]
 #[command(after_help = "Exit codes:
   0  the backup is intact

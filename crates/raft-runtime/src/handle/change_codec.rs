@@ -25,7 +25,8 @@ use raft_core::{
 use crate::error::{ChangeError, WriteError};
 
 const VERSION: u8 = 1;
-const VERSION_WITH_GROUP: u8 = 2;
+/// The first byte of a request for a group other than 0. The group and `VERSION` follow.
+const GROUP_PREFIX: u8 = 2;
 const COMMAND: u8 = 3;
 
 /// Encodes a command of a group with its time limit.
@@ -72,7 +73,7 @@ pub(crate) fn decode_answer(bytes: &Bytes, leader: NodeId) -> Result<Bytes, Writ
 pub(crate) fn encode_request(group: GroupId, request: &ChangeRequest, limit: Duration) -> Bytes {
     let mut out = BytesMut::new();
     if group != GroupId::ZERO {
-        out.put_u8(VERSION_WITH_GROUP);
+        out.put_u8(GROUP_PREFIX);
         put_varint(&mut out, group.get());
     }
     out.put_u8(VERSION);
@@ -95,7 +96,7 @@ pub(crate) fn decode_request(
 ) -> Result<(GroupId, ChangeRequest, Duration), CodecError> {
     let mut reader = Reader::new(bytes);
     let (mut group, mut version) = (GroupId::ZERO, reader.byte("version")?);
-    if version == VERSION_WITH_GROUP {
+    if version == GROUP_PREFIX {
         group = GroupId::new(reader.varint("group")?);
         version = reader.byte("version")?;
     }

@@ -82,7 +82,8 @@ impl Builder {
 
 impl GroupBuilder {
     /// Starts the group with `state` as its state machine. The initial state must be the same on
-    /// every member.
+    /// every member. [`State::VERSION`] has no effect here: the node has one version for all
+    /// groups, which [`Builder::application_version`] sets.
     ///
     /// # Errors
     ///

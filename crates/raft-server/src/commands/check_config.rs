@@ -48,7 +48,7 @@ pub fn run(findings: &Findings) -> ExitCode {
     if is_valid && printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The files of a valid configuration that a member cannot use.
+/// Returns a message for each file or directory of a valid configuration that a member cannot use.
 fn unusable(config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     let peers = match &config.ports.peers {

@@ -1,10 +1,10 @@
 //! The operations endpoints, over HTTP/1.1 and HTTP/2: `/health`, `/livez`, `/readyz`, `/version`
 //! and `/metrics`.
 //!
-//! * Paths, codes, headers and bodies are etcd's to the byte: probes compare them.
+//! * Paths, codes, headers and the bodies of health checks are etcd's to the byte, because probes
+//!   compare them. `/version` adds the field `raftd`.
 //! * GET only; 405 for every other method, 404 for every other path.
-//! * Checks ask the server through [`Health`], never through its API: they need no permission, and
-//!   an empty key is allowed.
+//! * Checks ask the server through [`Health`], never through its API, so they need no permission.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ use crate::api::health::{Alarm, Health};
 use crate::config::{ETCD_VERSION, PRODUCT_VERSION};
 use crate::telemetry::metrics::{self, Metrics};
 
-/// Handles HTTP requests that are not gRPC.
+/// Answers `/health`, `/livez`, `/readyz`, `/version` and `/metrics`.
 #[derive(Debug)]
 pub struct Operations<H> {
     health: H,

@@ -26,7 +26,7 @@ pub(crate) struct Coverage {
 impl Coverage {
     pub(crate) fn execute(&self) -> ExitCode {
         // Only the build for tests counts marks.
-        if !test_build::IS_ONE {
+        if !test_build::HAS_KNOWN_BUGS {
             return test_build::run_again();
         }
         let config = self.seeds.config();

@@ -33,7 +33,8 @@ pub(crate) struct Mutants {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     start: u64,
-    /// Number of seeds without any bug, which must all pass; at least as many as any bug took.
+    /// Number of seeds to run with no bug switched on; all must pass. It is raised to the most
+    /// seeds that the search for any bug used.
     #[arg(long, default_value_t = 200)]
     control: u64,
 }
@@ -61,7 +62,7 @@ pub(crate) fn prepare(id: Option<&str>) -> Option<ExitCode> {
         eprintln!("unknown --mutant {id}: `raft-sim mutants --list` shows all ids");
         return Some(ExitCode::FAILURE);
     }
-    if !test_build::IS_ONE {
+    if !test_build::HAS_KNOWN_BUGS {
         return Some(test_build::run_again());
     }
     select(Some(id));
@@ -83,7 +84,7 @@ impl Mutants {
             eprintln!("unknown --only {id}: `raft-sim mutants --list` shows all ids");
             return ExitCode::FAILURE;
         }
-        if !test_build::IS_ONE {
+        if !test_build::HAS_KNOWN_BUGS {
             return test_build::run_again();
         }
         let is_named = |mutant: &&Mutant| self.only.iter().any(|id| id == mutant.id);

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 /// Whether this program is such a build.
-pub(crate) const IS_ONE: bool = cfg!(raft_mutants);
+pub(crate) const HAS_KNOWN_BUGS: bool = cfg!(raft_mutants);
 
 /// Set for the build that is started here, so that it never starts another.
 const MARK: &str = "RAFT_SIM_TEST_BUILD";

@@ -1,4 +1,4 @@
-//! Files in memory, for snapshots of nodes that keep nothing, and for tests of what is in files.
+//! Files in memory, for `SnapshotManager::in_memory` and for tests that inspect stored bytes.
 //!
 //! Writes are durable at once and no call fails. `raft_sim::disk::SimDisk` simulates failures.
 

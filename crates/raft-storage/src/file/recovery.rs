@@ -243,8 +243,8 @@ impl<'a> Recovery<'a> {
                 None => report.foreign.push(path),
             }
         }
-        let is_whole = cut.is_none() && superblock.newest_seq > 0;
-        if is_whole && !segments.contains_key(&superblock.newest_seq) {
+        let must_have_newest = cut.is_none() && superblock.newest_seq > 0;
+        if must_have_newest && !segments.contains_key(&superblock.newest_seq) {
             return Err(StorageError::MissingSegment {
                 path: segment_path(wal, superblock.newest_seq),
                 named_by: wal.with_file_name("SUPER"),
@@ -300,7 +300,7 @@ impl<'a> Recovery<'a> {
             if next.is_none() {
                 let fault = self.batch(seq, BATCHES_AT)?.err();
                 let fault = fault.unwrap_or(Fault::Header(HeaderFault::Zero));
-                return Err(self.corrupt(seq, BATCHES_AT, &fault, PROOF_SEGMENT));
+                return Err(self.unreadable_batch(seq, BATCHES_AT, &fault, PROOF_SEGMENT));
             }
             links.push(Link { seq, next: Some(checkpoint) });
         }
@@ -340,15 +340,18 @@ impl<'a> Recovery<'a> {
                 let (previous, oldest) = (checkpoint.previous_seq, checkpoint.oldest_seq);
                 let found = format!("segment {previous} before it, {oldest} the oldest needed");
                 let expected = "a Checkpoint that names earlier segments";
-                Err(self.damage(seq, BATCHES_AT, "first batch", expected, &found))
+                Err(self.invalid_content(seq, BATCHES_AT, "first batch", expected, &found))
             }
             Some(checkpoint) => {
+                // A Checkpoint of version 1 has no states, so a replay cannot start here.
                 if checkpoint.states.len() < checkpoint.groups.len() {
                     self.whole_from = self.whole_from.max(seq + 1);
                 }
                 Ok(Some(checkpoint))
             }
-            None => Err(self.damage(seq, BATCHES_AT, "first batch", "a Checkpoint", "none")),
+            None => {
+                Err(self.invalid_content(seq, BATCHES_AT, "first batch", "a Checkpoint", "none"))
+            }
         }
     }
 
@@ -377,10 +380,11 @@ impl<'a> Recovery<'a> {
         let len = header.table_len as usize + header.body_len as usize;
         let at = offset + HEADER_BYTES as u64;
         let content = self.window.get(file, seq, at, len).map_err(io)?.to_vec();
-        let whole = header.covers(&content);
-        let batch = Batch { header, content, is_intact: whole };
-        let table = batch.header.table_len == 0 || batch.header.table(&batch.content).is_some();
-        Ok(if whole && table { Ok(batch) } else { Err(Fault::Content(batch)) })
+        let is_intact = header.covers(&content);
+        let batch = Batch { header, content, is_intact };
+        let is_table_readable =
+            batch.header.table_len == 0 || batch.header.table(&batch.content).is_some();
+        Ok(if is_intact && is_table_readable { Ok(batch) } else { Err(Fault::Content(batch)) })
     }
 
     /// Reads a segment batch by batch, up to the end that the next Checkpoint records, or to the
@@ -411,7 +415,13 @@ impl<'a> Recovery<'a> {
             return Ok(());
         }
         let (recorded, found) = (format!("{recorded:?}"), format!("{found:?}"));
-        Err(self.damage(seq, at, "end, last lsn and sum of the segment", &recorded, &found))
+        Err(self.invalid_content(
+            seq,
+            at,
+            "end, last lsn and sum of the segment",
+            &recorded,
+            &found,
+        ))
     }
 
     /// Checks the place of a batch in the stream and replays its records.
@@ -423,7 +433,13 @@ impl<'a> Recovery<'a> {
         if !follows || header.chain != self.tail.chain {
             let expected = format!("{} after {:016x}", self.tail.last_lsn + 1, self.tail.chain);
             let found = format!("{} after {:016x}", header.lsn, header.chain);
-            return Err(self.damage(seq, offset, "lsn and chain of a batch", &expected, &found));
+            return Err(self.invalid_content(
+                seq,
+                offset,
+                "lsn and chain of a batch",
+                &expected,
+                &found,
+            ));
         }
         let (salt, alignment) = {
             let segment = &self.segments[&seq].header;
@@ -463,7 +479,7 @@ impl<'a> Recovery<'a> {
             };
             let Some(payload) = payload else {
                 let found = record.id().to_string();
-                return Err(self.damage(seq, offset, "payload", "its checksum", &found));
+                return Err(self.invalid_content(seq, offset, "payload", "its checksum", &found));
             };
             if written.last() != Some(&record.group) {
                 written.push(record.group);
@@ -473,7 +489,7 @@ impl<'a> Recovery<'a> {
                 self.check_checkpoint(seq, offset, payload, &groups, at_front)?;
             } else {
                 apply(&mut groups, &record, payload)
-                    .map_err(|broken| self.broken(seq, offset, record.group, &broken))?;
+                    .map_err(|broken| self.rule_violation(seq, offset, record.group, &broken))?;
                 if let Some(log) = groups.get_mut(&record.group)
                     && !batch.is_intact
                     && record.may_be_missing()
@@ -493,7 +509,7 @@ impl<'a> Recovery<'a> {
         self.groups = groups;
         if count != batch.header.records {
             let expected = format!("{} records", batch.header.records);
-            return Err(self.damage(seq, offset, "table", &expected, &count.to_string()));
+            return Err(self.invalid_content(seq, offset, "table", &expected, &count.to_string()));
         }
         Ok(())
     }
@@ -511,24 +527,36 @@ impl<'a> Recovery<'a> {
         let recorded = Checkpoint::decode(Bytes::copy_from_slice(payload)).ok();
         let Some(recorded) = recorded.filter(|_| at_front) else {
             let expected = "one at the front of each segment";
-            return Err(self.damage(seq, offset, what, expected, "another"));
+            return Err(self.invalid_content(seq, offset, what, expected, "another"));
         };
         for (group, log) in groups {
             let found = GroupSummary::from(&log.replay);
             if recorded.groups.get(group) != Some(&found) {
                 let recorded = format!("group {group} at {:?}", recorded.groups.get(group));
-                return Err(self.damage(seq, offset, what, &recorded, &format!("{found:?}")));
+                return Err(self.invalid_content(
+                    seq,
+                    offset,
+                    what,
+                    &recorded,
+                    &format!("{found:?}"),
+                ));
             }
             if let Some(recorded) =
                 recorded.states.get(group).filter(|recorded| **recorded != log.replay)
             {
                 let (recorded, found) = (format!("{recorded:?}"), format!("{:?}", log.replay));
-                return Err(self.damage(seq, offset, what, &recorded, &found));
+                return Err(self.invalid_content(seq, offset, what, &recorded, &found));
             }
         }
         if recorded.groups.len() != groups.len() {
             let recorded = format!("{} groups", recorded.groups.len());
-            return Err(self.damage(seq, offset, what, &recorded, &groups.len().to_string()));
+            return Err(self.invalid_content(
+                seq,
+                offset,
+                what,
+                &recorded,
+                &groups.len().to_string(),
+            ));
         }
         Ok(())
     }
@@ -543,7 +571,7 @@ impl<'a> Recovery<'a> {
                     TailKind::Ends => mark!("segment-without-batch"),
                     TailKind::Missing(_) => {
                         let expected = "one that begins with a Checkpoint";
-                        return Err(self.damage(
+                        return Err(self.invalid_content(
                             seq,
                             BATCHES_AT,
                             "first batch",
@@ -573,18 +601,26 @@ impl<'a> Recovery<'a> {
         for (group, log) in &self.groups {
             if let Err(error) = log.restored().validate() {
                 let (expected, found) = ("a log without faults", format!("group {group}: {error}"));
-                return Err(self.damage(first.seq, BATCHES_AT, "log", expected, &found));
+                return Err(self.invalid_content(first.seq, BATCHES_AT, "log", expected, &found));
             }
             let index = log.replay.base().index.next();
             if log.replay.holds(index) && log.index.find(index).is_none() {
                 let expected = format!("entry {index} of group {group}, or a later base");
-                return Err(self.damage(first.seq, BATCHES_AT, "log", &expected, "neither"));
+                return Err(
+                    self.invalid_content(first.seq, BATCHES_AT, "log", &expected, "neither")
+                );
             }
         }
         Ok(())
     }
 
-    fn corrupt(&self, seq: u64, offset: u64, fault: &Fault, proof: &'static str) -> StorageError {
+    fn unreadable_batch(
+        &self,
+        seq: u64,
+        offset: u64,
+        fault: &Fault,
+        proof: &'static str,
+    ) -> StorageError {
         mark_proof(proof);
         let (what, expected, found) = fault.describe();
         StorageError::Corrupt(Box::new(Corruption {
@@ -599,7 +635,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// The error for invalid content whose checksum matches.
-    fn damage(
+    fn invalid_content(
         &self,
         seq: u64,
         offset: u64,
@@ -611,8 +647,20 @@ impl<'a> Recovery<'a> {
         corruption(path, offset, what, expected.into(), found.into(), PROOF_HEADER)
     }
 
-    fn broken(&self, seq: u64, offset: u64, group: GroupId, broken: &RuleError) -> StorageError {
-        self.damage(seq, offset, "record", broken.rule, &format!("group {group}: {broken}"))
+    fn rule_violation(
+        &self,
+        seq: u64,
+        offset: u64,
+        group: GroupId,
+        broken: &RuleError,
+    ) -> StorageError {
+        self.invalid_content(
+            seq,
+            offset,
+            "record",
+            broken.rule,
+            &format!("group {group}: {broken}"),
+        )
     }
 
     fn table_fault(&self, seq: u64, offset: u64, fault: TableFault) -> StorageError {
@@ -623,7 +671,7 @@ impl<'a> Recovery<'a> {
                 StorageError::UnknownFeatures { path, bits: u32::from(flags) }
             }
             TableFault::Malformed => {
-                self.damage(seq, offset, "table", "records up to its end", "a cut one")
+                self.invalid_content(seq, offset, "table", "records up to its end", "a cut one")
             }
         }
     }

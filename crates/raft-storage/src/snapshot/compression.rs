@@ -34,7 +34,8 @@ impl SnapshotCompression {
     }
 }
 
-/// The fastest of the levels that code literals: higher ones cost twice the time for a tenth less.
+/// The fastest Zstandard level that also compresses literal bytes. Higher levels take twice the
+/// time for output that is a tenth smaller.
 const LEVEL: i32 = 1;
 
 /// Compresses a chunk; `None` unless the result is smaller and decompresses to the same bytes.
@@ -51,7 +52,7 @@ pub(super) fn compress(raw: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 ///
-/// The expected content, without the file name.
+/// The message of the decoder, or both lengths if the result is not as long as the manifest says.
 pub(super) fn decompress(stored: Bytes, chunk_meta: ChunkMeta) -> Result<Bytes, String> {
     if !chunk_meta.is_compressed() {
         return Ok(stored);

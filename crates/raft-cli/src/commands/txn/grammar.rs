@@ -310,6 +310,7 @@ impl<'a> Words<'a> {
         let code = str::from_utf8(digits).ok().filter(|_| is_complete);
         let code = code.and_then(|digits| u32::from_str_radix(digits, radix).ok());
         let code = code.ok_or_else(|| wrong_escape(text))?;
+        // `\x` and octal escapes give one byte; `\u` and `\U` give a character in UTF-8.
         if len < 4 {
             word.push(u8::try_from(code).map_err(|_| wrong_escape(text))?);
         } else {

@@ -116,7 +116,7 @@ impl Part<'_> {
     }
 
     /// Clears the names of this type, because some of them are aliases.
-    fn has_aliases(&mut self) {
+    fn forget_names(&mut self) {
         if let Some(noted) = self.notes.kinds.get_mut(&self.location.path) {
             match &mut noted.kind {
                 Kind::Struct(names) | Kind::Enum(names) => names.clear(),
@@ -135,7 +135,7 @@ impl Part<'_> {
         Parts { notes: self.notes, location: &self.location, left, names, read }
     }
 
-    fn record<'de, V: Visitor<'de>>(
+    fn trace_struct<'de, V: Visitor<'de>>(
         mut self,
         fields: &'static [&'static str],
         visitor: V,
@@ -144,13 +144,13 @@ impl Part<'_> {
         let read = Cell::new(0);
         let value = visitor.visit_seq(self.parts(fields.len(), fields, &read));
         if read.get() < fields.len() {
-            self.has_aliases();
+            self.forget_names();
         }
         value
     }
 
     /// Length of dummy sequences: one, or zero in recursive types.
-    const fn any_number(&self) -> usize {
+    const fn dummy_len(&self) -> usize {
         if self.location.repeats == 0 { 1 } else { 0 }
     }
 }
@@ -224,7 +224,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
         self.value("a list")?;
-        let (number, read) = (self.any_number(), Cell::new(0));
+        let (number, read) = (self.dummy_len(), Cell::new(0));
         visitor.visit_seq(self.parts(number, &["[]"], &read))
     }
 
@@ -249,7 +249,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
         self.value("a map")?;
-        let (number, read) = (self.any_number(), Cell::new(0));
+        let (number, read) = (self.dummy_len(), Cell::new(0));
         visitor.visit_map(self.parts(number, &["{}"], &read))
     }
 
@@ -260,7 +260,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
         self.location.enter::<V::Value>();
-        self.record(fields, visitor)
+        self.trace_struct(fields, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -375,7 +375,7 @@ impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
         let variant = seed.deserialize(index);
         if variant.is_err() {
             // The enum has fewer variants than names, so some names are aliases.
-            self.part.has_aliases();
+            self.part.forget_names();
         }
         Ok((variant?, Part { notes: self.part.notes, location: self.inner }))
     }
@@ -408,7 +408,7 @@ impl<'de> VariantAccess<'de> for Part<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        self.record(fields, visitor)
+        self.trace_struct(fields, visitor)
     }
 }
 

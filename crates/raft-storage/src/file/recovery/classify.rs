@@ -68,7 +68,7 @@ impl Recovery<'_> {
             let first = offset == BATCHES_AT;
             let wrong_lsn = header.lsn != expected_lsn && !(first && header.lsn > expected_lsn);
             if wrong_lsn || header.chain != self.tail.chain {
-                return Err(self.corrupt(seq, offset, &fault, PROOF_HEADER));
+                return Err(self.unreadable_batch(seq, offset, &fault, PROOF_HEADER));
             }
             seen = header.lsn;
         }
@@ -134,11 +134,11 @@ impl Recovery<'_> {
         }
         let Err(first) = self.batch(next, BATCHES_AT)? else { return Ok(()) };
         if newer.any || !first.is_blank() {
-            return Err(self.corrupt(next, BATCHES_AT, &first, proof));
+            return Err(self.unreadable_batch(next, BATCHES_AT, &first, proof));
         }
         // It is unknown whether the batch was lost here or in the next segment, so the error names
         // both.
-        let mut error = self.corrupt(seq, offset, fault, proof);
+        let mut error = self.unreadable_batch(seq, offset, fault, proof);
         if let StorageError::Corrupt(damage) = &mut error {
             let next = self.segments[&next].path.display();
             damage.found = format!("{}, nor one at byte {BATCHES_AT} of {next}", damage.found);
@@ -155,7 +155,7 @@ impl Recovery<'_> {
         fault: Fault,
         proof: &'static str,
     ) -> Result<TailKind, StorageError> {
-        let corruption = self.corrupt(seq, offset, &fault, proof);
+        let corruption = self.unreadable_batch(seq, offset, &fault, proof);
         match (fault, corruption) {
             (Fault::Content(batch), StorageError::Corrupt(mut corruption))
                 if self.reading != Reading::UpToDamage
