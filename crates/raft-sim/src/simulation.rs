@@ -514,7 +514,9 @@ impl Simulation {
         let unscreened =
             |raft: &RaftNode| raft.counters().dropped.get("history not compared").copied();
         let screened_before = unscreened(raft);
+        let vote_before = (raft.state().current_term(), raft.state().voted_for());
         raft.handle_message(now, message.clone());
+        let vote = (raft.state().current_term(), raft.state().voted_for());
         if raft.counters().dropped.contains_key("malformed membership") && self.script.is_none() {
             let text = format!("{node} calls the entries of {} malformed", message.from.node);
             return Err(Failure::on_node("violation", node, text));
@@ -542,6 +544,12 @@ impl Simulation {
         }
         if !self.group.oracle.is_forked {
             self.group.election_rules.check_deadline(node, before, raft, now)?;
+        }
+        if let Body::RequestVote(request) = &message.body
+            && vote != vote_before
+            && vote.1 == Some(message.from.node)
+        {
+            self.check_floor(machine, "votes for", request.last)?;
         }
         self.narrate_unheard(machine, message, &unheard);
         self.check_set_back_is_noticed(machine, message)?;

@@ -88,6 +88,9 @@ impl Simulation {
         self.check_avoided_leading(machine)?;
         let target = &self.machines[machine];
         let Some(process) = target.process() else { return Ok(()) };
+        if let raft_core::Role::Candidate(_) = process.raft.state().role() {
+            self.check_floor(machine, "campaigns with", process.raft.state().log().last())?;
+        }
         self.group.election_rules.note_role(
             target.id,
             process.raft.state(),

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_core::{Body, Message, Role, Trouble};
+use raft_core::{Body, EntryId, Message, Role, Trouble};
 use raft_core::{Founding, Identity, Incarnation, Member, Membership, NodeId, Peer};
 use raft_storage::{Storage as _, bootstrap_group};
 
@@ -361,6 +361,19 @@ impl Simulation {
                 "{node} keeps answering its leader, and does not notice that its disk went back"
             ),
         ))
+    }
+
+    /// A replica must not help to elect a log that ends below the floor on its disk. That log may
+    /// lack entries that were committed before the replica was added.
+    pub(super) fn check_floor(&self, machine: usize, does: &str, last: EntryId) -> Check {
+        let (target, floor) = (&self.machines[machine], self.group.oracle.images[machine].floor);
+        // The floor of a replica that is being deleted does not bind its successor.
+        if last >= floor || target.host().is_some_and(|it| it.is_deleting(self.group.position)) {
+            return Ok(());
+        }
+        let text =
+            format!("{} {does} a log that ends with {last}, below its floor {floor}", target.id);
+        Err(Failure::on_node("leader completeness", target.id, text))
     }
 
     /// A node that does not lead must not refuse the handshake of a leader of its own or a later
