@@ -323,6 +323,15 @@ impl DiskLock for RealLock {
     }
 }
 
+/// Unlocks explicitly, because a child process that another thread is starting holds the file open
+/// for a moment, and with it the lock.
+impl Drop for RealLock {
+    fn drop(&mut self) {
+        // If this fails, closing the file still releases the lock.
+        _ = self.file.unlock();
+    }
+}
+
 /// Repeats a call that a signal interrupted, which is not a disk error.
 pub(crate) fn retry_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
@@ -338,4 +347,20 @@ pub(crate) fn zeros(len: u64) -> &'static [u8] {
     static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
     let len = usize::try_from(len).unwrap_or(ZEROS.len());
     &ZEROS[..len.min(ZEROS.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_child_process_has_its_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("LOCK");
+        let file = File::create(&path).unwrap();
+        file.try_lock().unwrap();
+        let _inherited = file.try_clone().unwrap();
+        drop(RealLock { file });
+        File::open(&path).unwrap().try_lock().unwrap();
+    }
 }
