@@ -23,6 +23,7 @@
 //! New batches go to a new segment, whose Checkpoint records where this one ended.
 
 mod classify;
+mod errors;
 mod fault;
 mod loss;
 mod pass;
@@ -35,7 +36,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use raft_core::{Checksum, GroupId, Index, MissingEntry, mark};
 
-use self::classify::{PROOF_HEADER, PROOF_SEGMENT, PROOF_SUPER, TailKind, mark_proof};
+use self::classify::{PROOF_SEGMENT, PROOF_SUPER, TailKind};
+use self::errors::corruption;
 use self::fault::Fault;
 pub(super) use self::loss::recover_with_loss;
 use self::loss::{Cut, Quarantined};
@@ -43,13 +45,13 @@ pub(super) use self::pass::Reading;
 pub(super) use self::visit::visit;
 use super::checkpoint::{Checkpoint, Ended, GroupSummary};
 use super::group::{GroupLog, Groups, apply, is_membership};
-use super::record::{BatchHeader, HEADER_BYTES, HeaderFault, Kind, Table, TableFault};
+use super::record::{BatchHeader, HEADER_BYTES, HeaderFault, Kind, Table};
 use super::scrub::Unread;
 use super::segment::{BATCHES_AT, SegmentHeader, TRAILER_BYTES, WalFile, Window, segment_path};
 use super::superblock::Super;
 use super::wal::Tail;
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::{Corruption, RuleError, StorageError};
+use crate::{Corruption, StorageError};
 
 /// Whether a file that is no segment could hold a part of a log: a renamed segment, or the log of
 /// another program.
@@ -613,68 +615,6 @@ impl<'a> Recovery<'a> {
         }
         Ok(())
     }
-
-    fn unreadable_batch(
-        &self,
-        seq: u64,
-        offset: u64,
-        fault: &Fault,
-        proof: &'static str,
-    ) -> StorageError {
-        mark_proof(proof);
-        let (what, expected, found) = fault.describe();
-        StorageError::Corrupt(Box::new(Corruption {
-            path: self.segments[&seq].path.clone(),
-            offset,
-            what,
-            expected,
-            found,
-            proof,
-            lost: fault.entries(),
-        }))
-    }
-
-    /// The error for invalid content whose checksum matches.
-    fn invalid_content(
-        &self,
-        seq: u64,
-        offset: u64,
-        what: &'static str,
-        expected: &str,
-        found: &str,
-    ) -> StorageError {
-        let path = self.segments[&seq].path.clone();
-        corruption(path, offset, what, expected.into(), found.into(), PROOF_HEADER)
-    }
-
-    fn rule_violation(
-        &self,
-        seq: u64,
-        offset: u64,
-        group: GroupId,
-        broken: &RuleError,
-    ) -> StorageError {
-        self.invalid_content(
-            seq,
-            offset,
-            "record",
-            broken.rule,
-            &format!("group {group}: {broken}"),
-        )
-    }
-
-    fn table_fault(&self, seq: u64, offset: u64, fault: TableFault) -> StorageError {
-        let path = self.segments[&seq].path.clone();
-        match fault {
-            TableFault::UnknownKind(kind) => StorageError::UnknownRecord { path, offset, kind },
-            TableFault::UnknownFlags(flags) => {
-                StorageError::UnknownFeatures { path, bits: u32::from(flags) }
-            }
-            TableFault::Malformed => {
-                self.invalid_content(seq, offset, "table", "records up to its end", "a cut one")
-            }
-        }
-    }
 }
 
 impl Segment {
@@ -702,17 +642,4 @@ impl Segment {
         let written = file.bytes().map_err(|error| StorageError::io("measure", &path, error))?;
         Ok(Self { path, file, header, limit, written })
     }
-}
-
-fn corruption(
-    path: PathBuf,
-    offset: u64,
-    what: &'static str,
-    expected: String,
-    found: String,
-    proof: &'static str,
-) -> StorageError {
-    let lost = Vec::new();
-    let corruption = Corruption { path, offset, what, expected, found, proof, lost };
-    StorageError::Corrupt(Box::new(corruption))
 }
