@@ -74,6 +74,8 @@ struct State {
     /// The snapshots built and fetched last for each log, until the log begins after them or a
     /// later one. They may be older than others, if a crash kept the log from naming those.
     built: BTreeMap<GroupId, SnapshotId>,
+    /// The one built before that, because the write that names it may still be under way.
+    built_before: BTreeMap<GroupId, SnapshotId>,
     fetched: BTreeMap<GroupId, SnapshotId>,
     /// Names of damaged snapshots, with the reason.
     damaged: BTreeMap<String, String>,
@@ -252,12 +254,12 @@ impl SnapshotManager {
     /// [`remove_old`](Self::remove_old) where nothing waits for the disk.
     pub fn note_base(&self, group: GroupId, id: SnapshotId) {
         let mut state = self.state();
-        let State { published, named, built, fetched, .. } = &mut *state;
+        let State { published, named, built, built_before, fetched, .. } = &mut *state;
         named.insert(group, id);
         let index = |id: SnapshotId| {
             published.get(&(group, id)).map(|held| held.manifest.last_included.index)
         };
-        for awaited in [built, fetched] {
+        for awaited in [built, built_before, fetched] {
             if awaited.get(&group).is_some_and(|awaited| index(*awaited) <= index(id)) {
                 awaited.remove(&group);
             }
@@ -284,6 +286,7 @@ impl SnapshotManager {
         state.published.retain(|(of, _), _| *of != group);
         state.named.remove(&group);
         state.built.remove(&group);
+        state.built_before.remove(&group);
         state.fetched.remove(&group);
         state.damaged.retain(|name, _| !is_own(name));
         drop(state);
@@ -374,7 +377,11 @@ impl SnapshotManager {
         let (bytes, id) = manifest.encode();
         let (group, meta) = (manifest.group, manifest.meta(id));
         let names = self.names();
-        self.state().built.insert(group, id);
+        let mut state = self.state();
+        if let Some(before) = state.built.insert(group, id).filter(|before| *before != id) {
+            state.built_before.insert(group, before);
+        }
+        drop(state);
         if self.is_published(group, id) {
             let _ = self.disk.remove(data);
         } else {
@@ -467,8 +474,8 @@ impl SnapshotManager {
         metas.truncate(metas.len().saturating_sub(KEPT));
         let mut gone = Vec::new();
         let mut state = self.state();
-        let needed =
-            [&state.named, &state.built, &state.fetched].map(|ids| ids.get(&group).copied());
+        let needed = [&state.named, &state.built, &state.built_before, &state.fetched]
+            .map(|ids| ids.get(&group).copied());
         for meta in metas.iter().filter(|meta| !needed.contains(&Some(meta.id))) {
             let key = (group, meta.id);
             let held = state.published.get_mut(&key);
