@@ -96,7 +96,7 @@ struct Known {
     accepts_history: bool,
     /// Whether the peer is an initial member that has nothing from a leader.
     is_unled: bool,
-    /// Whether it was so after this process began.
+    /// Whether the peer is known to have had nothing from a leader after this process began.
     may_found: bool,
     /// The disk that the peer's membership records for this node.
     records: Option<Incarnation>,

@@ -74,9 +74,10 @@ struct State {
     /// The snapshots built and fetched last for each log, until the log begins after them or a
     /// later one. They may be older than others, if a crash kept the log from naming those.
     built: BTreeMap<GroupId, SnapshotId>,
-    /// The one built before that, because the write that names it may still be under way.
-    built_before: BTreeMap<GroupId, SnapshotId>,
     fetched: BTreeMap<GroupId, SnapshotId>,
+    /// The snapshot that was built before the last one. The write that makes the log name it may
+    /// still be under way.
+    built_before: BTreeMap<GroupId, SnapshotId>,
     /// Names of damaged snapshots, with the reason.
     damaged: BTreeMap<String, String>,
     stats: SnapshotStats,
