@@ -6,8 +6,9 @@
 //! * A large state is not written again and again: the log may grow to a multiple of the last
 //!   snapshot before the next one (thesis §5.1.3), so that snapshots are a small part of all
 //!   writes. The bound in bytes keeps a restart short.
-//! * At most one capture and one fetch run at a time. A trigger that arrives in the meantime is not
-//!   lost, because it is derived from the indexes.
+//! * At most one capture and one fetch run at a time, and the next begins when the log on the disk
+//!   names the last. A trigger that arrives in the meantime is not lost, because it is derived from
+//!   the indexes.
 //! * Behind the snapshot a tail of the log stays, bounded in entries and bytes, so that a follower
 //!   that was away for a moment need not install a snapshot.
 

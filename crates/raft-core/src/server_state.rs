@@ -22,7 +22,7 @@ use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
     Base, Body, Entries, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId,
-    Notice, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time,
+    Notice, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
 };
 
 /// Figure 2's state on all servers.
@@ -46,8 +46,12 @@ pub(crate) struct ServerState {
     apply_loading: bool,
     pub(crate) compaction: Compaction,
     base: Option<Base>,
+    /// The last write that names a snapshot, while it is under way.
+    base_write: Option<WriteId>,
     /// When this node last heard a leader: stickiness (thesis §4.2.3).
     pub(crate) heard_leader: Option<Time>,
+    /// The candidates that got this node's vote since it last heard a leader or campaigned.
+    pub(crate) supported: Vec<NodeId>,
     /// Peers whose connection broke, and from which nothing came since.
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The round time of the current leader, from its messages.
@@ -108,7 +112,9 @@ impl ServerState {
             apply_loading: false,
             compaction: Compaction::default(),
             base: created.map(Base::Created).or(dropped),
+            base_write: None,
             heard_leader: None,
+            supported: Vec::new(),
             unreachable: BTreeSet::new(),
             broadcast_time: Duration::ZERO,
             has_disk_space: true,
@@ -388,6 +394,9 @@ impl ServerState {
         let (id, hard_state, entries, copies) =
             self.log.begin_write(hard, self.config.limits.persist_bytes_max, self.now);
         let promises = out.take_promises(self.log.handed());
+        if self.has_unwritten_snapshot() {
+            self.base_write = Some(id);
+        }
         Some(Persist {
             id,
             hard_state,
@@ -412,6 +421,18 @@ impl ServerState {
         self.commit_index > self.log.durable()
             || self.has_write(out)
             || !self.is_hard_state_durable()
+            || self.base_write.is_some()
+    }
+
+    /// Whether the log on the disk names the newest snapshot. Until it does, the node neither takes
+    /// nor fetches another, because the host could then delete the one that a write is about to
+    /// name.
+    pub(crate) const fn is_snapshot_recorded(&self) -> bool {
+        !self.has_unwritten_snapshot() && self.base_write.is_none()
+    }
+
+    const fn has_unwritten_snapshot(&self) -> bool {
+        matches!(self.base, Some(Base::Compacted { .. } | Base::Installed(_)))
     }
 
     /// Whether there is data to write or a promise to release.
@@ -424,6 +445,7 @@ impl ServerState {
     }
 
     pub(crate) fn finish_write(&mut self, persisted: Persisted) {
+        self.base_write.take_if(|write| *write == persisted.id);
         self.log.finish_write(persisted);
         // Committed entries may be evicted before they are applied, because they can be loaded
         // again. So a slow state machine does not fill the memory.

@@ -75,9 +75,6 @@ struct State {
     /// later one. They may be older than others, if a crash kept the log from naming those.
     built: BTreeMap<GroupId, SnapshotId>,
     fetched: BTreeMap<GroupId, SnapshotId>,
-    /// The snapshot that was built before the last one. The write that makes the log name it may
-    /// still be under way.
-    built_before: BTreeMap<GroupId, SnapshotId>,
     /// Names of damaged snapshots, with the reason.
     damaged: BTreeMap<String, String>,
     stats: SnapshotStats,
@@ -255,12 +252,12 @@ impl SnapshotManager {
     /// [`remove_old`](Self::remove_old) where nothing waits for the disk.
     pub fn note_base(&self, group: GroupId, id: SnapshotId) {
         let mut state = self.state();
-        let State { published, named, built, built_before, fetched, .. } = &mut *state;
+        let State { published, named, built, fetched, .. } = &mut *state;
         named.insert(group, id);
         let index = |id: SnapshotId| {
             published.get(&(group, id)).map(|held| held.manifest.last_included.index)
         };
-        for awaited in [built, built_before, fetched] {
+        for awaited in [built, fetched] {
             if awaited.get(&group).is_some_and(|awaited| index(*awaited) <= index(id)) {
                 awaited.remove(&group);
             }
@@ -287,7 +284,6 @@ impl SnapshotManager {
         state.published.retain(|(of, _), _| *of != group);
         state.named.remove(&group);
         state.built.remove(&group);
-        state.built_before.remove(&group);
         state.fetched.remove(&group);
         state.damaged.retain(|name, _| !is_own(name));
         drop(state);
@@ -378,11 +374,7 @@ impl SnapshotManager {
         let (bytes, id) = manifest.encode();
         let (group, meta) = (manifest.group, manifest.meta(id));
         let names = self.names();
-        let mut state = self.state();
-        if let Some(before) = state.built.insert(group, id).filter(|before| *before != id) {
-            state.built_before.insert(group, before);
-        }
-        drop(state);
+        self.state().built.insert(group, id);
         if self.is_published(group, id) {
             let _ = self.disk.remove(data);
         } else {
@@ -475,8 +467,8 @@ impl SnapshotManager {
         metas.truncate(metas.len().saturating_sub(KEPT));
         let mut gone = Vec::new();
         let mut state = self.state();
-        let needed = [&state.named, &state.built, &state.built_before, &state.fetched]
-            .map(|ids| ids.get(&group).copied());
+        let needed =
+            [&state.named, &state.built, &state.fetched].map(|ids| ids.get(&group).copied());
         for meta in metas.iter().filter(|meta| !needed.contains(&Some(meta.id))) {
             let key = (group, meta.id);
             let held = state.published.get_mut(&key);

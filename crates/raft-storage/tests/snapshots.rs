@@ -178,17 +178,6 @@ fn what_was_built_stays_for_its_log() {
     assert!(manager.open_source(GROUP, older.id).is_ok());
 }
 
-/// The write that names a snapshot may still be under way when the next one is built. A leftover of
-/// a crash between the two must not take its place among the two newest.
-#[test]
-fn a_snapshot_stays_until_the_log_has_passed_it() {
-    let manager = Arc::new(SnapshotManager::in_memory());
-    let [_leftover, awaited, next] = [5, 4, 6].map(|commands| build_after(&manager, commands));
-    assert!(manager.list_of(GROUP).contains(&awaited));
-    manager.retain(GROUP, next.id);
-    assert!(!manager.list_of(GROUP).contains(&awaited));
-}
-
 /// A state machine is restored from another's snapshot through the applier, which passes it the
 /// bytes after the prologue.
 #[test]

@@ -246,7 +246,7 @@ fn may_be_recorded_later(state: &ServerState, body: &Body) -> bool {
 fn on_vote_given(role: &mut Role, state: &mut ServerState) -> Transition {
     match role {
         Role::Follower(follower) => {
-            follower.reset_election_timer(state);
+            follower.on_vote_given(state);
             Transition::Stay
         }
         // A candidate that voted for another node stops campaigning.

@@ -46,6 +46,7 @@ impl Candidate {
             state.vote_for(me);
         }
         out.counters.campaigns += 1;
+        state.supported.clear();
         let epoch = state.next_epoch();
         let last = state.log.last();
         for peer in state.peers() {

@@ -94,6 +94,20 @@ impl Follower {
         self.election_deadline = state.election_deadline();
     }
 
+    /// Restarts the election timeout after a vote. A candidate that asks again may never hear its
+    /// votes, and may have restarted without the round time that lengthens this node's timeout. It
+    /// would then always ask first, so this node waits only for the configured timeout.
+    pub(crate) fn on_vote_given(&mut self, state: &mut ServerState) {
+        let candidate = state.voted_for();
+        if candidate.is_some_and(|candidate| state.supported.contains(&candidate)) {
+            let (min, max) = (state.config.election_timeout_min, state.config.election_timeout_max);
+            self.election_deadline = state.now.after(state.rng.span(min, max));
+        } else {
+            state.supported.extend(candidate);
+            self.reset_election_timer(state);
+        }
+    }
+
     /// Figure 2, AppendEntries, receiver.
     pub(crate) fn on_append_entries(
         &mut self,
@@ -231,6 +245,7 @@ impl Follower {
         state.heard_leader = Some(state.now);
         self.reset_election_timer(state);
         state.declined_at = None;
+        state.supported.clear();
         true
     }
 
@@ -262,7 +277,7 @@ impl Follower {
             // Step 6: the log holds the last entry, so everything before it is the same.
             mark!("offer-of-the-held");
             state.advance_commit(covered.index, out);
-        } else if state.compaction.begin_fetch(&offer.snapshot) {
+        } else if state.is_snapshot_recorded() && state.compaction.begin_fetch(&offer.snapshot) {
             out.fetch(Fetch { from, snapshot: offer.snapshot });
         }
         self.answered = self.answered.max(offer.round);

@@ -80,7 +80,8 @@ impl ServerState {
     /// A snapshot of everything handed out so far, if it is due.
     fn take_capture(&mut self) -> Option<Capture> {
         let (last, handed) = (self.log.snapshot(), self.apply_handed);
-        if !self.compaction.is_due(self.now, last, handed, &self.config.snapshots) {
+        let is_due = self.compaction.is_due(self.now, last, handed, &self.config.snapshots);
+        if !is_due || !self.is_snapshot_recorded() {
             return None;
         }
         let term = self.log.term_at(handed).expect("what was applied is in the log or its base");

@@ -354,3 +354,28 @@ fn s5_2_elections_are_counted_by_cause() {
     assert_eq!(begun(&node), [(Timeout, 1), (ConnectionLost, 1), (Transfer, 1), (NoResult, 1)]);
     assert_eq!(node.status().counters.elections_won, 1);
 }
+
+/// A candidate that has restarted knows no round time, so its timeout is the shorter one. If it
+/// cannot hear its votes, it must not keep the voters from campaigning for ever.
+#[test]
+fn s5_2_a_candidate_that_asks_again_gets_no_adaptive_timeout() {
+    let config = Bench::config(1, 3).with_adaptive_election_timeout(Duration::from_secs(2));
+    let configured = config.election_timeout_max;
+    let mut node = Bench::on_disk(config, Disk::default());
+    let mut heartbeat = append(EntryId::ZERO, &[], 0);
+    if let Body::AppendEntries(request) = &mut heartbeat {
+        request.broadcast_time = Duration::from_secs(1);
+    }
+    let wait_after_vote = |node: &mut Bench, candidate, term| {
+        node.pass(configured);
+        assert_eq!(vote_in(&node.hears(candidate, term, vote_for_me(EntryId::ZERO))), Some(true));
+        node.raft.deadline().at.since(node.now)
+    };
+    node.hears(2, 1, heartbeat.clone());
+    assert!(wait_after_vote(&mut node, 2, 2) > configured, "a slow election has time to end");
+    assert!(wait_after_vote(&mut node, 2, 3) <= configured);
+    node.hears(2, 3, heartbeat);
+    assert!(wait_after_vote(&mut node, 2, 4) > configured, "the candidate has led since");
+    assert!(wait_after_vote(&mut node, 3, 5) > configured, "another candidate has time as well");
+    assert!(wait_after_vote(&mut node, 2, 6) <= configured, "two that take turns are noticed");
+}

@@ -263,3 +263,38 @@ fn s7_a_restart_begins_with_the_snapshot() {
     assert_eq!((log.base(), log.last()), (at(3, 2), at(4, 2)));
     assert_eq!((node.commit(), node.status().last_applied.get()), (3, 3));
 }
+
+/// The host deletes old snapshots when a new one is there. It could delete the one that a slow
+/// write is about to name, and the node would not start after a crash.
+#[test]
+fn s7_the_next_snapshot_waits_until_the_log_names_the_last() {
+    let mut node = follower(&[1, 1, 1], 1);
+    assert!(node.raft.capture(node.now));
+    assert!(node.apply().is_some(), "the first snapshot is taken");
+    node.receive(2, 2, append(at(3, 1), &[], 3));
+    assert!(node.apply().is_some(), "entries are still applied");
+    assert!(node.raft.capture(node.now));
+    assert!(node.apply().is_none(), "the write has not begun");
+    node.begin_writes();
+    assert!(node.apply().is_none(), "the write has not ended");
+    node.end_writes();
+    node.settle();
+    let newest = node.raft.state().log().snapshot().map(|meta| meta.last_included);
+    assert_eq!(newest, Some(at(3, 1)));
+}
+
+/// The same holds for snapshots that are fetched. The leader repeats its offer.
+#[test]
+fn s7_the_next_fetch_waits_until_the_log_names_the_last() {
+    let mut node = follower(&[1], 1);
+    let offer_up_to = |index| offer(at(index, 2), members(&[1, 2, 3], &[], &[]));
+    node.receive(2, 2, offer_up_to(10));
+    let fetch = node.raft.take_fetch().expect("the log lacks the snapshot");
+    node.raft.handle_fetched(node.now, fetch.into_fetched());
+    node.begin_writes();
+    node.receive(2, 2, offer_up_to(20));
+    assert!(node.raft.take_fetch().is_none());
+    node.end_writes();
+    node.receive(2, 2, offer_up_to(20));
+    assert!(node.raft.take_fetch().is_some());
+}
