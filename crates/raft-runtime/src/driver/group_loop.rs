@@ -254,7 +254,13 @@ impl GroupLoop {
                 }
             }
             Input::Captured(captured) => self.node.handle_captured(now, *captured),
-            Input::Fetched(fetched) => self.node.handle_fetched(now, *fetched),
+            Input::Fetched(fetched) => {
+                self.node.handle_fetched(now, *fetched);
+                // An installed snapshot may leave nothing to capture for the callers that wait.
+                if let Some(newest) = self.node.state().log().snapshot().cloned() {
+                    self.end_snapshots(&Ok(newest));
+                }
+            }
             Input::Snapshot(answer) => self.request_snapshot(now, answer),
             Input::Compact => self.node.compact(now),
             Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
