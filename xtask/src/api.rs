@@ -28,6 +28,8 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
             println!("== compared with {}, {features}", release.version);
             let mut check = cargo();
             check.args(["semver-checks", "--release-type", "minor", features, "--baseline-root"]);
+            // The tool would otherwise compile all dependencies for each crate and feature set.
+            check.env("CARGO_BUILD_BUILD_DIR", root.join("target/api"));
             check.arg(&released).args(names.clone().flat_map(|name| ["--package", name]));
             if !check.current_dir(root).status()?.success() {
                 broken.push(release.version);
