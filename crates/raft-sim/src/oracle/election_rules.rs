@@ -197,7 +197,7 @@ impl ElectionRules {
             return Err(Failure::on_node("stickiness (thesis §4.2.3)", node, text));
         }
         Self::check_vote_rule(message, before, state)?;
-        self.note(message, state, now);
+        self.note(message, before, state, now);
         if matches!(message.body, Body::PreVote(_)) && message.term < before.term && is_durable {
             self.nodes[machine_of(node)].owes = Some((message.from.node, message.epoch));
         }
@@ -232,7 +232,7 @@ impl ElectionRules {
         Err(Failure::on_node("vote rule (§5.4.1)", node, text))
     }
 
-    fn note(&mut self, message: &Message, state: &RaftState, now: Time) {
+    fn note(&mut self, message: &Message, before: Before, state: &RaftState, now: Time) {
         let record = &mut self.nodes[machine_of(message.to)];
         let (from, term) = (message.from.node, message.term);
         let is_present = term == state.current_term();
@@ -248,8 +248,12 @@ impl ElectionRules {
                 record.session = session;
                 (record.heard, record.calmed) = (Some(now), Some(now));
             }
-        } else if is_present && matches!(message.body, Body::RequestVote(_)) {
-            record.asked = Some((term, from, now));
+        } else if is_present && let Body::RequestVote(ask) = &message.body {
+            // A vote that still waits for the disk does not answer a copy that the node refuses.
+            let is_copy = record.asked.is_some_and(|(asked, by, _)| (asked, by) == (term, from));
+            if !is_copy || ask.last >= state.log().last() && state.has_voice() && !before.hears {
+                record.asked = Some((term, from, now));
+            }
         } else if let Body::PreVoteResponse(vote) = &message.body
             && vote.granted
             && record.pre_vote == Some((term, message.epoch))
