@@ -8,7 +8,8 @@
 //!   writes. The bound in bytes keeps a restart short.
 //! * At most one capture and one fetch run at a time, and the next begins when the log on the disk
 //!   names the last. A trigger that arrives in the meantime is not lost, because it is derived from
-//!   the indexes.
+//!   the indexes. That snapshot is taken at whatever index is applied by then, so it may differ
+//!   from those of the other nodes.
 //! * Behind the snapshot a tail of the log stays, bounded in entries and bytes, so that a follower
 //!   that was away for a moment need not install a snapshot.
 
