@@ -51,7 +51,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The headers of a gRPC call to this path. Names come from the table of RFC 7541: POST, http,
-/// :path, content-type.
+/// :authority, :path, content-type. etcd 3.7 refuses a call without an authority.
 ///
 /// # Panics
 ///
@@ -61,5 +61,6 @@ pub fn headers(path: &str) -> Vec<u8> {
         let len = u8::try_from(text.len()).ok().filter(|len| *len < 127).expect("it is short");
         [&[len], text.as_bytes()].concat()
     };
-    [&[0x83, 0x86, 0x04][..], &text(path), &[0x0f, 0x10], &text("application/grpc")].concat()
+    let (authority, kind) = (text("localhost"), text("application/grpc"));
+    [&[0x83, 0x86, 0x01][..], &authority, &[0x04], &text(path), &[0x0f, 0x10], &kind].concat()
 }
