@@ -15,7 +15,7 @@ use bytes::Bytes;
 use crate::{EntryId, Incarnation, Member, Membership, NodeId, Outcome};
 
 /// When a learner becomes a voter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Promotion {
     /// Only on request.
     Manual,

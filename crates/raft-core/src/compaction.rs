@@ -18,7 +18,7 @@ use alloc::collections::VecDeque;
 use crate::{Index, SnapshotMeta, Time};
 
 /// When snapshots are taken, and how much of the log is kept behind them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotPolicy {
     /// A snapshot is taken at every multiple of this index. Default 100,000; 0 disables it. If the
     /// last snapshot is larger than 1 MiB, a multiple is skipped until four times its size has been
@@ -52,7 +52,7 @@ impl Default for SnapshotPolicy {
 }
 
 /// Snapshots being taken or fetched, and sizes of the log.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Compaction {
     /// The value of `handed_bytes` when the capture in progress began.
     capturing: Option<u64>,

@@ -24,7 +24,7 @@ use crate::{ClusterId, ConfigError, Founding, Member, NodeId, SnapshotPolicy};
 /// let wrong = config.with_heartbeat_interval(Duration::from_millis(200)).validate();
 /// assert!(wrong.unwrap_err().to_string().starts_with("heartbeat_interval 200ms: at most half"));
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct RaftConfig {
     pub(crate) id: u64,
@@ -77,7 +77,7 @@ pub struct RaftConfig {
 
 /// The assumption of lease reads about clocks (thesis §6.4.1): the maximum difference between the
 /// rate of any clock and true time, also while a machine is suspended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClockBound {
     /// In parts per million. Quartz clocks are within 100; 1,000 is a safe bound. At most 200,000.
     pub drift_ppm: u32,
@@ -98,7 +98,7 @@ impl ClockBound {
 }
 
 /// All limits of a node. A request beyond one is refused with a typed error.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
     /// The largest command, in bytes. Default 8 MiB.
     pub command_bytes_max: u64,

@@ -85,7 +85,7 @@ pub struct Origin {
 /// The checksum covers kind, origin, session tag and bytes. The same bytes and checksum travel
 /// through AppendEntries, the log on disk and apply; they are never encoded again, and any reader
 /// may [`verify`](Self::verify) them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Payload {
     kind: PayloadKind,
     origin: Option<Origin>,
@@ -229,7 +229,7 @@ impl fmt::Debug for Payload {
 pub(crate) const ENTRY_OVERHEAD: u64 = 64;
 
 /// One entry of the log.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// Its term and index.
     pub id: EntryId,
@@ -249,7 +249,7 @@ impl fmt::Debug for Entry {
 /// * Terms never fall, beginning with `prev.term`.
 ///
 /// `prev` is what Figure 2 calls `prevLogIndex` and `prevLogTerm`.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct LogSlice {
     prev: EntryId,
     entries: Entries,

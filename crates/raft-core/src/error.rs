@@ -85,7 +85,7 @@ impl fmt::Display for ProposeError {
 impl core::error::Error for ProposeError {}
 
 /// Why a read failed. Reads change nothing and can always be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ReadError {
     /// No leader is known.

@@ -19,7 +19,7 @@ use crate::outbox::Outbox;
 use crate::{Index, Log, NodeId, Notice, Origin, Payload, Propose, RefusedProposal, Term, Ticket};
 
 /// Both ends of forwarding: what this node sent, and what it received.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Forwarding {
     node: NodeId,
     boot: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Forwarding {
     born: Term,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct Waiting {
     term: Term,
     bytes: u64,

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use crate::{EntryId, HistoryId, Index};
 
 /// The identity of a log. Every membership carries it, so it is in the log and in each snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct History {
     pub(crate) id: HistoryId,
     pub(crate) since: EntryId,
@@ -19,7 +19,7 @@ pub struct History {
 }
 
 /// The entries of one leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leadership {
     pub(crate) first: EntryId,
     /// A random number, which differs if a term is used twice.

@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// What a replica knows about itself and its peers, beyond Figure 2.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Replica {
     /// The replica votes as if its log reached this entry, and does not campaign before it does. It
     /// is zero for a founder.
@@ -72,7 +72,7 @@ pub(crate) struct Replica {
 }
 
 /// A leader whose log this replica has compared with its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct FollowedLeader {
     leader: Peer,
     term: Term,
@@ -81,7 +81,7 @@ struct FollowedLeader {
 }
 
 /// The last report of a peer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Known {
     incarnation: Incarnation,
@@ -152,6 +152,10 @@ impl Replica {
             founder: Founder::new(now),
             removal: Removal::default(),
         }
+    }
+
+    pub(crate) const fn floor(&self) -> EntryId {
+        self.floor
     }
 
     pub(crate) const fn is_note_due(&self) -> bool {

@@ -7,7 +7,7 @@ use crate::state::RaftState;
 use crate::{EntryId, HardState, Index, NodeId, RoleName, Term};
 
 /// The part of a state that a later state is compared with.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Summary {
     hard: HardState,
     commit_index: Index,

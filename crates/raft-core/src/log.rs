@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The log of one node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Log {
     terms: Terms,
     writes: Writes,

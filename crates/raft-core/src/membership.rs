@@ -15,7 +15,7 @@ use crate::history::Leadership;
 use crate::{EntryId, History, HistoryId, Incarnation, Index, NodeId, Promotion, quorum};
 
 /// A member with its address and the incarnation of its disk.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Member {
     /// The address at which other nodes reach it. Transport and application define its form.
     pub address: Bytes,
@@ -24,7 +24,7 @@ pub struct Member {
 }
 
 /// The nodes of a group (C of §6), with the entry that brought it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     id: EntryId,
     pub(crate) members: BTreeMap<NodeId, Member>,
@@ -40,7 +40,7 @@ pub struct Membership {
 }
 
 /// What a replica has found out about its own disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Standing {
     #[default]
     Sound,
@@ -63,7 +63,7 @@ impl Standing {
 
 /// What happens to an outgoing voter when the joint membership ends. By default it becomes a
 /// learner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RemovalKind {
     /// It is removed from the group.
     Removed,

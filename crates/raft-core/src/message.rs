@@ -22,7 +22,7 @@ pub struct Envelope {
 }
 
 /// One message of the protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
     /// The sender. Its incarnation is set by the receiver from the handshake of the connection,
     /// never taken from the message.
@@ -38,7 +38,7 @@ pub struct Message {
 }
 
 /// The content of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
     /// Asks whether the receiver would vote for the sender in the next term (thesis §9.6).
     PreVote(PreVote),
@@ -140,21 +140,21 @@ pub enum Content<'a> {
 
 /// Asks about the next term within the current one, so that the rule for higher terms needs no
 /// exception.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PreVote {
     /// The last entry of the sender's log: `lastLogIndex` and `lastLogTerm`.
     pub last: EntryId,
 }
 
 /// The answer to [`PreVote`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PreVoteResponse {
     /// Whether the vote would be granted.
     pub granted: bool,
 }
 
 /// Figure 2, RequestVote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestVote {
     /// The last entry of the candidate's log: `lastLogIndex` and `lastLogTerm`.
     pub last: EntryId,
@@ -164,14 +164,14 @@ pub struct RequestVote {
 }
 
 /// The result of RequestVote (Figure 2). It is sent after the vote is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestVoteResponse {
     /// `voteGranted` of Figure 2.
     pub granted: bool,
 }
 
 /// Figure 2, AppendEntries.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AppendEntries {
     /// `prevLogIndex`, `prevLogTerm` and `entries[]`.
     pub slice: LogSlice,
@@ -185,7 +185,7 @@ pub struct AppendEntries {
 }
 
 /// The answer to [`AppendEntries`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AppendEntriesResponse {
     /// The round of the request.
     pub round: Round,
@@ -197,7 +197,7 @@ pub struct AppendEntriesResponse {
 }
 
 /// The result of an AppendEntries request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AppendResult {
     /// The log matches that of the leader up to here.
     Matched {
@@ -217,7 +217,7 @@ pub enum AppendResult {
 }
 
 /// An offer: the leader no longer has the entries this follower needs (§7, Figure 13).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct InstallSnapshot {
     /// The offered snapshot.
     pub snapshot: SnapshotMeta,
@@ -226,7 +226,7 @@ pub struct InstallSnapshot {
 }
 
 /// The answer to [`InstallSnapshot`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct InstallSnapshotResponse {
     /// Everything up to here is durable at the follower.
     pub match_index: Index,
@@ -235,14 +235,14 @@ pub struct InstallSnapshotResponse {
 }
 
 /// A follower requests one read index for all its waiting reads (thesis §6.4).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadIndex {
     /// The number of this batch of reads, ascending.
     pub batch: u64,
 }
 
 /// The answer to [`ReadIndex`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadIndexResponse {
     /// The number of the batch.
     pub batch: u64,
@@ -251,7 +251,7 @@ pub struct ReadIndexResponse {
 }
 
 /// Proposals that a follower forwards. Sent once: their outcome is known from the log only.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Propose {
     /// The random number of the sender's process, as in each payload's origin.
     pub boot: u64,
@@ -262,7 +262,7 @@ pub struct Propose {
 }
 
 /// The answer to a [`Propose`] with the proposals that were refused before they reached a log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProposeResponse {
     /// The random number of the requesting process.
     pub boot: u64,
@@ -271,7 +271,7 @@ pub struct ProposeResponse {
 }
 
 /// Why a forwarded proposal was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RefusedProposal {
     /// The receiver is not the leader.
     NotLeader,
@@ -285,14 +285,14 @@ pub enum RefusedProposal {
 
 /// Requests an entry that is damaged on the sender's disk. Its id is known there, and by the Log
 /// Matching Property (Figure 3) it is the same everywhere.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FetchEntry {
     /// The entry that the sender is missing.
     pub id: EntryId,
 }
 
 /// The answer to [`FetchEntry`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FetchEntryResponse {
     /// The entry that was requested.
     pub id: EntryId,
@@ -301,7 +301,7 @@ pub struct FetchEntryResponse {
 }
 
 /// The answer of a member that was asked for an entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Found {
     /// The payload of the entry.
     Entry(Payload),

@@ -35,7 +35,10 @@ use crate::{
 /// Four kinds of methods: *commands* (verbs) are refused at once or accepted, and the outcome of an
 /// accepted one comes back with its ticket; *events* (`handle_`) are infallible; *outputs*
 /// (`take_`) are pulled in any order at any pace; *queries* are plain nouns.
-#[derive(Debug)]
+///
+/// `Clone` and `Hash` are for model checkers. The hash covers all state except the counters and the
+/// generator of random numbers. A host must never run a clone beside its original: both would vote.
+#[derive(Clone, Debug, Hash)]
 pub struct RaftNode {
     state: RaftState,
     out: Outbox,

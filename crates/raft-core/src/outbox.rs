@@ -5,6 +5,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 use core::mem;
 
 use crate::output::LoadPurpose;
@@ -14,7 +15,7 @@ use crate::{
 };
 
 /// Output that the host has not taken yet.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     messages: Vec<Message>,
     /// Each with the index that must be durable before it is true; zero if none.
@@ -23,6 +24,14 @@ pub(crate) struct Outbox {
     loads: VecDeque<Load>,
     fetch: Option<Fetch>,
     pub(crate) counters: Counters,
+}
+
+/// Leaves the counters out, because no decision depends on them.
+impl Hash for Outbox {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { messages, promises, notices, loads, fetch, counters: _ } = self;
+        (messages, promises, notices, loads, fetch).hash(state);
+    }
 }
 
 impl Outbox {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Figure 2's persistent state without the log, plus a commit hint that shortens restarts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// `currentTerm`: latest term this node has seen.
     pub term: Term,
@@ -27,7 +27,7 @@ pub struct HardState {
 }
 
 /// Where the log begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Base {
     /// The initial membership is written to an empty disk. The log begins at index 1.
     ///
@@ -48,7 +48,7 @@ pub enum Base {
 }
 
 /// One atomic, ordered write: base first, then entries, with the hard state.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 #[must_use = "a node makes no progress until its writes are durable"]
 pub struct Persist {
     pub(crate) id: WriteId,
@@ -125,7 +125,7 @@ pub struct Persisted {
 }
 
 /// Requests entries that are no longer in memory.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Load {
     pub(crate) range: Range<Index>,
     pub(crate) bytes_max: u64,
@@ -133,7 +133,7 @@ pub struct Load {
 }
 
 /// What loaded entries are for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum LoadPurpose {
     /// To be applied here.
     Apply,
@@ -292,7 +292,7 @@ pub struct Captured {
 }
 
 /// Requests that a snapshot is fetched from a peer, verified, and published on this disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fetch {
     pub(crate) from: NodeId,
     pub(crate) snapshot: SnapshotMeta,
@@ -330,7 +330,7 @@ pub struct Fetched {
 }
 
 /// An event that the host reports to callers, operators or the transport.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Notice {
     /// The role, the term or the known leader changed.
     RoleChanged {
@@ -416,7 +416,7 @@ pub enum Notice {
 }
 
 /// Why the messages of a peer are refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RefusalReason {
     /// The incarnation of its disk is not the recorded one: the disk was wiped, replaced or
     /// restored.
@@ -426,7 +426,7 @@ pub enum RefusalReason {
 }
 
 /// A violation of the protocol by another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Violation {
     /// Another node claims to lead the term that this node leads.
     TwoLeaders {

@@ -8,7 +8,7 @@ use crate::{Entry, EntryId, HardState, Index, Membership, MissingEntry, Snapshot
 /// The state of one group as a storage found it.
 ///
 /// A blank disk gives [`Restored::default`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Restored {
     /// Term, vote and commit hint.
     pub hard_state: HardState,

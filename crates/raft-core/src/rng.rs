@@ -2,11 +2,17 @@
 //!
 //! `SplitMix64`, enough to spread timeouts; nothing here is a secret.
 
+use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 /// A generator whose numbers depend on its seed alone.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
+
+/// Hashes nothing, because the protocol treats all random numbers alike.
+impl Hash for Rng {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
 
 impl Rng {
     /// Starts from a seed the host drew.

@@ -30,7 +30,7 @@ use crate::server_state::ServerState;
 use crate::{Index, NodeId, RoleCause, RoleName};
 
 /// The role of a node, with the state of that role (§5.1).
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one. Every node starts as a follower.
     Follower(Follower),

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Figure 2's state on all servers.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ServerState {
     pub(crate) me: Peer,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::{Checksum, EntryId, GroupId, Membership, SnapshotError, SnapshotId};
 
 /// Describes a snapshot (Figure 13): the last entry it covers, and the membership at that point.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotMeta {
     /// Hash of the manifest: equal ids, equal content.
     pub id: SnapshotId,

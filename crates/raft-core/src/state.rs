@@ -3,10 +3,10 @@
 
 use crate::role::Role;
 use crate::server_state::ServerState;
-use crate::{Index, Log, Membership, NodeId, Term, Time};
+use crate::{EntryId, Index, Log, Membership, NodeId, Term, Time};
 
 /// The whole state of a node: that of all servers, and that of its role.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct RaftState {
     pub(crate) server: ServerState,
     pub(crate) role: Role,
@@ -47,6 +47,12 @@ impl RaftState {
     /// its admission, or whose disk went back does not, and does not campaign.
     pub fn has_voice(&self) -> bool {
         self.server.has_voice()
+    }
+
+    /// The entry at which this replica was admitted, or zero for a founder. The replica votes as if
+    /// its log reached that far, and does not campaign before it does.
+    pub fn floor(&self) -> EntryId {
+        self.server.replica.floor()
     }
 
     /// The role with its state.

@@ -168,7 +168,7 @@ pub struct ProgressStatus {
 }
 
 /// How a leader sends to a follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProgressMode {
     /// One message at a time, to find where the logs match.
     Probe,

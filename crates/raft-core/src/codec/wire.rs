@@ -20,7 +20,7 @@ pub const fn varint_len(value: u64) -> usize {
 }
 
 /// Decodes fields from the start of a buffer. Slices are shared, not copied.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Reader {
     rest: Bytes,
 }

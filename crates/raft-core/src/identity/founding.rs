@@ -18,7 +18,7 @@ use crate::{
 
 /// When the initial members of a group begin its log. With either rule, a member that hears of data
 /// on another one joins instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Founding {
     /// When all of them have answered that they are empty, or a majority has and the others were
@@ -31,7 +31,7 @@ pub enum Founding {
 }
 
 /// The progress of an empty initial member.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Founder {
     pub(super) started_at: Time,
     ask_at: Time,

@@ -9,7 +9,7 @@ use crate::server_state::ServerState;
 use crate::{EntryId, Membership, Time};
 
 /// What peers have reported about the membership of this replica.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Removal {
     /// The newest membership of a peer that lists this replica.
     listed_at: EntryId,

@@ -50,7 +50,7 @@ pub(crate) struct Offer {
 
 /// The readmission of a follower whose disk went back. The leader does not count the follower until
 /// the other voters have committed `entry`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Readmission {
     /// The nonce of the follower's process that reported the loss.
     pub(crate) nonce: Term,

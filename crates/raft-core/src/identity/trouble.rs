@@ -60,7 +60,7 @@ pub enum Trouble {
 }
 
 /// Which log a replica has, and how much of it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Extent {
     /// The id of its history; `None` for a log of version 0.1.

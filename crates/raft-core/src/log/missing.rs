@@ -14,7 +14,7 @@ use core::mem;
 use crate::{Checksum, Entry, EntryId, Index, WriteId};
 
 /// An entry of the log whose payload is unreadable on this disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MissingEntry {
     /// Index and term of the entry.
     pub id: EntryId,
@@ -23,7 +23,7 @@ pub struct MissingEntry {
 }
 
 /// The missing entries of a log, and copies that are not durable yet.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct MissingEntries {
     /// Ascending by index.
     open: Vec<MissingEntry>,

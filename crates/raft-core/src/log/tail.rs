@@ -14,7 +14,7 @@ use core::ops::Range;
 use crate::{Entries, Entry, Index};
 
 /// The last entries of a log, in pieces that are shared with others.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub struct Tail {
     pieces: VecDeque<Entries>,
     bytes: u64,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use crate::{EntryId, Index, Term};
 
 /// Where each term of the log begins.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Terms {
     base: EntryId,
     last: EntryId,

@@ -9,7 +9,7 @@ use alloc::collections::VecDeque;
 use crate::{HardState, Index, Time, WriteId};
 
 /// The writes in flight, and the durable mark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Writes {
     next: WriteId,
     in_flight: VecDeque<Write>,
@@ -19,7 +19,7 @@ pub(super) struct Writes {
     durable_hard: HardState,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct Write {
     id: WriteId,
     last: Index,

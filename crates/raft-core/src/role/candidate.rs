@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The state of a candidate.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Candidate {
     ballot: Ballot,
     epoch: Epoch,

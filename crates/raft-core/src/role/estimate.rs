@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 /// The mean and the deviation of recent samples.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Estimate {
     mean: Option<Duration>,
     deviation: Duration,

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The state of a follower.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Follower {
     leader: Option<NodeId>,
     /// The replication session of the leader; messages of earlier ones are dropped.
@@ -39,7 +39,7 @@ pub struct Follower {
 }
 
 /// Reads of local callers on their way to a read index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 struct Reads {
     waiting: Vec<Ticket>,
     asked: Vec<Ticket>,

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// The state of a leader.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Leader {
     /// The first entry of this term. Its commit commits all earlier entries.
     term_start: Index,

@@ -3,7 +3,7 @@
 use crate::{NodeId, RoleCause};
 
 /// The kind of vote that a candidate requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ballot {
     /// A pre-vote: would the receiver vote in the next term?
     PreVote,

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// When to request missing entries, and from which node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Repair {
     ask_at: Time,
     turn: usize,

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// State of the change under way that the log does not hold.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Changes {
     /// The caller's ticket, until the last entry of the change is appended.
     ticket: Option<Ticket>,
@@ -35,7 +35,7 @@ pub(super) struct Changes {
     retry_at: Option<Time>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Departing {
     node: NodeId,
     member: Member,

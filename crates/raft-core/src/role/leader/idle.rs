@@ -11,7 +11,7 @@ use crate::server_state::ServerState;
 use crate::{Round, Time};
 
 /// Whether a leader is idle.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Idle {
     /// The last round before the leader ran out of work; `None` while it has work.
     quiet_after: Option<Round>,

@@ -10,7 +10,7 @@ use crate::{Index, Time};
 
 /// Predicts from the last commits whether new entries will follow soon enough to carry the commit
 /// index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct CommitNotice {
     /// The commit index when messages were last built.
     commit: Index,

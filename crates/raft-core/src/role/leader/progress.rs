@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The leader's state of one follower.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own, and they combine")]
 pub(crate) struct Progress {
     mode: ProgressMode,
@@ -70,7 +70,7 @@ pub(crate) struct Progress {
 }
 
 /// The state at a heartbeat with entries in flight, from which later heartbeats detect their loss.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct LossWatch {
     sent: Index,
     accepted: Index,

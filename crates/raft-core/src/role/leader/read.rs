@@ -16,7 +16,7 @@ use core::mem;
 use crate::{Epoch, Index, NodeId, Round, Ticket};
 
 /// The caller of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reader {
     /// A caller of this node.
     Local(Ticket),
@@ -25,7 +25,7 @@ pub(crate) enum Reader {
 }
 
 /// Reads on their way to a confirmed index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,
     rounds: VecDeque<(Round, Index, Vec<Reader>)>,

@@ -14,7 +14,7 @@ use crate::server_state::ServerState;
 use crate::{Body, NodeId, Notice, Time, TransferError};
 
 /// A transfer under way.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Transfer {
     to: NodeId,
     until: Time,
