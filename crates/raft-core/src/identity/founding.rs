@@ -12,8 +12,8 @@ use crate::history::Leadership;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Body, EntryId, History, HistoryId, Index, Membership, Message, NodeId, PreVote, RequestVote,
-    Term, Time,
+    Body, EntryId, History, HistoryId, Index, Membership, Message, NodeId, Peer, PreVote,
+    RequestVote, Term, Time,
 };
 
 /// When the initial members of a group begin its log. With either rule, a member that hears of data
@@ -57,6 +57,14 @@ impl ServerState {
         let has_committed = |known: &Known| known.extent.committed > self.origin();
         self.config.founding.is_none()
             || self.replica.founder.has_decided && !self.replica.known.values().any(has_committed)
+    }
+
+    /// Whether this founder has known another disk of the peer. Then its campaign must end: the
+    /// votes may be older than a group that the lost disk belonged to, and the first entry would
+    /// record the new disk, which would commit it.
+    pub(crate) fn founds_with_earlier_disk_of(&self, peer: Peer) -> bool {
+        let known = self.replica.known.get(&peer.node);
+        self.is_founder() && known.is_some_and(|known| known.incarnation != peer.incarnation)
     }
 
     /// When a founder asks its peers again.

@@ -45,9 +45,14 @@ impl RaftNode {
 
     fn on_report(&mut self, from: Peer, epoch: Epoch, nonce: Term, report: &Report) {
         let (state, role) = self.state.split();
+        let is_outdated = state.founds_with_earlier_disk_of(from);
         let follows = state.on_report(&mut self.out, from, epoch, nonce, report);
-        if let Role::Leader(leader) = role {
-            leader.on_report(state, from, report);
+        match role {
+            Role::Leader(leader) => leader.on_report(state, from, report),
+            Role::Candidate(_) if is_outdated => {
+                self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
+            }
+            Role::Candidate(_) | Role::Follower(_) => {}
         }
         if follows {
             self.adopt_term(report.term);
