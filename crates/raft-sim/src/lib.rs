@@ -116,6 +116,8 @@
 //! | `trace.rs`, `journal.rs` | record the events, and what state machines did |
 //! | `shrink.rs`, `report.rs`, `html.rs` | reduce a failing run, print it and draw it |
 //! | `script.rs`, `script/` | golden scripts; `script/command.rs` has their language |
+//! | `explore.rs`, `explore/` | the exhaustive search of small scopes |
+//! | `tla.rs` | records runs as traces for the TLA+ model |
 //! | `kit.rs`, `kit/` | conformance tests for disks and storages |
 //!
 //! # Caveats
@@ -132,6 +134,8 @@ mod checked_state_machine;
 pub mod choice;
 pub mod coverage;
 pub mod disk;
+#[doc(hidden)]
+pub mod explore;
 mod faults;
 mod groups;
 pub mod history;
@@ -150,6 +154,8 @@ mod script;
 pub mod shrink;
 mod simulation;
 mod texts;
+#[doc(hidden)]
+pub mod tla;
 pub mod trace;
 mod typed;
 mod workload;

@@ -6,6 +6,8 @@
 
 #[path = "cli/coverage.rs"]
 mod coverage;
+#[path = "cli/explore.rs"]
+mod explore;
 #[path = "cli/groups.rs"]
 mod groups;
 #[path = "cli/mutants.rs"]
@@ -18,6 +20,8 @@ mod replay;
 mod run;
 #[path = "cli/test_build.rs"]
 mod test_build;
+#[path = "cli/traces.rs"]
+mod traces;
 
 use std::process::ExitCode;
 
@@ -49,6 +53,10 @@ enum Command {
     Mutants(mutants::Mutants),
     /// Counts faults by the phase of the protocol they hit, and lists rare branches never taken.
     Coverage(coverage::Coverage),
+    /// Tries every schedule of three nodes and a spare within a small scope.
+    Explore(explore::Explore),
+    /// Writes seeds and golden scripts as traces for the TLA+ model.
+    Traces(traces::Traces),
 }
 
 /// Settings of the simulated clusters.
@@ -129,5 +137,7 @@ fn main() -> ExitCode {
         Command::Groups(groups) => groups.execute(),
         Command::Mutants(mutants) => mutants.execute(),
         Command::Coverage(coverage) => coverage.execute(),
+        Command::Explore(explore) => explore.execute(),
+        Command::Traces(traces) => traces.execute(),
     }
 }

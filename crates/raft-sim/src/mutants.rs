@@ -19,6 +19,13 @@ const fn mutant(id: &'static str, property: &'static str, bug: &'static str) -> 
 }
 
 impl Mutant {
+    /// Whether the bug is in `raft-core`. The others are in `raft-storage`.
+    pub fn is_in_core(&self) -> bool {
+        let is_storage =
+            self.id.starts_with(['D', 'G']) || ["E4a", "C9a", "C13b"].contains(&self.id);
+        !is_storage || ["D1", "D17c", "D23a", "D24", "D26"].contains(&self.id)
+    }
+
     const fn unseen(self, why: &'static str) -> Self {
         Self { unseen: Some(why), ..self }
     }
@@ -166,6 +173,8 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("I1b", "CFG", "A replica that catches up takes an old membership for its removal."),
     mutant("I2a", "ID DUR", "An empty initial member founds the group without asking the others."),
     mutant("I2b", "ID LM", "A replica takes entries and snapshots of another history."),
+    mutant("I2c", "ID DUR", "A late vote elects a founder that records a disk wiped since.")
+        .unseen("a vote has to outlast a whole founding and a wipe; `raft-sim explore` finds it"),
     mutant("I3a", "ID DUR", "A disk that went back keeps its vote."),
     mutant("I3b", "ID DUR", "A replica gives up committed entries that its leader has lost."),
 ];

@@ -4,6 +4,7 @@
 //! committed entries. It never relies on one node to check another.
 
 mod election_rules;
+mod forks;
 mod histories;
 mod image;
 mod leadership;
@@ -24,6 +25,7 @@ use raft_core::{
 };
 
 pub(crate) use self::election_rules::ElectionRules;
+pub(crate) use self::forks::{Conduct, Fork};
 use self::histories::Histories;
 pub(crate) use self::image::{Image, WriteSummary};
 use self::members::{Added, LostDisk, is_majority, is_quorum};
@@ -69,7 +71,7 @@ impl Failure {
 pub(crate) type Check = Result<(), Failure>;
 
 /// An entry as it was first written: the entry before it, and its content.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct WrittenEntry {
     term: Term,
     prev: EntryId,
@@ -77,7 +79,7 @@ struct WrittenEntry {
 }
 
 /// A committed entry.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Committed {
     id: EntryId,
     /// The term in which the commit was first known. Leaders of earlier terms need not hold the
@@ -88,7 +90,7 @@ struct Committed {
 }
 
 /// Everything that happened so far, as far as safety is concerned.
-#[derive(Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct Oracle {
     pub(crate) images: Vec<Image>,
     /// Whether a disk has forgotten promises that the group relied on. Then there is no single
@@ -504,7 +506,7 @@ impl Oracle {
     /// Checks a message that a node sends: what it promises is durable, and only leaders append.
     pub(crate) fn check_sent(&mut self, message: &Message, leader: Option<&RaftState>) -> Check {
         if self.is_forked {
-            return Ok(());
+            return leader.map_or(Ok(()), |leader| self.check_follows(message, leader));
         }
         self.track_rounds(message)?;
         let (node, term) = (message.from.node, message.term);

@@ -59,18 +59,21 @@ fn listen_to_panics() {
     });
 }
 
-/// Runs a simulation to its end. A panic of the code under test ends it with a failure.
-pub(crate) fn run(simulation: &mut Simulation) -> Run {
+/// Calls `act`, and turns a panic of the code under test into a failure.
+pub(crate) fn catch_panic<T>(act: impl FnOnce() -> T) -> Result<T, Failure> {
     listen_to_panics();
     IS_SIMULATING.with_borrow_mut(|is| *is = true);
-    let outcome = catch_unwind(AssertUnwindSafe(|| simulation.run()));
+    let result = catch_unwind(AssertUnwindSafe(act));
     IS_SIMULATING.with_borrow_mut(|is| *is = false);
-    let outcome = outcome.unwrap_or_else(|_| {
-        let text = PANIC.with_borrow_mut(Option::take).unwrap_or_default();
-        Outcome {
-            failure: Some(Failure::new("panic", text)),
-            hash: [simulation.step, simulation.now],
-        }
+    result
+        .map_err(|_| Failure::new("panic", PANIC.with_borrow_mut(Option::take).unwrap_or_default()))
+}
+
+/// Runs a simulation to its end. A panic of the code under test ends it with a failure.
+pub(crate) fn run(simulation: &mut Simulation) -> Run {
+    let outcome = catch_panic(|| simulation.run()).unwrap_or_else(|failure| Outcome {
+        failure: Some(failure),
+        hash: [simulation.step, simulation.now],
     });
     let Outcome { failure, hash } = outcome;
     let coverage = simulation.coverage.clone();

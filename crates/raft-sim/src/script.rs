@@ -21,6 +21,9 @@ use self::command::Command;
 pub(crate) use self::command::JobKind;
 pub(crate) use self::control::Control;
 use self::player::Player;
+pub(crate) use self::settings::Settings;
+use crate::runner::catch_panic;
+use crate::tla::Recorder;
 
 /// A script: comments, commands, and the expected events of each command.
 #[derive(Clone, Debug)]
@@ -113,7 +116,17 @@ impl Script {
     ///
     /// [`ScriptError`] if a command is unknown, cannot be carried out, or breaks a safety property.
     pub fn play(&self) -> Result<Self, ScriptError> {
-        let mut player = Player::default();
+        self.play_with(&mut Player::default())
+    }
+
+    /// Plays the script as far as it can be played, and returns the steps of its nodes.
+    pub(crate) fn record_steps(&self) -> Option<Recorder> {
+        let mut player = Player { simulation: None, is_recorded: true };
+        _ = catch_panic(|| self.play_with(&mut player));
+        player.simulation?.group.recorder
+    }
+
+    fn play_with(&self, player: &mut Player) -> Result<Self, ScriptError> {
         let mut script = self.clone();
         for line in &mut script.lines {
             let Line::Command { number, text, recorded } = line else { continue };

@@ -27,7 +27,7 @@ mod snapshots;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{Body, Member, Membership, Message, NodeId, RaftNode, Role, RoleName};
+use raft_core::{Body, Message, NodeId, RaftNode, Role, RoleName};
 
 use crate::checked_state_machine::StateMachines;
 use crate::choice::{Choices, Site, mix};
@@ -37,7 +37,7 @@ use crate::faults::damage_rules::{DamageRules, Disk};
 use crate::faults::nemesis::Nemesis;
 use crate::faults::parameters::{Fixed, Parameters};
 use crate::oracle::members::recorded;
-use crate::oracle::{Check, ElectionRules, Failure, Oracle};
+use crate::oracle::{Check, ElectionRules, Failure};
 use crate::script::{Control, notation};
 use crate::trace::{ProcessState, Trace, TraceEvent, What};
 use crate::workload::Workload;
@@ -165,19 +165,8 @@ impl Simulation {
             let disk = SimDisk::new(parameters.disk, choices.clone());
             Machine::new(id, disk, parameters.groups, id.get() > parameters.nodes)
         });
-        let first =
-            (1..=parameters.nodes).filter_map(NodeId::new).map(|id| (id, Member::default()));
-        let first = Membership::bootstrap(first.collect());
         let group = |position| {
-            let mut oracle = Oracle::new(nodes, first.clone());
-            if let Some(drift) = parameters.lease_drift_ppm {
-                oracle.has_leases(
-                    parameters.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift),
-                );
-            }
-            if parameters.checks_from_the_start() {
-                oracle.expects_forks();
-            }
+            let oracle = parameters.oracle();
             let timeouts = [parameters.election_ns, latest_ns].map(Duration::from_nanos);
             let rules = ElectionRules::new(nodes, timeouts, parameters.pre_vote);
             Group::new(position, oracle, rules, setup.state_machines.state_machine_checker())
@@ -387,6 +376,7 @@ impl Simulation {
     /// node crashed between two messages.
     pub(crate) fn send(&mut self, machine: usize, messages: Vec<Message>) -> Result<bool, Failure> {
         for message in messages {
+            self.record_step(|recorder| recorder.sent(&message));
             if matches!(message.body, Body::TimeoutNow) {
                 self.check_timeout_now(machine, &message)?;
             }

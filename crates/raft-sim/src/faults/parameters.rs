@@ -7,13 +7,17 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use raft_core::{ClockBound, Founding, Limits, RaftConfig, SessionLimits, SnapshotPolicy};
+use raft_core::{
+    ClockBound, Founding, Limits, Member, Membership, NodeId, RaftConfig, SessionLimits,
+    SnapshotPolicy,
+};
 use raft_storage::{Alignment, FileOptions, SnapshotCompression};
 
 use super::damage_rules::Class;
 use crate::choice::{Choices, Site};
 use crate::coverage::{Fault, Habit};
 use crate::disk::DiskProfile;
+use crate::oracle::Oracle;
 use crate::simulation::network::NetworkProfile;
 
 /// The properties of a simulated cluster, chosen by its seed.
@@ -83,6 +87,7 @@ pub(crate) struct Parameters {
     pub(crate) swarm: Swarm,
     /// Ratio of the maximum to the minimum election timeout. With a large ratio, an isolated leader
     /// stays leader while the others elect a new one: the hard case for reads.
+    /// With 1, all timeouts are equal.
     pub(crate) election_spread: u64,
     /// Whether memberships record the incarnations of voters. Without this, a run ends when a
     /// disk is replaced.
@@ -211,6 +216,25 @@ impl Parameters {
         self.founding.is_some() && !self.upgrades
     }
 
+    /// The members that the nodes are configured to begin with.
+    pub(crate) fn first_members(&self) -> Membership {
+        let nodes = (1..=self.nodes).filter_map(NodeId::new);
+        Membership::bootstrap(nodes.map(|node| (node, Member::default())).collect())
+    }
+
+    /// The oracle of a new group.
+    pub(crate) fn oracle(&self) -> Oracle {
+        let machines = usize::try_from(self.machines).expect("a simulation has few nodes");
+        let mut oracle = Oracle::new(machines, self.first_members());
+        if let Some(drift) = self.lease_drift_ppm {
+            oracle.has_leases(self.election_ns / 1_000_000 * u64::from(1_000_000 - 2 * drift));
+        }
+        if self.checks_from_the_start() {
+            oracle.expects_forks();
+        }
+        oracle
+    }
+
     /// The settings of a node that belongs to the first members, or joins later.
     pub(crate) fn config(&self, node: u64, joins: bool, seed: u64) -> RaftConfig {
         let peers = (1..=self.nodes).filter(|id| *id != node).collect();
@@ -252,7 +276,8 @@ impl Parameters {
 
     /// The longest election timeout, in nanoseconds.
     pub(crate) fn election_max_ns(&self) -> u64 {
-        self.election_spread * self.election_ns
+        // The core wants a maximum above the minimum, and never draws the maximum itself.
+        (self.election_spread * self.election_ns).max(self.election_ns + 1)
     }
 
     /// The parameters as names and values, for a report.

@@ -4,13 +4,15 @@
 //!
 //! * Logs never mix: an entry follows the same entries on every disk.
 //! * A disk keeps what it knows to be committed, and no other history replaces its commands.
+//! * A replica follows no leader that lacks what it knows to be committed.
 //! * With the strict rule, no group is founded again while a disk of an initial member has data.
 //! * A replica concludes that it was removed only if it was.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::{
-    Checksum, EntryId, History, Incarnation, Index, NodeId, Payload, SnapshotId, SnapshotMeta, Term,
+    AppendEntriesResponse, AppendResult, Body, Checksum, EntryId, History, Incarnation, Index,
+    Message, NodeId, Payload, RaftState, Role, SnapshotId, SnapshotMeta, Term,
 };
 
 use super::members::LostDisk;
@@ -19,7 +21,7 @@ use crate::choice::mix;
 use crate::simulation::network::machine_of;
 
 /// What the oracle knows of all logs that were ever written.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Histories {
     /// Whether disks may lose data unnoticed in this run. Otherwise these checks are skipped to
     /// save time.
@@ -37,7 +39,7 @@ pub(super) struct Histories {
 }
 
 /// A prefix of a log, as the terms and hashes of its entries.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Prefix {
     pub(super) terms: Vec<Term>,
     pub(super) hashes: Vec<u64>,
@@ -201,6 +203,42 @@ impl Oracle {
             return Ok(());
         }
         fault(format!("{node} gives up entry {}, which it knew to be committed", index + 1))
+    }
+
+    /// Checks that a replica accepts no append of a leader that lacks an entry which the replica's
+    /// disk knows to be committed.
+    pub(super) fn check_follows(&self, message: &Message, leader: &RaftState) -> Check {
+        let (node, term) = (message.from.node, message.term);
+        let (image, log) = (&self.images[machine_of(node)], leader.log());
+        let commit = image.hard.commit;
+        let Some(ours) = at(commit).checked_sub(1).and_then(|at| image.log.get(at)) else {
+            return Ok(());
+        };
+        let accepts = matches!(
+            message.body,
+            Body::AppendEntriesResponse(AppendEntriesResponse {
+                result: AppendResult::Matched { .. },
+                ..
+            })
+        );
+        // The response may be meant for an earlier leader of the term, whose disk was lost.
+        let was_led = |lost: &LostDisk| lost.node == message.to && lost.image.hard.term >= term;
+        let is_current = matches!(leader.role(), Role::Leader(_))
+            && (leader.current_term(), image.hard.term) == (term, term)
+            && !self.lost_disks.iter().any(was_led);
+        // Replicas compare only the last `LEADERSHIPS_MAX` leaders.
+        let terms = 1..History::LEADERSHIPS_MAX as u64;
+        let is_compared = terms.contains(&term.get().saturating_sub(ours.get()));
+        let entry = EntryId::new(*ours, commit);
+        let is_lacked = commit > log.base().index && !log.holds(entry);
+        if !(self.histories.is_needed && accepts && is_current && is_compared && is_lacked) {
+            return Ok(());
+        }
+        let text = format!(
+            "{node} follows {}, which lacks {entry}, although it knows that entry to be committed",
+            message.to
+        );
+        Err(Failure::on_node("one history", node, text))
     }
 
     /// The entry that a node knows to be committed, if the disk of a leader has another one there.

@@ -11,7 +11,8 @@ use raft_core::{
 use super::histories::{Histories, Prefix, chained};
 
 /// Term, vote and log on a disk.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
+#[expect(clippy::derived_hash_with_manual_eq, reason = "`explore` compares only the hashes")]
 pub(crate) struct Image {
     pub(crate) hard: HardState,
     /// The terms of the entries, from the first on: also of those that only a snapshot holds.

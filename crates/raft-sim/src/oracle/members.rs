@@ -17,7 +17,7 @@ use super::{Check, Failure, Image, Oracle, WriteSummary, at};
 use crate::simulation::network::machine_of;
 
 /// What a disk held before it was replaced. Its promises count as long as a membership records it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct LostDisk {
     pub(super) node: NodeId,
     pub(super) image: Image,
@@ -26,7 +26,7 @@ pub(super) struct LostDisk {
 }
 
 /// A node that was added to the group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Added {
     /// The entry that added the node. It counts only once it is committed.
     id: EntryId,

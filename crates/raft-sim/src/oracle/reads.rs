@@ -7,7 +7,7 @@ use raft_core::{Index, NodeId, RaftState, Role, Round, Term, Ticket};
 use super::{Check, Failure, Oracle, at};
 
 /// The state of the group when a read was invoked.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct ReadStart {
     /// How many entries were committed.
     pub(super) commit_min: usize,

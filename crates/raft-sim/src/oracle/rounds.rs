@@ -13,7 +13,7 @@ use super::members::{is_majority, is_quorum};
 use super::{Check, Failure, Oracle};
 
 /// The messages of heartbeat rounds.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Rounds {
     /// How long a lease may last, in nanoseconds, if there are any.
     pub(super) lease_ns: Option<u64>,

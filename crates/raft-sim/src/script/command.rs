@@ -6,8 +6,9 @@
 //!                           uncommitted=200 (bytes) change settings, and so do record=on
 //!                           (incarnations), snapshot-every=4 and keep=2 (entries), lease=1000
 //!                           (ppm of drift) and prefer=n2,n1; joining=2: this many more nodes that
-//!                           wait to be added; founding=majority|unanimous: nodes ask before they
-//!                           found, and the log has a history
+//!                           wait to be added; founding=majority|unanimous (default off): nodes ask
+//!                           before they found, and the log has a history; jitter=off: all election
+//!                           timeouts are equal
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting

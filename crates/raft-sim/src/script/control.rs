@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::{Epoch, Incarnation, Message, Persist};
 
+use super::Settings;
 use super::command::{JobKind, Link};
 use crate::simulation::Simulation;
 use crate::simulation::event::Event;
@@ -14,7 +15,7 @@ use crate::simulation::machine::{DiskJob, SnapshotJob};
 use crate::simulation::network::Packet;
 
 /// What a script holds back, and what happened since its last command.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Control {
     /// Messages under way, the oldest first.
     pub(super) wire: Vec<Packet>,
@@ -28,12 +29,28 @@ pub(crate) struct Control {
     pub(crate) disks: Vec<Incarnation>,
     /// Node, term and role as last reported, by machine.
     pub(super) names: Vec<String>,
-    pub(crate) records_disks: bool,
+    pub(crate) settings: Settings,
     pub(super) tickets: u64,
     pub(super) transcript: Vec<String>,
 }
 
 impl Control {
+    /// The control of a new cluster, whose disks have the numbers of their nodes.
+    pub(super) fn new(settings: Settings) -> Self {
+        let nodes = 1..=settings.parameters.machines;
+        Self {
+            wire: Vec::new(),
+            links: BTreeSet::new(),
+            held_jobs: BTreeSet::new(),
+            epochs: BTreeMap::new(),
+            disks: nodes.clone().map(|node| Incarnation::new(node.into())).collect(),
+            names: nodes.map(|_| String::new()).collect(),
+            settings,
+            tickets: 0,
+            transcript: Vec::new(),
+        }
+    }
+
     /// Remembers the epoch of a request, for messages made by hand.
     pub(super) fn sends(&mut self, message: &Message) {
         let name = message.body.name();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{
-    Base, EntryId, HardState, InMemoryStateMachine, Incarnation, Index, Member, Membership,
-    Message, NodeId, Payload, Peer, Persist, Proposed, RaftNode, ReadMode, Term, Ticket, Time,
+    Base, EntryId, HardState, InMemoryStateMachine, Incarnation, Index, Message, NodeId, Payload,
+    Peer, Persist, Proposed, RaftNode, ReadMode, Term, Ticket, Time,
 };
 
 use super::change::ChangeArgs;
@@ -27,7 +27,9 @@ use crate::workload::Registers;
 /// Plays a script. It has no simulation until the command `cluster`.
 #[derive(Default)]
 pub(super) struct Player {
-    simulation: Option<Simulation>,
+    pub(super) simulation: Option<Simulation>,
+    /// Whether the steps of the nodes are recorded for the TLA+ model.
+    pub(super) is_recorded: bool,
 }
 
 /// Maximum number of steps of one command.
@@ -46,7 +48,8 @@ impl Player {
     /// Executes a command and returns the lines of the events that it caused.
     pub(super) fn carry_out(&mut self, command: &Command) -> Outcome<Vec<String>> {
         if let Command::Cluster { settings } = command {
-            self.simulation = Some(Simulation::scripted(Settings::parse(settings)?)?);
+            self.simulation =
+                Some(Simulation::scripted(Settings::parse(settings)?, self.is_recorded)?);
         } else {
             let simulation = self.simulation.as_mut().ok_or("`cluster nodes=…` comes first")?;
             simulation.execute(command)?;
@@ -58,7 +61,7 @@ impl Player {
 
 impl Simulation {
     /// Creates a simulation whose initial members have the first membership on their disks.
-    fn scripted(settings: Settings) -> Outcome<Self> {
+    fn scripted(settings: Settings, is_recorded: bool) -> Outcome<Self> {
         let setup = Setup {
             state_machines: Arc::new(Arc::new(StateMachineChecks::new(InMemoryStateMachine::new))),
             workload: Arc::new(Registers::default()),
@@ -67,16 +70,13 @@ impl Simulation {
             events: 0,
             groups: Some(1),
         };
-        let mut simulation =
-            Self::powered_off(Choices::replay(&[]), setup, settings.parameters, None);
-        let nodes: Vec<NodeId> = simulation.machines.iter().map(|machine| machine.id).collect();
-        simulation.script = Some(Control {
-            disks: nodes.iter().map(|node| Incarnation::new(node.get().into())).collect(),
-            names: vec![String::new(); nodes.len()],
-            records_disks: settings.records_disks,
-            ..Control::default()
-        });
-        for node in nodes {
+        let parameters = settings.parameters.clone();
+        let mut simulation = Self::powered_off(Choices::replay(&[]), setup, parameters, None);
+        simulation.script = Some(Control::new(settings));
+        if is_recorded {
+            simulation.record_steps();
+        }
+        for node in simulation.nodes() {
             simulation.switch_on(node)?;
             simulation.persist(node)?;
         }
@@ -210,6 +210,7 @@ impl Simulation {
     /// Gives a node a disk with this term, vote and log, and starts the node from it.
     fn give(&mut self, node: NodeId, hard: HardState, log: &[EntryId]) -> Outcome {
         let machine = self.find_machine(node)?;
+        self.end_steps();
         self.replace_disk(machine);
         let opened = self.open_disk(machine).map_err(|error| error.to_string())?;
         let mut storage = opened.host.storage;
@@ -221,7 +222,7 @@ impl Simulation {
             self.group.oracle.check_entry(node, prev, entry)?;
             prev = entry.id;
         }
-        let created = Base::Created(self.first_members());
+        let created = Base::Created(self.parameters.first_members());
         let persist = Persist::unnumbered(hard, Some(created), entries);
         self.group.oracle.check_write(node, &WriteSummary::new(&persist))?;
         let written = raft_storage::write(&mut storage, vec![(self.group.id(), persist)]);
@@ -267,12 +268,6 @@ impl Simulation {
         }
         self.set_back(machine);
         self.restart(node)
-    }
-
-    /// The members that the nodes are configured to begin with.
-    fn first_members(&self) -> Membership {
-        let nodes = (1..=self.parameters.nodes).filter_map(NodeId::new);
-        Membership::bootstrap(nodes.map(|node| (node, Member::default())).collect())
     }
 
     /// Crashes a node, which loses its memory and its unfinished writes.
@@ -460,7 +455,8 @@ impl Simulation {
 
     /// Delivers a hand-made message, with the current epoch.
     fn inject_message(&mut self, (node, to): Link, term: Term, words: &[String]) -> Outcome {
-        let body = notation::body(words, &self.first_members())?;
+        self.end_steps();
+        let body = notation::body(words, &self.parameters.first_members())?;
         let machine = self.find_machine(node)?;
         let incarnation = self.script().disks[machine];
         let epoch = self.script().epoch((node, to), body.name());

@@ -1,6 +1,6 @@
 //! The settings of a script's cluster: the first line of every script.
 
-use raft_core::{Founding, Limits, NodeId, SnapshotPolicy};
+use raft_core::{Founding, Limits, NodeId, RaftConfig, SnapshotPolicy};
 
 use super::notation;
 use crate::choice::Choices;
@@ -12,16 +12,16 @@ const MILLIS: u64 = 1_000_000;
 
 /// How every node of the script is configured.
 #[derive(Clone, Debug)]
-pub(super) struct Settings {
-    pub(super) parameters: Parameters,
+pub(crate) struct Settings {
+    pub(crate) parameters: Parameters,
     /// Whether memberships record which disks their voters have.
-    pub(super) records_disks: bool,
+    pub(crate) records_disks: bool,
 }
 
 impl Settings {
     /// Parses the words after `cluster`. Snapshots are taken on request only, and no entries are
     /// kept behind them, so that a script shows all it needs.
-    pub(super) fn parse(words: &[(String, String)]) -> Result<Self, String> {
+    pub(crate) fn parse(words: &[(String, String)]) -> Result<Self, String> {
         let mildest = Parameters::draw(&Choices::replay(&[]), &Fixed::default());
         let snapshots =
             SnapshotPolicy { entries: 0, bytes: 0, keep_entries: 0, ..SnapshotPolicy::default() };
@@ -61,6 +61,21 @@ impl Settings {
         Ok(settings)
     }
 
+    /// The configuration of a node after this many crashes. Every process draws other random
+    /// numbers, and every run the same.
+    pub(crate) fn config(&self, node: NodeId, joins: bool, boot: u64) -> RaftConfig {
+        let config = self.parameters.config(node.get(), joins, node.get() * 1_000 + boot);
+        let config = match self.parameters.founding {
+            Some(founding) => config.with_founding(founding),
+            None => config,
+        };
+        if self.records_disks {
+            config
+        } else {
+            config.without_recorded_incarnations_wiped_disks_vote()
+        }
+    }
+
     /// Sets the rule of founding, which needs recorded disks.
     const fn set_founding(&mut self, founding: Founding) {
         (self.parameters.founding, self.records_disks) = (Some(founding), true);
@@ -72,8 +87,10 @@ impl Settings {
         match (name, value) {
             ("nodes", count) => parameters.nodes = notation::number(count)?,
             ("pre-vote", "off") => parameters.pre_vote = false,
+            ("jitter", "off") => parameters.election_spread = 1,
             ("forwarding", "off") => parameters.forwarding = false,
-            ("record", "on") => self.records_disks = true,
+            ("record", "on" | "off") => self.records_disks = value == "on",
+            ("founding", "off") => self.parameters.founding = None,
             ("founding", "majority") => self.set_founding(Founding::Majority),
             ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
             ("lease", ppm) => {

@@ -22,6 +22,8 @@ impl Simulation {
             && let Some(persist) = process.raft.take_persist()
         {
             is_busy = true;
+            self.record_state(machine);
+            self.record_step(|recorder| recorder.writes(id, &persist));
             self.note_entries(machine, &persist)?;
             self.narrate_held_write(machine, &persist);
             let now = self.machines[machine].clock.at(self.now);
@@ -222,6 +224,7 @@ impl Simulation {
         for (position, summary) in writes {
             self.focus(*position);
             self.record_write(machine, summary);
+            self.record_step(|recorder| recorder.synced(id));
             self.group.oracle.check_write(id, summary)?;
             if let Some(process) = self.machines[machine].process_mut() {
                 process.writes -= 1;

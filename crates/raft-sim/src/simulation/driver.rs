@@ -85,6 +85,7 @@ impl Simulation {
     /// Runs the checks on the state of a node.
     pub(super) fn check_node(&mut self, machine: usize) -> Check {
         self.detect_fork(machine)?;
+        self.record_state(machine);
         self.check_avoided_leading(machine)?;
         let target = &self.machines[machine];
         let Some(process) = target.process() else { return Ok(()) };

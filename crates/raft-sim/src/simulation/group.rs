@@ -17,6 +17,7 @@ use super::operator::RequestedChange;
 use crate::checked_state_machine::StateMachineChecker;
 use crate::history::History;
 use crate::oracle::{Check, ElectionRules, Oracle};
+use crate::tla::Recorder;
 use crate::trace::Trace;
 
 /// The state of one group, except its replicas, which are in the machines.
@@ -41,6 +42,8 @@ pub(crate) struct Group {
     /// responses its leader has received.
     pub(crate) unaware: BTreeMap<NodeId, (u64, u32)>,
     pub(crate) trace: Option<Trace>,
+    /// The steps of the replicas for the TLA+ model, if they are recorded.
+    pub(crate) recorder: Option<Recorder>,
     pub(crate) is_finished: bool,
 }
 
@@ -66,6 +69,7 @@ impl Group {
             liveness: None,
             unaware: BTreeMap::new(),
             trace: None,
+            recorder: None,
             is_finished: false,
         }
     }

@@ -6,10 +6,8 @@
 //! No habit is held back because the protocol could fail. When Raft cannot keep its guarantees any
 //! more, the group *forks*, and the weaker checks of `oracle/histories.rs` take over.
 
-use std::collections::BTreeMap;
-
 use raft_core::{Body, EntryId, Message, Role, Trouble};
-use raft_core::{Founding, Identity, Incarnation, Member, Membership, NodeId, Peer};
+use raft_core::{Identity, Incarnation, Membership, NodeId, Peer};
 use raft_storage::{Storage as _, bootstrap_group};
 
 use super::Simulation;
@@ -19,7 +17,8 @@ use super::process::CLUSTER;
 use crate::choice::Site;
 use crate::coverage::Habit;
 use crate::disk::{Crash, SimDisk};
-use crate::oracle::{Check, Failure, Image, WriteSummary};
+use crate::oracle::{Check, Failure, Fork, Image, WriteSummary};
+use crate::tla::Recorder;
 use crate::trace::What;
 
 /// After this many responses to its leader, a follower must have noticed that its disk went back.
@@ -155,6 +154,7 @@ impl Simulation {
     pub(crate) fn set_back(&mut self, machine: usize) {
         let Some(copy) = self.machines[machine].copy.take() else { return };
         self.is_over |= !self.parameters.checks_from_the_start();
+        self.end_steps();
         self.replace_disk(machine);
         let target = &mut self.machines[machine];
         target.disk.swap(&copy.disk.fork(self.choices.clone()));
@@ -213,6 +213,7 @@ impl Simulation {
         let failed = |error: String| {
             Failure::on_node("recovery", node, format!("{node} cannot restore: {error}"))
         };
+        self.end_steps();
         disk.heal();
         disk.begin_job(self.now);
         let mut state_machine = self.setup.state_machines.plain();
@@ -220,9 +221,7 @@ impl Simulation {
             let (command, _) = self.setup.workload.probe(0);
             _ = state_machine.apply(raft_storage::FIRST, &command);
         }
-        let founders = (1..=self.parameters.nodes).filter_map(NodeId::new);
-        let founders: BTreeMap<_, _> = founders.map(|id| (id, Member::default())).collect();
-        let membership = Membership::bootstrap(founders);
+        let membership = self.parameters.first_members();
         let mut storage = self.open_storage(machine).map_err(|error| failed(error.to_string()))?;
         let peer = Peer { node, incarnation: self.new_incarnation(machine) };
         let initialized = storage.initialize(Identity { cluster: CLUSTER, peer });
@@ -298,35 +297,14 @@ impl Simulation {
 
     /// Detects the moment from which Raft cannot keep its guarantees, before the node acts on it.
     pub(super) fn detect_fork(&mut self, machine: usize) -> Check {
-        let (node, oracle) = (self.machines[machine].id, &self.group.oracle);
+        let oracle = &self.group.oracle;
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
-        let state = process.raft.state();
-        let (term, vote) = (state.current_term(), state.voted_for());
-        let before = std::mem::replace(&mut process.ballot, (term, vote));
-        let leads_first = matches!(state.role(), Role::Leader(_))
-            && state.log().term_at(raft_storage::FIRST.index) == Some(term);
-        let founds = leads_first && !std::mem::replace(&mut process.has_founded, true);
-        if !oracle.has_lost_a_disk() || oracle.is_forked {
+        let founding = self.parameters.founding.filter(|_| !self.parameters.upgrades);
+        let Some(fork) = process.conduct.review(oracle, &process.raft, founding)? else {
             return Ok(());
-        }
-        if founds {
-            self.is_over |= !self.parameters.checks_from_the_start();
-            if self.parameters.founding == Some(Founding::Unanimous) && !self.is_over {
-                oracle.check_founding(node)?;
-            }
-            return self.fork();
-        }
-        let Some(past) = oracle.forgotten_by(node) else { return Ok(()) };
-        let votes = vote.is_some() && before != (term, vote);
-        let knows = process.raft.troubles().contains(&Trouble::SetBack { node });
-        if votes && knows {
-            let text = format!("{node} knows that its disk went back, and votes in term {term}");
-            return Err(Failure::on_node("identity", node, text));
-        }
-        let votes_blindly = votes && (term <= past.term || state.log().last() < past.last);
-        let follows_blindly = state.leader().is_some() && term < past.term && !knows;
-        let reenters = before.0 < term && term == past.term && past.has_campaigned;
-        if votes_blindly || follows_blindly || reenters { self.fork() } else { Ok(()) }
+        };
+        self.is_over |= fork == Fork::Founding && founding.is_none();
+        self.fork()
     }
 
     /// Checks that a follower that has lost acknowledged entries finds out while it answers its
@@ -363,17 +341,14 @@ impl Simulation {
         ))
     }
 
-    /// A replica must not help to elect a log that ends below the floor on its disk. That log may
-    /// lack entries that were committed before the replica was added.
+    /// Checks that a replica helps to elect no log that ends below its floor.
     pub(super) fn check_floor(&self, machine: usize, does: &str, last: EntryId) -> Check {
-        let (target, floor) = (&self.machines[machine], self.group.oracle.images[machine].floor);
+        let target = &self.machines[machine];
         // The floor of a replica that is being deleted does not bind its successor.
-        if last >= floor || target.host().is_some_and(|it| it.is_deleting(self.group.position)) {
+        if target.host().is_some_and(|it| it.is_deleting(self.group.position)) {
             return Ok(());
         }
-        let text =
-            format!("{} {does} a log that ends with {last}, below its floor {floor}", target.id);
-        Err(Failure::on_node("leader completeness", target.id, text))
+        self.group.oracle.check_floor(target.id, does, last)
     }
 
     /// A node that does not lead must not refuse the handshake of a leader of its own or a later
@@ -398,6 +373,7 @@ impl Simulation {
     /// history of the clients so far is checked first.
     fn fork(&mut self) -> Check {
         self.check_clients()?;
+        self.record_step(Recorder::end);
         if !std::mem::replace(&mut self.group.oracle.is_forked, true) {
             self.record(|| What::Part {
                 text: "a disk forgot: writes may be lost, but not silently".into(),

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft_core::{
     Apply, Capture, Captured, Chunk, Entry, Fetch, Fetched, Incarnation, Index, Load, NodeId,
-    Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Term, Ticket,
-    Time,
+    Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Ticket, Time,
 };
 use raft_storage::{Applier, FileStorage, Receiver, SnapshotManager, StorageError, Written};
 
@@ -16,7 +15,7 @@ use super::clock::NodeClock;
 use super::event::{ChunkRequest, Event};
 use super::habits::DiskCopy;
 use crate::disk::{Crash, SimDisk};
-use crate::oracle::WriteSummary;
+use crate::oracle::{Conduct, WriteSummary};
 
 /// A simulated machine. Elsewhere a `machine: usize` is an index into `Simulation::machines`.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
@@ -130,13 +129,9 @@ impl Host {
 }
 
 /// A running node and the state of its driver: what the real host keeps, without its threads.
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Process {
     pub(crate) raft: RaftNode,
-    /// Its term and vote when the oracle last looked.
-    pub(crate) ballot: (Term, Option<NodeId>),
-    /// Whether it has led a log from the first entry on.
-    pub(crate) has_founded: bool,
+    pub(crate) conduct: Conduct,
     pub(crate) applier: Applier,
     pub(crate) snapshots: Arc<SnapshotManager>,
     pub(crate) fetch: Option<Fetching>,

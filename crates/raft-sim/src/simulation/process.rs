@@ -20,7 +20,7 @@ use super::machine::{Host, Leading, Process, Recovering, Stage};
 use crate::choice::Site;
 use crate::coverage::{Fault, Phase, Phases};
 use crate::disk::Crash;
-use crate::oracle::{Check, Failure};
+use crate::oracle::{Check, Conduct, Failure};
 use crate::trace::{ProcessState, What};
 
 /// The cluster id of every simulation.
@@ -239,7 +239,8 @@ impl Simulation {
         let snapshots = Arc::clone(&target.host().expect("its process runs").snapshots);
         self.group.oracle.begins(node, incarnation);
         self.group.oracle.check_recovered(node, &restored, &under_way)?;
-        let ballot = (restored.hard_state.term, restored.hard_state.voted_for);
+        self.record_step(|recorder| recorder.started(node, incarnation, &restored));
+        let conduct = Conduct::new(restored.hard_state);
         let covered = restored.covered().index;
         self.group.oracle.restores(node, covered);
         if let Some(digest) = applier.digest().filter(|_| covered > raft_core::Index::ZERO) {
@@ -252,8 +253,7 @@ impl Simulation {
         })?;
         let process = Process {
             raft,
-            ballot,
-            has_founded: false,
+            conduct,
             applier,
             snapshots,
             fetch: None,
@@ -310,24 +310,16 @@ impl Simulation {
     }
 
     fn config(&mut self, machine: usize, joins: bool) -> RaftConfig {
-        let (node, boot) = (self.machines[machine].id.get(), self.machines[machine].boot);
-        let founding = self.founding_of(machine);
-        let founds = |config: RaftConfig| match founding {
+        let (node, boot) = (self.machines[machine].id, self.machines[machine].boot);
+        if let Some(script) = &self.script {
+            return script.settings.config(node, joins, boot);
+        }
+        let seed = self.entropy();
+        let config = self.parameters.config(node.get(), joins, seed);
+        let config = match self.founding_of(machine) {
             Some(founding) => config.with_founding(founding),
             None => config,
         };
-        if let Some(script) = &self.script {
-            // Every process draws other numbers, and every run the same.
-            let config = founds(self.parameters.config(node, joins, node * 1_000 + boot));
-            let records = script.records_disks;
-            return if records {
-                config
-            } else {
-                config.without_recorded_incarnations_wiped_disks_vote()
-            };
-        }
-        let seed = self.entropy();
-        let config = founds(self.parameters.config(node, joins, seed));
         match self.adaptive_ns {
             Some(max) => config.with_adaptive_election_timeout(Duration::from_nanos(max)),
             None => config,

@@ -1,0 +1,206 @@
+//! The scopes of the search: where it begins, and how often each kind of event may happen.
+//!
+//! Within a scope, messages and writes take any time: each link delivers in order, each disk writes
+//! in order, and everything else interleaves freely. A message that is never delivered is as good
+//! as lost, so every partition is among the schedules.
+
+use std::fmt;
+use std::ops::{Index, IndexMut};
+
+use super::action::Action::{self, At, Deliver, Hold, Settle, SettleWithout};
+use super::action::Event::{self, Change, Persist, Propose, Tick, Wipe};
+use super::action::Request::{AddLearner, Readmit};
+use crate::script::Settings;
+
+/// A set of schedules.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    /// The name by which the command line selects it.
+    pub name: &'static str,
+    /// Whether it is small enough for CI.
+    pub is_small: bool,
+    /// The first state, in words.
+    begins: &'static str,
+    /// The settings of the command `cluster`.
+    pub(super) cluster: String,
+    /// The actions that lead to the first state.
+    pub(super) start: Vec<Action>,
+    pub(super) budget: Budget,
+}
+
+/// The kinds of events that a scope limits.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Timeouts,
+    Heartbeats,
+    Commands,
+    Reads,
+    Changes,
+    Transfers,
+    Crashes,
+    Wipes,
+    SetBacks,
+    Losses,
+    Duplicates,
+    Overtakings,
+}
+
+/// The names of the kinds, in their order.
+const KINDS: [&str; 12] = [
+    "timeouts",
+    "heartbeats",
+    "commands",
+    "reads",
+    "changes",
+    "transfers",
+    "crashes",
+    "wipes",
+    "set-backs",
+    "losses",
+    "duplicates",
+    "overtakings",
+];
+
+/// A number of events of each kind.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(super) struct Budget([u8; KINDS.len()]);
+
+/// The largest limit of one kind. A search with far fewer events already never ends.
+const LIMIT_MAX: u8 = 50;
+
+/// A first state: its description, and the actions that lead to it.
+type Start = (&'static str, Vec<Action>);
+
+fn after((_, before): &Start, begins: &'static str, actions: &[Action]) -> Start {
+    (begins, [before, actions].concat())
+}
+
+impl Scope {
+    /// All scopes.
+    pub fn all() -> Vec<Self> {
+        let blank: Start = ("all disks are empty", Vec::new());
+        let asked = [At(1, Tick), At(2, Tick), At(3, Tick), Settle];
+        let founded = after(&blank, "all initial members have agreed to found", &asked);
+        let led = after(&founded, "n1 leads", &[At(1, Tick), Settle]);
+        // n1 sends its report, a request for that of n3, and its pre-vote; n3 answers the last two.
+        let campaign = [&[At(1, Tick)][..], &[Deliver((1, 3)); 3], &[Deliver((3, 1)); 2]].concat();
+        let vote =
+            [At(1, Persist), Deliver((1, 3)), At(3, Persist), Hold((3, 1)), SettleWithout(1)];
+        let second = [At(2, Tick), SettleWithout(1), At(2, Tick), SettleWithout(1)];
+        let overtaken = after(
+            &founded,
+            "a vote for n1 is still under way, and n2 has founded the group",
+            &[&campaign[..], &vote, &second, &[At(2, Propose), SettleWithout(1)]].concat(),
+        );
+        let images = [At(1, Event::Copy), At(2, Event::Copy), At(3, Event::Copy)];
+        let write = [At(1, Propose), SettleWithout(3)];
+        let lagging = after(&led, "n1 leads, and n3 has missed a write", &write);
+        let copied = after(
+            &led,
+            "n1 leads, and n3 has missed a write that came after the copies of all disks",
+            &[&images[..], &write].concat(),
+        );
+        let deposed = after(
+            &led,
+            "n1 holds an entry alone, and does not know that n2 leads",
+            &[At(1, Propose), SettleWithout(1), At(2, Tick), SettleWithout(1)],
+        );
+        let learner =
+            after(&led, "n1 leads, and n4 is a learner", &[At(1, Change(AddLearner, 4)), Settle]);
+        let readmitted = after(
+            &led,
+            "n3 has lost its disk, and n1 has begun to readmit it",
+            &[At(3, Wipe), At(3, Persist), At(1, Change(Readmit, 3))],
+        );
+        let scope = |name, (begins, start): &Start, settings: &str| {
+            let cluster = "nodes=3 joining=1 jitter=off founding=unanimous".to_owned();
+            let (start, budget) = (start.clone(), Budget::default());
+            let mut scope = Self { name, is_small: true, begins, cluster, start, budget };
+            for setting in settings.split(' ') {
+                scope.set(setting).expect("the settings of these scopes are right");
+            }
+            scope
+        };
+        vec![
+            scope("founding", &blank, "timeouts=3"),
+            scope("first-election", &founded, "timeouts=2 pre-vote=off"),
+            scope("late-founder", &overtaken, "wipes=1 timeouts=1"),
+            scope("election", &lagging, "timeouts=1 crashes=1"),
+            scope("replication", &led, "commands=2"),
+            scope("network", &led, "commands=1 duplicates=1 overtakings=1 losses=1"),
+            scope("reads", &led, "reads=2 heartbeats=1"),
+            scope("two-leaders", &deposed, "heartbeats=1 reads=1"),
+            scope("membership", &learner, "changes=1"),
+            scope("wipes", &lagging, "wipes=2 timeouts=1"),
+            scope("readmission", &readmitted, "timeouts=1"),
+            scope("older-disks", &copied, "set-backs=1 timeouts=1"),
+        ]
+    }
+
+    /// Changes a limit, as in `crashes=2`, or a setting of the cluster, as in `pre-vote=off`.
+    ///
+    /// # Errors
+    ///
+    /// The text says what is wrong with the setting, and lists the limits.
+    pub fn set(&mut self, setting: &str) -> Result<(), String> {
+        let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+        if let Some(kind) = KINDS.iter().position(|kind| *kind == name) {
+            let limit = value.parse().ok().filter(|limit| *limit <= LIMIT_MAX);
+            let wrong = || format!("{setting}: expected a number up to {LIMIT_MAX}");
+            self.budget.0[kind] = limit.ok_or_else(wrong)?;
+        } else if SETTINGS.contains(&setting) {
+            self.cluster = format!("{} {setting}", self.cluster);
+        } else {
+            let (kinds, settings) = (KINDS.join(", "), SETTINGS.join(", "));
+            return Err(format!("{setting}: expected a limit of {kinds}; or one of {settings}"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        let pairs = self.cluster.split(' ').filter_map(|word| word.split_once('='));
+        let pairs: Vec<_> = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+        Settings::parse(&pairs).expect("scripts know these settings")
+    }
+}
+
+/// The settings of scripts that a scope can have. With `message=1` an append has one entry. With
+/// `founding=off` and `record=off` nodes take a wiped disk for the old one, as in the Raft paper.
+const SETTINGS: [&str; 6] = [
+    "pre-vote=off",
+    "forwarding=off",
+    "founding=majority",
+    "founding=off",
+    "message=1",
+    "record=off",
+];
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}; then", self.name, self.begins)?;
+        for (kind, limit) in KINDS.iter().zip(self.budget.0).filter(|(_, limit)| *limit > 0) {
+            write!(f, " {kind}={limit}")?;
+        }
+        write!(f, "; cluster {}", self.cluster)
+    }
+}
+
+impl Budget {
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self(std::array::from_fn(|kind| self.0[kind] + other.0[kind]))
+    }
+}
+
+impl Index<Kind> for Budget {
+    type Output = u8;
+
+    fn index(&self, kind: Kind) -> &u8 {
+        &self.0[kind as usize]
+    }
+}
+
+impl IndexMut<Kind> for Budget {
+    fn index_mut(&mut self, kind: Kind) -> &mut u8 {
+        &mut self.0[kind as usize]
+    }
+}

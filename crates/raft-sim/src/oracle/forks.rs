@@ -1,0 +1,91 @@
+//! The moment from which Raft cannot keep its guarantees, because a disk that forgot takes part.
+
+use raft_core::{EntryId, Founding, HardState, Membership, NodeId, RaftNode, Role, Term, Trouble};
+
+use super::members::{LostDisk, recorded};
+use super::{Check, Failure, Oracle};
+use crate::simulation::network::machine_of;
+
+/// How a disk that forgot takes part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fork {
+    /// Its node founds the group again.
+    Founding,
+    /// Its node votes or follows as if it had not seen what its disk has lost.
+    Forgetting,
+}
+
+/// What a process had done when it was last reviewed.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct Conduct {
+    ballot: (Term, Option<NodeId>),
+    has_founded: bool,
+}
+
+impl Conduct {
+    /// The conduct of a process that starts with this term and vote.
+    pub(crate) const fn new(hard: HardState) -> Self {
+        Self { ballot: (hard.term, hard.voted_for), has_founded: false }
+    }
+
+    /// Finds out whether the last step of a node has forked the group, and checks that the rule of
+    /// founding and the node's own knowledge allowed it.
+    pub(crate) fn review(
+        &mut self,
+        oracle: &Oracle,
+        raft: &RaftNode,
+        founding: Option<Founding>,
+    ) -> Result<Option<Fork>, Failure> {
+        let (node, state) = (raft.id(), raft.state());
+        let (term, vote) = (state.current_term(), state.voted_for());
+        let before = std::mem::replace(&mut self.ballot, (term, vote));
+        let leads_first = matches!(state.role(), Role::Leader(_))
+            && state.log().term_at(raft_storage::FIRST.index) == Some(term);
+        let founds = leads_first && !std::mem::replace(&mut self.has_founded, true);
+        if !oracle.has_lost_a_disk() || oracle.is_forked {
+            return Ok(None);
+        }
+        // A first leader that counts only on disks from before each loss is just late.
+        if founds && !oracle.records_only_first_disks(state.membership()) {
+            if founding == Some(Founding::Unanimous) {
+                oracle.check_founding(node)?;
+            }
+            return Ok(Some(Fork::Founding));
+        }
+        let Some(past) = oracle.forgotten_by(node) else { return Ok(None) };
+        let votes = vote.is_some() && before != (term, vote);
+        let knows = raft.troubles().contains(&Trouble::SetBack { node });
+        if votes && knows {
+            let text = format!("{node} knows that its disk went back, and votes in term {term}");
+            return Err(Failure::on_node("identity", node, text));
+        }
+        let votes_blindly = votes && (term <= past.term || state.log().last() < past.last);
+        let follows_blindly = state.leader().is_some() && term < past.term && !knows;
+        let reenters = before.0 < term && term == past.term && past.has_campaigned;
+        Ok((votes_blindly || follows_blindly || reenters).then_some(Fork::Forgetting))
+    }
+}
+
+impl Oracle {
+    /// Whether a membership records disks, and none of them has taken the place of a lost one or
+    /// has itself forgotten.
+    fn records_only_first_disks(&self, membership: &Membership) -> bool {
+        let has_successor = |lost: &LostDisk| {
+            let (recorded, present) =
+                (recorded(membership, lost.node), self.images[machine_of(lost.node)].incarnation);
+            recorded.is_some() && (recorded != lost.image.incarnation || recorded == present)
+        };
+        membership.history().is_some() && !self.lost_disks.iter().any(has_successor)
+    }
+
+    /// A replica must not help to elect a log that ends below the floor on its disk. That log may
+    /// lack entries that were committed before the replica was added.
+    pub(crate) fn check_floor(&self, node: NodeId, does: &str, last: EntryId) -> Check {
+        let floor = self.images[machine_of(node)].floor;
+        if last >= floor {
+            return Ok(());
+        }
+        let text = format!("{node} {does} a log that ends with {last}, below its floor {floor}");
+        Err(Failure::on_node("leader completeness", node, text))
+    }
+}
