@@ -29,6 +29,8 @@ use crate::wait::{TIMEOUT, eventually};
 pub struct Settings {
     /// Number of members. Default 3.
     pub members: usize,
+    /// Number of further members that have ports and a proxy, but do not start. Default none.
+    pub spares: usize,
     /// `--heartbeat-interval`. Default 50 ms.
     pub heartbeat_ms: u32,
     /// `--election-timeout`. Default 400 ms.
@@ -45,6 +47,8 @@ pub struct Settings {
     pub certificates: Option<PathBuf>,
     /// Directories in which members keep their data, one each. Default none: below the cluster's.
     pub disks: Vec<PathBuf>,
+    /// Environment variables of the members, a list for each. Default none.
+    pub variables: Vec<Vec<(String, String)>>,
     /// Additional flags for every member.
     pub flags: Vec<String>,
     /// The program that each member runs. Default: the `raftd` of this build.
@@ -55,6 +59,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             members: 3,
+            spares: 0,
             heartbeat_ms: 50,
             election_ms: 400,
             token: "e2e".to_owned(),
@@ -62,6 +67,7 @@ impl Default for Settings {
             switch: None,
             certificates: None,
             disks: Vec::new(),
+            variables: Vec::new(),
             flags: Vec::new(),
             program: None,
         }
@@ -139,6 +145,7 @@ impl Cluster {
             settings,
         };
         (0..cluster.settings.members).for_each(|_| cluster.add(true));
+        (0..cluster.settings.spares).for_each(|_| cluster.add(false));
         cluster
     }
 
@@ -190,8 +197,9 @@ impl Cluster {
                 self.forwards.push(forward?);
             }
         }
-        (0..self.len()).for_each(|member| self.launch(member));
-        self.wait_ready((0..self.len()).collect()).await
+        let founders = 0..self.settings.members;
+        founders.clone().for_each(|member| self.launch(member));
+        self.wait_ready(founders.collect()).await
     }
 
     fn routes(&self) -> Vec<Route> {
@@ -316,10 +324,11 @@ impl Cluster {
             Some(program) => program.as_path(),
             None => binary::raftd(),
         };
-        let command = match &self.settings.switch {
+        let mut command = match &self.settings.switch {
             Some(switch) => switch.entrance(member).command(program),
             None => Command::new(program),
         };
+        command.envs(self.settings.variables.get(member).into_iter().flatten().cloned());
         let started = self.supervisor.start(member, command, self.logs[member].collector());
         started.expect("raftd can be started");
     }

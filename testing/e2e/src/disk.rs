@@ -55,8 +55,11 @@ struct State {
     is_off: bool,
     /// The free space that the disk reports; `None` for all of it. Writes succeed anyway.
     free_bytes: Option<u64>,
-    /// The replies to syncs that are held back; `None` unless `hold_syncs` is in effect.
-    held_syncs: Option<Vec<ReplyEmpty>>,
+    /// Whether the disk reports no free space, and refuses to let a file grow.
+    is_full: bool,
+    /// The files and replies of the syncs that are held back; `None` unless `hold_syncs` is in
+    /// effect.
+    held_syncs: Option<Vec<(u64, ReplyEmpty)>>,
 }
 
 /// The effect of a power failure.
@@ -98,6 +101,7 @@ impl VolatileDisk {
             calls_left: 0,
             is_off: false,
             free_bytes: None,
+            is_full: false,
             held_syncs: None,
         };
         let medium = Arc::new(Medium(watch::Sender::new(state)));
@@ -128,17 +132,23 @@ impl VolatileDisk {
         self.medium.0.send_modify(|state| state.free_bytes = Some(bytes));
     }
 
-    /// Lets no sync of a file return until [`release_syncs`](Self::release_syncs).
+    /// Fills the disk, so that no file can grow, or frees it again.
+    pub fn set_full(&self, is_full: bool) {
+        self.medium.0.send_modify(|state| state.is_full = is_full);
+    }
+
+    /// Lets no sync of a file take effect or return until [`release_syncs`](Self::release_syncs).
     pub fn hold_syncs(&self) {
         self.medium.0.send_modify(|state| state.held_syncs = Some(Vec::new()));
     }
 
     /// Lets syncs return again.
     pub fn release_syncs(&self) {
-        let release = |state: &mut State| {
-            state.held_syncs.take().into_iter().flatten().for_each(ReplyEmpty::ok);
-        };
-        self.medium.0.send_modify(release);
+        let mut held = None;
+        self.medium.0.send_modify(|state| held = state.held_syncs.take());
+        for (file, reply) in held.into_iter().flatten() {
+            server::sync_file(&self.medium, file, reply);
+        }
     }
 
     /// Lets the power fail now. Until [`lose_power`](Self::lose_power) every call ends with an
@@ -232,25 +242,25 @@ fn unmount_leftovers() -> io::Result<()> {
 
 /// A seeded random number generator.
 #[derive(Debug)]
-struct Random {
+pub(crate) struct Random {
     seed: u64,
     state: u64,
 }
 
 impl Random {
-    const fn new(seed: u64) -> Self {
+    pub(crate) const fn new(seed: u64) -> Self {
         Self { seed, state: seed }
     }
 
     /// One step of `SplitMix64`.
-    const fn next(&mut self) -> u64 {
+    pub(crate) const fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
 
-    fn below(&mut self, end: usize) -> usize {
+    pub(crate) fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.next() % end as u64).expect("it is below a usize")
     }
 
@@ -260,7 +270,7 @@ impl Random {
         if self.seed == 0 { 0 } else { [0, 50, 100][self.below(3)] }
     }
 
-    fn chance(&mut self, percent: usize) -> bool {
+    pub(crate) fn chance(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 }

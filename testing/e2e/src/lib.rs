@@ -11,7 +11,8 @@
 //! * `VolatileDisk`, on Linux: a disk for members that forgets what was not synced;
 //! * [`Browser`]: a headless browser, for the console;
 //! * [`Segment`]: the positions of the batches in a log, for tests that damage them;
-//! * [`lost_disks`]: every way to lose some disks of a cluster and start its members again.
+//! * [`lost_disks`]: every way to lose some disks of a cluster and start its members again;
+//! * `torture`, on Linux: all of these faults at once, and the history of the clients.
 //!
 //! Tests wait for a state with [`eventually`], and every wait has a time limit. Helpers panic with
 //! a reason, which fails the test.
@@ -30,6 +31,8 @@ pub mod lost_disks;
 mod process;
 mod proxy;
 mod switch;
+#[cfg(target_os = "linux")]
+pub mod torture;
 mod wait;
 mod wal;
 

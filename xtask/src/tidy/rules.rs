@@ -118,10 +118,13 @@ fn attributes(file: &File, source: &Source) -> Vec<Finding> {
     findings
 }
 
+/// The one file of test code that may sleep, because a fault lasts for a time and awaits nothing.
+const TIMED_FAULTS: &str = "testing/e2e/src/torture/stage.rs";
+
 /// Finds calls of `sleep` in test code, with or without a path.
 fn sleeps(file: &File, source: &Source) -> Vec<Finding> {
     let from = if file.is_test() { Some(1) } else { source.test_module() };
-    let Some(from) = from else { return Vec::new() };
+    let Some(from) = from.filter(|_| file.path != TIMED_FAULTS) else { return Vec::new() };
     let mut findings = Vec::new();
     for word in source.words().iter().filter(|word| word.text == "sleep") {
         let is_call = source.after(word).starts_with(&['(']);

@@ -67,6 +67,10 @@ fn answer(reply: ReplyEmpty, result: Result<(), Errno>) {
     }
 }
 
+pub(super) fn sync_file(medium: &Medium, file: u64, reply: ReplyEmpty) {
+    answer(reply, medium.sync(|tree| tree.file(file).map(Content::sync)));
+}
+
 /// Converts a file offset, which fits because the files are in memory.
 fn place(number: u64) -> usize {
     usize::try_from(number).expect("files fit into memory")
@@ -223,8 +227,13 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        let is_full = self.0.0.borrow().is_full;
         let written = self.0.change(|tree| {
-            tree.file(ino.0)?.write(place(offset), data);
+            let file = tree.file(ino.0)?;
+            if is_full && place(offset) + data.len() > file.len() {
+                return Err(Errno::ENOSPC);
+            }
+            file.write(place(offset), data);
             Ok(u32::try_from(data.len()).expect("requests have a largest size"))
         });
         match written {
@@ -239,11 +248,15 @@ impl Filesystem for Server {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        let synced = self.0.sync(|tree| tree.file(ino.0).map(Content::sync));
-        self.0.0.send_modify(|state| match &mut state.held_syncs {
-            Some(held) if synced.is_ok() => held.push(reply),
-            Some(_) | None => answer(reply, synced),
+        let mut reply = Some(reply);
+        self.0.0.send_modify(|state| {
+            if let Some(held) = &mut state.held_syncs {
+                held.extend(reply.take().map(|reply| (ino.0, reply)));
+            }
         });
+        if let Some(reply) = reply {
+            sync_file(&self.0, ino.0, reply);
+        }
     }
 
     fn fsyncdir(
@@ -283,8 +296,9 @@ impl Filesystem for Server {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let free =
-            self.0.0.borrow().free_bytes.map_or(BLOCKS, |free| free / u64::from(BLOCK_BYTES));
+        let state = self.0.0.borrow();
+        let free = state.free_bytes.map_or(BLOCKS, |free| free / u64::from(BLOCK_BYTES));
+        let free = if state.is_full { 0 } else { free };
         reply.statfs(BLOCKS, free, free, BLOCKS, BLOCKS, BLOCK_BYTES, 255, BLOCK_BYTES);
     }
 }

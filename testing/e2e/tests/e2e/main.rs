@@ -46,5 +46,7 @@ mod removal;
 mod replacing;
 mod stop;
 mod tls;
+#[cfg(target_os = "linux")]
+mod torture;
 mod users;
 mod watches;
