@@ -42,6 +42,11 @@ const CHECKS: &[Step] = &[
         needs: None,
     },
     step("seeds", &["run", "--quiet", "--locked", "--package", "xtask", "--", "seeds"]),
+    step("model", &["run", "--quiet", "--locked", "--package", "xtask", "--", "model"]),
+    step(
+        "torture",
+        &["run", "--quiet", "--locked", "--package", "xtask", "--", "torture", "--brief"],
+    ),
     Step {
         name: "deny",
         arguments: &["deny", "--workspace", "check"],

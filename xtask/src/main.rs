@@ -4,6 +4,8 @@
 //!   `ARCHITECTURE.md`, and the rules of `docs/internals/STYLE.md` that can be read off the text.
 //! * `seeds` runs the simulator on seeds, known bugs and a canary.
 //! * `mutants` puts known bugs back and checks that the simulator finds them.
+//! * `model` checks the TLA+ model, and validates traces of the simulator against it.
+//! * `torture` runs real processes under all faults at once.
 //! * `upgrade` upgrades a cluster from each released version.
 //! * `disks` wipes or sets back the disks of real members.
 //! * `picture` takes the picture of the console for the README.
@@ -19,12 +21,14 @@ mod api;
 mod ci;
 mod crates;
 mod disks;
+mod model;
 mod mutants;
 mod package;
 mod picture;
 mod seeds;
 mod sources;
 mod tidy;
+mod torture;
 mod upgrade;
 
 use std::error::Error;
@@ -43,6 +47,10 @@ usage: cargo xtask COMMAND
   mutants --tests ID run the tests with one of them
   mutants --renew    write the patches anew after the copy in target/mutants/source was edited
   mutants --simulator ...  run raft-sim from the copy
+  model              check the TLA+ model, its mistakes, and traces of the simulator
+  model KIND         one of these: scopes, mistakes, or traces [--seeds N --start N --events N]
+  torture [FLAG...]  real processes under all faults, judged by etcd's model; needs Go; see --help
+  torture --brief    the same as CI runs it
   upgrade            upgrade a cluster from each released version under load
   disks [TEXT...]    wipe or set back the disks of real members: all cases, or those with a TEXT
   picture            take the picture of the console for the README, with chromium
@@ -57,6 +65,12 @@ fn main() -> ExitCode {
         ["tidy"] => tidy(),
         ["seeds"] => done("seeds", seeds::run(&root())),
         ["mutants", arguments @ ..] => done("mutants", mutants::run(&root(), arguments)),
+        ["model", arguments @ ..] => {
+            done("model", model::run(&root(), arguments).map_err(|error| error as Box<dyn Error>))
+        }
+        ["torture", arguments @ ..] => {
+            done("torture", torture::run(&root(), arguments).map(|()| ExitCode::SUCCESS))
+        }
         ["upgrade"] => done("upgrade", upgrade::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["disks", texts @ ..] => {
             done("disks", disks::run(&root(), texts).map(|()| ExitCode::SUCCESS))

@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use crate::cargo;
+use crate::{cargo, succeed};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -174,14 +174,27 @@ impl SourceCopy {
         cargo
     }
 
-    /// Returns a command that runs the tests of the patched crates with the known bug `id` on.
-    fn tests(&self, id: &str) -> Result<Command> {
-        let switch = format!("mutant!(\"{id}\")");
+    /// Makes debug builds of these programs, in which `RAFT_MUTANT` switches on the known bug `id`.
+    /// Returns their folder.
+    pub(crate) fn build_with(&self, id: &str, programs: &[&str]) -> Result<PathBuf> {
+        self.must_have(id)?;
+        succeed(self.cargo("build").arg("--workspace").args(programs))?;
+        Ok(self.target.join("debug"))
+    }
+
+    fn must_have(&self, id: &str) -> Result<()> {
+        let switch = format!("!(\"{id}\")");
         let is_there =
             |patch: &PathBuf| fs::read_to_string(patch).is_ok_and(|it| it.contains(&switch));
-        if !self.patches()?.iter().any(is_there) {
-            return Err(format!("{id}: no patch has such a known bug").into());
+        if self.patches()?.iter().any(is_there) {
+            return Ok(());
         }
+        Err(format!("{id}: no patch has such a known bug").into())
+    }
+
+    /// Returns a command that runs the tests of the patched crates with the known bug `id` on.
+    fn tests(&self, id: &str) -> Result<Command> {
+        self.must_have(id)?;
         let mut cargo = self.cargo("test");
         cargo.args(["--no-fail-fast", "--package", "raft-core", "--package", "raft-storage"]);
         cargo.args(["--package", "raft-sim"]).env("RAFT_MUTANT", id);

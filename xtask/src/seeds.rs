@@ -1,5 +1,6 @@
-//! Simulation in CI: a fixed set of seeds, a fresh one made from the commit, known bugs, and a
-//! canary. Each seed runs twice, and both runs must be the same.
+//! Simulation in CI: a fixed set of seeds, a fresh one made from the commit, the small scopes of
+//! the exhaustive search, known bugs, and a canary. Each seed runs twice, and both runs must be the
+//! same.
 //!
 //! A canary is a known bug that must make a run fail. If it does not, the simulator's results mean
 //! nothing, and this step fails.
@@ -27,6 +28,9 @@ const REGIONAL: &str = "100";
 /// The known bug that must not pass.
 const CANARY: &str = "R9";
 
+/// Known bugs that the exhaustive search has to find in its small scopes.
+const EXPLORED: &str = "E4b,E7,R9,C2,I3b";
+
 /// Runs all steps, even after a failure, and lists the failed ones. They share one build, that with
 /// the known bugs, which are off unless a step turns one on.
 pub(crate) fn run(root: &Path) -> Result<ExitCode, Box<dyn Error>> {
@@ -53,6 +57,8 @@ pub(crate) fn run(root: &Path) -> Result<ExitCode, Box<dyn Error>> {
     step("canary, which has to fail", canary(&copy));
     let bugs = ["mutants", "--json", "--control", "50", "--seconds", "60", "--only", FAST];
     step("known bugs", simulate(&copy, &bugs));
+    step("every schedule of the small scopes", simulate(&copy, &["explore"]));
+    step("known bugs in these scopes", simulate(&copy, &["explore", "--mutants", EXPLORED]));
     if failed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
