@@ -28,8 +28,8 @@ const REGIONAL: &str = "100";
 /// The known bug that must not pass.
 const CANARY: &str = "R9";
 
-/// Known bugs that the exhaustive search has to find in its small scopes.
-const EXPLORED: &str = "E4b,E7,R9,C2,I3b";
+/// Known bugs that the exhaustive search has to find.
+const EXPLORED: &str = "E4b,E7,R1,R9,C2,I1a,I2a,I2c,I3b";
 
 /// Runs all steps, even after a failure, and lists the failed ones. They share one build, that with
 /// the known bugs, which are off unless a step turns one on.
@@ -58,7 +58,7 @@ pub(crate) fn run(root: &Path) -> Result<ExitCode, Box<dyn Error>> {
     let bugs = ["mutants", "--json", "--control", "50", "--seconds", "60", "--only", FAST];
     step("known bugs", simulate(&copy, &bugs));
     step("every schedule of the small scopes", simulate(&copy, &["explore"]));
-    step("known bugs in these scopes", simulate(&copy, &["explore", "--mutants", EXPLORED]));
+    step("known bugs in the search", simulate(&copy, &["explore", "--mutants", EXPLORED]));
     if failed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }

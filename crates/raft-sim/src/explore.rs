@@ -95,7 +95,10 @@ impl Search {
         let (mut space, mut world) = Space::new(&scope.settings())?;
         for action in &scope.start {
             self.started += 1;
-            world = space.step(&world, *action)?.expect("the start of a scope is possible");
+            // A known bug may make the start impossible. That is no violation, and no complete
+            // search.
+            let Some(next) = space.step(&world, *action)? else { return Ok(()) };
+            world = next;
         }
         let limits = world.used.plus(scope.budget);
         world.sort_wire();
@@ -147,7 +150,11 @@ impl Counterexample {
             let played = catch_panic(|| script?.play()).map_err(|panic| panic.to_string())?;
             played.map(|script| script.to_string()).map_err(|error| error.what)
         };
-        let is_confirmed = play(&lines).is_err_and(|error| error.contains(failure.oracle));
+        let end = play(&lines).err().unwrap_or_else(|| "no check fails".to_owned());
+        let is_confirmed = end.contains(failure.oracle);
+        if !is_confirmed {
+            lines.insert(0, format!("# The simulator ends otherwise: {}", end.replace('\n', " ")));
+        }
         // A command that fails records no events, so it is added to the record of the others.
         let last = lines.pop().unwrap_or_default();
         let recorded = play(&lines).unwrap_or_else(|_| lines.join("\n") + "\n");

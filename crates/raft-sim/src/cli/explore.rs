@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::ArgPredicate;
 use raft_sim::explore::{Exploration, Scope, explore};
 use raft_sim::mutants::REGISTRY;
 
@@ -14,7 +15,7 @@ use crate::{mutants, test_build};
 /// Arguments of `explore`.
 #[derive(Debug, Args)]
 pub(crate) struct Explore {
-    /// The scopes to search; the small ones if omitted.
+    /// The scopes to search. If omitted: the small ones, or all with --mutants.
     #[arg(value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Lists the scopes and searches none.
@@ -23,8 +24,10 @@ pub(crate) struct Explore {
     /// Changes limits of the scopes, as in crashes=2,commands=1.
     #[arg(long, value_name = "NAME=VALUE", value_delimiter = ',')]
     set: Vec<String>,
-    /// Ends the search of a scope, which is then not complete, after this many states.
+    /// Ends the search of a scope, which is then not complete, after this many states; with
+    /// --mutants after 100,000.
     #[arg(long, default_value_t = 50_000_000)]
+    #[arg(default_value_if("mutants", ArgPredicate::IsPresent, "100000"))]
     states_max: usize,
     /// Switches on this known bug.
     #[arg(long, value_name = "ID")]
@@ -90,8 +93,8 @@ impl Explore {
             return Err(format!("unknown scope {name}: `raft-sim explore --list` shows all"));
         }
         let is_named = |scope: &Scope| self.scopes.iter().any(|name| name == scope.name);
-        scopes
-            .retain(|scope| if self.scopes.is_empty() { scope.is_small } else { is_named(scope) });
+        let is_default = |scope: &Scope| scope.is_small || self.mutants.is_some();
+        scopes.retain(|it| if self.scopes.is_empty() { is_default(it) } else { is_named(it) });
         for scope in &mut scopes {
             self.set.iter().try_for_each(|setting| scope.set(setting))?;
         }
@@ -136,7 +139,7 @@ impl Explore {
             };
             let played = if violation.is_confirmed { "" } else { " (its script ends otherwise)" };
             let (name, steps, check) = (scope.name, violation.steps, violation.failure.oracle);
-            println!("{id:<5} {name:<15} {states:>8} states {steps:>3} steps  {check}{played}");
+            println!("{id:<5} {name:<19} {states:>8} states {steps:>3} steps  {check}{played}");
         }
         let (found, all) = (wanted.len() - missed.len(), wanted.len());
         println!("{found} of {all} found; not found: {}", missed.join(" "));

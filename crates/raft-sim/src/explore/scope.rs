@@ -9,7 +9,7 @@ use std::ops::{Index, IndexMut};
 
 use super::action::Action::{self, At, Deliver, Hold, Settle, SettleWithout};
 use super::action::Event::{self, Change, Persist, Propose, Tick, Wipe};
-use super::action::Request::{AddLearner, Readmit};
+use super::action::Request::{AddLearner, Readmit, Remove};
 use crate::script::Settings;
 
 /// A set of schedules.
@@ -92,6 +92,7 @@ impl Scope {
             "a vote for n1 is still under way, and n2 has founded the group",
             &[&campaign[..], &vote, &second, &[At(2, Propose), SettleWithout(1)]].concat(),
         );
+        let rivals = after(&founded, "n1 and n2 campaign", &[At(1, Tick), At(2, Tick)]);
         let images = [At(1, Event::Copy), At(2, Event::Copy), At(3, Event::Copy)];
         let write = [At(1, Propose), SettleWithout(3)];
         let lagging = after(&led, "n1 leads, and n3 has missed a write", &write);
@@ -112,6 +113,12 @@ impl Scope {
             "n3 has lost its disk, and n1 has begun to readmit it",
             &[At(3, Wipe), At(3, Persist), At(1, Change(Readmit, 3))],
         );
+        let unheard = |request| [At(1, Change(request, 3)), SettleWithout(3)];
+        let returned = after(
+            &led,
+            "n1 has removed n3 and added it again, and n3 has missed both",
+            &[unheard(Remove), unheard(AddLearner)].concat(),
+        );
         let scope = |name, (begins, start): &Start, settings: &str| {
             let cluster = "nodes=3 joining=1 jitter=off founding=unanimous".to_owned();
             let (start, budget) = (start.clone(), Budget::default());
@@ -121,19 +128,28 @@ impl Scope {
             }
             scope
         };
+        let large =
+            |name, start, settings| Self { is_small: false, ..scope(name, start, settings) };
         vec![
-            scope("founding", &blank, "timeouts=3"),
-            scope("first-election", &founded, "timeouts=2 pre-vote=off"),
-            scope("late-founder", &overtaken, "wipes=1 timeouts=1"),
+            scope("founding", &blank, "timeouts=2"),
+            scope("first-election", &founded, "timeouts=1 crashes=1 pre-vote=off"),
             scope("election", &lagging, "timeouts=1 crashes=1"),
+            scope("two-candidates", &rivals, "pre-vote=off"),
+            scope("election-and-read", &lagging, "timeouts=1 reads=1"),
+            scope("transfer", &led, "transfers=1 crashes=1"),
             scope("replication", &led, "commands=2"),
             scope("network", &led, "commands=1 duplicates=1 overtakings=1 losses=1"),
             scope("reads", &led, "reads=2 heartbeats=1"),
             scope("two-leaders", &deposed, "heartbeats=1 reads=1"),
-            scope("membership", &learner, "changes=1"),
+            scope("membership", &learner, "changes=1 crashes=1"),
             scope("wipes", &lagging, "wipes=2 timeouts=1"),
-            scope("readmission", &readmitted, "timeouts=1"),
+            scope("return", &returned, "heartbeats=1 timeouts=1"),
+            scope("readmission", &readmitted, "crashes=1"),
             scope("older-disks", &copied, "set-backs=1 timeouts=1"),
+            large("wiped-founder", &blank, "timeouts=2 wipes=1"),
+            large("late-founder", &overtaken, "wipes=1 timeouts=1"),
+            large("two-lost-disks", &copied, "set-backs=1 wipes=1 timeouts=1"),
+            large("membership-and-wipe", &learner, "changes=1 crashes=1 wipes=1"),
         ]
     }
 
@@ -177,9 +193,9 @@ const SETTINGS: [&str; 6] = [
 
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; then", self.name, self.begins)?;
+        write!(f, "{}: {}; then any schedule", self.name, self.begins)?;
         for (kind, limit) in KINDS.iter().zip(self.budget.0).filter(|(_, limit)| *limit > 0) {
-            write!(f, " {kind}={limit}")?;
+            write!(f, ", {kind}={limit}")?;
         }
         write!(f, "; cluster {}", self.cluster)
     }
