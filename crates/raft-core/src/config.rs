@@ -246,6 +246,11 @@ impl RaftConfig {
         self
     }
 
+    /// Whether version 0.1 has to be able to read what this node writes.
+    pub const fn allows_downgrade(&self) -> bool {
+        self.allows_downgrade
+    }
+
     /// Sets the time of day at [`Time::ZERO`](crate::Time::ZERO), in seconds since 1970. It dates a
     /// new history for operators and decides nothing.
     #[must_use]

@@ -120,6 +120,7 @@ pub const REGISTRY: &[Mark] = &[
     rare("missing-behind-the-snapshot", "A missing entry is covered by the node's own snapshot."),
     rare("entries-missing", "Recovery keeps a batch of which payloads are gone."),
     rare("rewrite-record", "A copy of a missing entry is written."),
+    rare("log-moved", "The entries of a group are copied to the end of the shared log."),
     rare("torn-tail", "Recovery cuts a write that was never acknowledged."),
     rare("segment-without-batch", "Recovery finds a segment whose first batch is unreadable."),
     rare("proof-later-batch", "A later batch proves that a damaged one was durable (P1)."),

@@ -133,7 +133,7 @@ impl Applier {
         if self.held.index > self.reached.index {
             return Ok(Box::new(Ahead(self.held)));
         }
-        Ok(Box::new(framed(self.machine.snapshot()?, &self.sessions)))
+        Ok(Box::new(self.freeze()?))
     }
 
     /// Restores the state machine from an installed snapshot, and answers the reads that waited for
@@ -206,6 +206,28 @@ impl Applier {
         self.machine.end_batch(self.applied())?;
         self.answer_reads(&mut answers);
         Ok((apply.into_applied(), answers))
+    }
+
+    /// Applies entries of a log that no node runs on, whether they are committed or not.
+    ///
+    /// # Errors
+    ///
+    /// As [`apply`](Self::apply), and if the entries do not follow what was applied before.
+    pub fn replay(&mut self, entries: &[Entry]) -> Result<(), FatalError> {
+        for entry in entries {
+            let next = self.reached.index.next();
+            if entry.id.index != next {
+                return Err(FatalError::new(format!("expected entry {next}, found {}", entry.id)));
+            }
+            self.execute(entry)?;
+            self.reached = entry.id;
+        }
+        self.machine.end_batch(self.applied())
+    }
+
+    /// The data of a snapshot of the present state.
+    pub(crate) fn freeze(&self) -> Result<impl SnapshotSource + use<>, FatalError> {
+        Ok(framed(self.machine.snapshot()?, &self.sessions))
     }
 
     /// Executes an entry, unless it took effect before: in a state machine that kept its data

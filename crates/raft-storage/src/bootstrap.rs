@@ -17,7 +17,7 @@ use raft_core::{
 };
 
 use crate::applier::framed;
-use crate::{SnapshotManager, Storage, StorageError};
+use crate::{Applier, SnapshotManager, Storage, StorageError};
 
 /// The id of the entry that stands for the initial state: the first entry of the first term.
 pub const FIRST: EntryId = EntryId::new(Term::new(1), Index::new(1));
@@ -95,6 +95,35 @@ pub fn bootstrap_group(
     let state = HardState { term: FIRST.term, commit: FIRST.index, ..HardState::default() };
     let base = Some(Base::Installed(snapshot.clone()));
     Ok((snapshot, Persist::unnumbered(state, base, Vec::new())))
+}
+
+/// Writes the state and the sessions of `applier` as a snapshot with which a group begins another
+/// history. Returns the writes that put it in the place of the group's log, for one call of
+/// [`Storage::persist`].
+///
+/// The id of `membership` is the entry that stands for the state. Its term and its index have to be
+/// above all that the group has used, so that no state machine takes its own state for newer.
+///
+/// # Errors
+///
+/// [`BootstrapError::StateMachine`] and [`BootstrapError::Snapshot`].
+pub fn begin_history(
+    manager: &SnapshotManager,
+    group: GroupId,
+    history: HistoryId,
+    membership: Membership,
+    applier: &Applier,
+) -> Result<[(GroupId, Persist); 2], BootstrapError> {
+    let first = membership.id();
+    let membership = membership.restored_from(history, first);
+    let mut source = applier.freeze().map_err(BootstrapError::StateMachine)?;
+    let snapshot = manager.build_of(group, first, &membership, &mut source);
+    let snapshot = snapshot.map_err(BootstrapError::Snapshot)?;
+    let state = HardState { term: first.term, commit: first.index, ..HardState::default() };
+    // The note replaces what the replica remembers about its place in the old history.
+    let note = Membership::default().brought_by(first);
+    let write = |base| (group, Persist::unnumbered(state, Some(base), Vec::new()));
+    Ok([Base::Installed(snapshot), Base::Created(note)].map(write))
 }
 
 /// The checksum of the snapshot of a state, with its length. The order of the bytes does not count,

@@ -14,6 +14,7 @@ mod options;
 mod read;
 mod record;
 mod recovery;
+mod relocate;
 mod scrub;
 mod segment;
 mod snapshot_record;
@@ -385,6 +386,20 @@ impl Storage for FileStorage {
         let Some(first_kept) = wal.first_kept(log_bytes_max) else { return Vec::new() };
         let is_old = |log: &GroupLog| log.index.oldest_segment().is_some_and(|it| it < first_kept);
         self.groups.iter().filter(|(_, log)| is_old(log)).map(|(group, _)| *group).collect()
+    }
+
+    fn move_to_end(&mut self, groups: &[GroupId]) -> Result<Vec<u64>, StorageError> {
+        self.check()?;
+        let State::Owned { wal, .. } = &mut self.state else { return Ok(vec![0; groups.len()]) };
+        let result = relocate::move_all(
+            wal,
+            &mut self.groups,
+            &mut self.reader,
+            groups,
+            self.options.batch_bytes_max,
+        );
+        self.poison = result.as_ref().err().cloned();
+        result
     }
 
     fn persist(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError> {

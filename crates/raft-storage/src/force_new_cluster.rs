@@ -90,6 +90,12 @@ pub fn force_new_cluster(
     if let Some(disk) = target.identity() {
         return Err(ForceNewClusterError::NotBlank { disk });
     }
+    if source.groups().iter().any(|group| *group != GroupId::ZERO) {
+        return Err(ForceNewClusterError::Unfit(
+            "the survivor has several groups, and only group 0 would be copied: start its host, \
+             and call `GroupHost::recover`",
+        ));
+    }
     let restored = source.restore(GroupId::ZERO).map_err(ForceNewClusterError::Source)?;
     let own = identity.peer.node;
     let newest = restored.memberships.last();

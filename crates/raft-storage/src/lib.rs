@@ -80,7 +80,7 @@ mod snapshot;
 mod storage;
 
 pub use self::applier::{Answer, Applier, Query};
-pub use self::bootstrap::{BootstrapError, FIRST, bootstrap, bootstrap_group};
+pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
 pub use self::error::{Corruption, RuleError, StorageError};
 pub use self::file::{Alignment, FileOptions, FileStorage, RecoveryReport, TornTail};
 pub use self::seal::seal_command;

@@ -57,6 +57,18 @@ pub trait Storage: Send {
         Vec::new()
     }
 
+    /// Copies the entries of groups that cannot compact to the end of the log that all groups
+    /// share, so that they keep no old part of it. Returns about how many bytes each has: zero if
+    /// it was not moved, because it has no entries, damaged ones or more than 2 GiB, or because the
+    /// disk is full. The default has no such log.
+    ///
+    /// # Errors
+    ///
+    /// As [`persist`](Self::persist); an error is final here, too.
+    fn move_to_end(&mut self, groups: &[GroupId]) -> Result<Vec<u64>, StorageError> {
+        Ok(vec![0; groups.len()])
+    }
+
     /// Writes the batch: in order, each [`Persist`] whole or not at all, all durable on return.
     ///
     /// A write whose first entry is not beyond the last index replaces all entries from there on. A
@@ -189,6 +201,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn groups_to_compact(&self, log_bytes_max: u64) -> Vec<GroupId> {
         (**self).groups_to_compact(log_bytes_max)
+    }
+
+    fn move_to_end(&mut self, groups: &[GroupId]) -> Result<Vec<u64>, StorageError> {
+        (**self).move_to_end(groups)
     }
 
     fn persist(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError> {

@@ -200,3 +200,15 @@ fn a_rotten_snapshot_is_not_taken_over() {
     let error = force_new_cluster(&mut source, &mut target, after(9), Term::new(8)).unwrap_err();
     assert!(matches!(error, ForceNewClusterError::Snapshot(_)), "{error}");
 }
+
+/// Only group 0 would be copied, and the others would begin again, empty.
+#[test]
+fn a_survivor_with_several_groups_is_refused() {
+    let (mut source, mut target) = (MemoryStorage::new(), MemoryStorage::new());
+    fill(&mut source);
+    let write = Persist::unnumbered(state(1, 0, 0), Some(Base::Created(membership(3))), Vec::new());
+    source.persist(&[(GroupId::new(7), write)]).unwrap();
+    let refused = force_new_cluster(&mut source, &mut target, after(9), Term::new(100));
+    assert!(matches!(refused, Err(ForceNewClusterError::Unfit(_))), "{refused:?}");
+    assert_eq!(target.identity(), None);
+}

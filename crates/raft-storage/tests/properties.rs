@@ -59,6 +59,9 @@ fn run<S: Storage>(
             storage.remove_group(group).unwrap();
             model.remove(group);
         }
+        if random.chance(15) {
+            storage.move_to_end(&GROUPS[usize::from(random.chance(50))..]).unwrap();
+        }
         if random.chance(20) {
             storage = reopen(storage, &mut random);
         }

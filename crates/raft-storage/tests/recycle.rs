@@ -249,3 +249,24 @@ fn a_damaged_segment_is_set_aside() {
     let aside = PathBuf::from("/data/quarantine").join(first.file_name().unwrap());
     assert_eq!(disk.read(aside), bytes);
 }
+
+/// A group that never compacts keeps every segment, until its entries are moved. They are read from
+/// their new place, also after a crash and after a clean stop.
+#[test]
+fn moved_entries_keep_no_old_segment() {
+    let (disk, mut storage) = fresh();
+    let entries = vec![command(1, 1, vec![1; 100]), command(1, 2, vec![2; 100])];
+    let persist = Persist::unnumbered(state(1, 0, 1), None, entries.clone());
+    write(&mut storage, vec![(GROUPS[1], persist)]).unwrap();
+    live(&mut storage, 1, 200).unwrap();
+    let kept = storage.stats().segments;
+    assert!(storage.move_to_end(&GROUPS[1..]).unwrap()[0] > 200);
+    live(&mut storage, 201, 240).unwrap();
+    assert!(storage.stats().segments < kept / 2, "{kept}, {:?}", storage.stats());
+    let crashed = disk.copy();
+    storage.close().unwrap();
+    for disk in [crashed, disk] {
+        let mut storage = open(&disk, 2, small(Alignment::Page)).unwrap();
+        assert_eq!(storage.restore(GROUPS[1]).unwrap().tail, entries);
+    }
+}

@@ -147,12 +147,18 @@ impl Simulation {
             .any(|(position, summary)| *position == self.group.position && summary.truncates(len));
         let job = Phases::default().with_if(truncates, Phase::Truncating);
         self.inject_armed_into_job(machine, job);
+        let is_shared = self.group_count() > 1;
         let target = &mut self.machines[machine];
         let host = target.host_mut().expect("it asked for the write");
+        let segments = host.storage.stats().segments;
         // As in production, the storage does its idle work between two jobs. If that fails, the
         // process ends and the receipts of this job are lost.
-        let result = write(&mut host.storage, batch)
-            .and_then(|written| host.storage.idle().map(|_| written));
+        let result = write(&mut host.storage, batch).and_then(|written| {
+            if is_shared && host.storage.stats().segments > segments {
+                move_oldest_log(&mut host.storage);
+            }
+            host.storage.idle().map(|_| written)
+        });
         // The log refers to the new snapshot now, so older snapshots may be deleted.
         for (position, summary) in writes.iter().filter(|_| result.is_ok()) {
             if let Some(snapshot) = summary.snapshot() {
@@ -286,5 +292,16 @@ impl Machine {
             }
         }
         batch
+    }
+}
+
+/// Moves the entries of a group to the end of the shared log. A host does so only for a group that
+/// cannot compact; here each new segment is an occasion, so that faults meet many moves.
+fn move_oldest_log(storage: &mut impl Storage) {
+    let old = storage.groups_to_compact(0);
+    let turn = usize::try_from(storage.stats().batches).unwrap_or_default() % old.len().max(1);
+    if let Some(group) = old.get(turn) {
+        // As on a host, a final error shows in the next call.
+        _ = storage.move_to_end(&[*group]);
     }
 }

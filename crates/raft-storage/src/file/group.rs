@@ -30,6 +30,8 @@ pub(super) struct GroupLog {
     pub(super) moved: BTreeMap<Index, Moved>,
     /// Copies in the present batch.
     pending_copies: Vec<Index>,
+    /// Whether the present batch has a Move, so that its copies get an ordinary place.
+    is_moving: bool,
 }
 
 /// Where an entry is that is not where it was written first.
@@ -98,8 +100,18 @@ impl GroupLog {
     /// Records that the current batch has a copy of this entry.
     pub(super) fn rewrite(&mut self, id: EntryId) -> Result<(), RuleError> {
         self.replay.check_rewritten(id)?;
-        self.pending_copies.push(id.index);
+        if !self.is_moving {
+            self.pending_copies.push(id.index);
+        }
         Ok(())
+    }
+
+    /// Forgets all places, because the present batch has a copy of every entry.
+    pub(super) fn begin_move(&mut self) {
+        let first = self.replay.base().index.next();
+        let pending = self.replay.holds(first).then_some(first);
+        let replay = core::mem::take(&mut self.replay);
+        *self = Self { replay, pending, is_moving: true, ..Self::default() };
     }
 
     /// The state of the group without its last entries.
@@ -174,6 +186,7 @@ impl GroupLog {
 
     /// Records the place of the current batch for the entries and copies in it.
     pub(super) fn placed(&mut self, seq: u64, offset: u64) {
+        self.is_moving = false;
         if let Some(first) = self.pending.take() {
             self.index.push(seq, offset, first);
         }
@@ -215,6 +228,10 @@ pub(super) fn apply(groups: &mut Groups, record: &Record, payload: &[u8]) -> Res
         Kind::Purge => log.purge(id),
         Kind::GroupDrop => {
             log.remove();
+            Ok(())
+        }
+        Kind::Move => {
+            log.begin_move();
             Ok(())
         }
         Kind::GroupCreate => {

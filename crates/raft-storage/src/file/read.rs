@@ -303,7 +303,7 @@ fn payload(record: &Record, body: Bytes, is_sound: bool) -> Option<Payload> {
 }
 
 /// The entries of a group that remain from a batch, ascending: later records replace earlier ones.
-/// Of copies, only the last one of the next requested entry.
+/// Of copies that are not part of a move, only the last one of the next requested entry.
 fn take_records(
     kept: &mut Vec<Record>,
     table: &[u8],
@@ -312,10 +312,16 @@ fn take_records(
     wanted: &Wanted,
 ) -> Option<()> {
     kept.clear();
+    let mut has_moved = false;
     for record in Table::new(table) {
         let record = record.ok()?;
         match record.kind {
             Kind::Entry if record.group == group && kind == Kind::Entry => kept.push(record),
+            Kind::Move if record.group == group => {
+                kept.clear();
+                has_moved = true;
+            }
+            Kind::Rewrite if record.group == group && has_moved => kept.push(record),
             Kind::Rewrite if record.group == group && kind == Kind::Rewrite => {
                 if record.id().index == wanted.next {
                     kept.clear();
@@ -334,6 +340,7 @@ fn take_records(
             | Kind::GroupCreate
             | Kind::GroupDrop
             | Kind::Checkpoint
+            | Kind::Move
             | Kind::Places
             | Kind::Ignorable => {}
         }

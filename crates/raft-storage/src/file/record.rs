@@ -168,9 +168,11 @@ pub(super) enum Kind {
     GroupCreate,
     /// The log of a group is deleted. Its term and vote stay.
     GroupDrop,
-    /// A copy of an entry whose original is unreadable.
+    /// A copy of an entry whose original is unreadable, or is part of a `Move`.
     Rewrite,
     Checkpoint,
+    /// Copies of all entries of a group follow in this batch, and are read in their place.
+    Move,
     /// The places of a group's entries in the previous segment. A version that does not know this
     /// kind reads that segment instead.
     Places,
@@ -191,6 +193,7 @@ impl Kind {
             Self::GroupDrop => "GroupDrop",
             Self::Rewrite => "Rewrite",
             Self::Checkpoint => "Checkpoint",
+            Self::Move => "Move",
             Self::Places => "Places",
             Self::Ignorable => "unknown, may be ignored",
         }
@@ -207,6 +210,7 @@ impl Kind {
             Self::GroupDrop => 7,
             Self::Rewrite => 8,
             Self::Checkpoint => 9,
+            Self::Move => 11,
             Self::Places => 128,
             Self::Ignorable => 129,
         }
@@ -223,6 +227,7 @@ impl Kind {
             7 => Self::GroupDrop,
             8 => Self::Rewrite,
             9 => Self::Checkpoint,
+            11 => Self::Move,
             128 => Self::Places,
             129.. => Self::Ignorable,
             _ => return None,
@@ -291,6 +296,7 @@ impl Record {
             | Kind::GroupCreate
             | Kind::GroupDrop
             | Kind::Checkpoint
+            | Kind::Move
             | Kind::Places
             | Kind::Ignorable => false,
         }
@@ -484,7 +490,7 @@ impl BatchEncoder {
         self.entry_as(Kind::Entry, group, entry)
     }
 
-    /// Like `entry`, for a copy of an entry whose original is unreadable.
+    /// Like `entry`, for a copy of an entry of the log.
     #[must_use]
     pub(super) fn rewrite(&mut self, group: GroupId, copy: &Entry) -> bool {
         self.before = None;

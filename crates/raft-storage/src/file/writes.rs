@@ -124,11 +124,12 @@ fn bound(persist: &Persist) -> u64 {
             snapshot_record::encode(snapshot).len()
         }
     };
-    let entries =
-        persist.entries().iter().chain(persist.copies()).map(|entry| {
-            (entry.payload.bytes().len() + PAYLOAD_HEADER_MAX) as u64 + RECORD_BYTES_MAX
-        });
+    let entries = persist.entries().iter().chain(persist.copies()).map(entry_bound);
     base as u64 + 6 * RECORD_BYTES_MAX + entries.sum::<u64>()
+}
+
+pub(super) fn entry_bound(entry: &Entry) -> u64 {
+    (entry.payload.bytes().len() + PAYLOAD_HEADER_MAX) as u64 + RECORD_BYTES_MAX
 }
 
 /// Encodes a write as records, and applies them to the group.
@@ -174,18 +175,28 @@ fn encode(
             return Err(RuleError { rule, last, found: entry.id });
         }
     }
-    for copy in persist.copies() {
-        mark!("rewrite-record");
+    mark!("rewrite-record", !persist.copies().is_empty());
+    encode_copies(out, log, group, persist.copies())?;
+    let state = persist.hard_state();
+    log.set_hard_state(state)?;
+    let vote = state.voted_for.map_or(0, NodeId::get);
+    out.put_record(Kind::HardState, group, [state.term.get(), vote, state.commit.get()]);
+    Ok(())
+}
+
+pub(super) fn encode_copies(
+    out: &mut BatchEncoder,
+    log: &mut GroupLog,
+    group: GroupId,
+    copies: &[Entry],
+) -> Result<(), RuleError> {
+    for copy in copies {
         log.rewrite(copy.id)?;
         if !out.rewrite(group, copy) {
             let (rule, last) = ("a payload matches its seal", log.replay.last());
             return Err(RuleError { rule, last, found: copy.id });
         }
     }
-    let state = persist.hard_state();
-    log.set_hard_state(state)?;
-    let vote = state.voted_for.map_or(0, NodeId::get);
-    out.put_record(Kind::HardState, group, [state.term.get(), vote, state.commit.get()]);
     Ok(())
 }
 
@@ -222,10 +233,10 @@ fn encode_purge(
 }
 
 /// A record in the table: two bytes, five varints, a checksum.
-const RECORD_BYTES_MAX: u64 = 2 + 5 * 10 + 4;
+pub(super) const RECORD_BYTES_MAX: u64 = 2 + 5 * 10 + 4;
 
 /// The header of a batch and the checksum of its table.
-const BATCH_FRAME_BYTES: u64 = record::HEADER_BYTES as u64 + 4;
+pub(super) const BATCH_FRAME_BYTES: u64 = record::HEADER_BYTES as u64 + 4;
 
 /// Lengths inside a batch have 32 bits; half of that is beyond every sensible write.
-const BATCH_BYTES_MAX: u64 = 1 << 31;
+pub(super) const BATCH_BYTES_MAX: u64 = 1 << 31;

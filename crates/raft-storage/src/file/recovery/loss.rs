@@ -184,6 +184,7 @@ fn membership(record: &Record, payload: &[u8]) -> Option<Membership> {
         | Kind::Purge
         | Kind::Rewrite
         | Kind::Checkpoint
+        | Kind::Move
         | Kind::Places
         | Kind::Ignorable => None,
     }
