@@ -1,17 +1,21 @@
-//! A key-value store in 64 shards on three processes. Each shard is a Raft group, so different
-//! processes lead different shards. In three terminals:
+//! A key-value store in 64 shards, which begins on three processes and grows to five. Each shard is
+//! a Raft group with three replicas. In one terminal for each node, 1 to 3 at first:
 //!
 //! ```sh
-//! cargo run --example shards 1 127.0.0.1:7201 127.0.0.1:7202 127.0.0.1:7203
-//! cargo run --example shards 2 127.0.0.1:7201 127.0.0.1:7202 127.0.0.1:7203
-//! cargo run --example shards 3 127.0.0.1:7201 127.0.0.1:7202 127.0.0.1:7203
+//! cargo run --example shards 1 127.0.0.1:720{1,2,3,4,5}
 //! ```
 //!
-//! A line `key value` writes, a line `key` reads.
+//! Then type, on any node:
+//!
+//! * `create` once, to create the shards on the first three nodes;
+//! * `put KEY VALUE` and `get KEY`, on a node that has the shard;
+//! * `rebalance` when all nodes run, `drain NODE` before one goes, `readmit NODE` after it has lost
+//!   its directory.
 #![expect(clippy::print_stdout, reason = "an example shows what it did")]
 use std::collections::BTreeMap;
+use std::error::Error;
 
-use raft_runtime::{Consistency, FileStorage, GroupId, Host, RaftConfig, Replicated, State};
+use raft_runtime::{Consistency, FileStorage, GroupHost, GroupId, NodeId, RaftConfig, State};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
@@ -35,35 +39,52 @@ fn group_of(key: &str) -> GroupId {
     GroupId::new(1 + hash % SHARDS)
 }
 
+async fn run(
+    host: &GroupHost,
+    nodes: Vec<(u64, String)>,
+    line: &str,
+) -> Result<(), Box<dyn Error>> {
+    let shard =
+        |key| host.replicated::<Shard>(group_of(key)).ok_or("ask a node that has the shard");
+    let node = |id: &str| id.parse().ok().and_then(NodeId::new).ok_or("that is no node");
+    let operation = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+        ["create"] => {
+            let shards = (1..=SHARDS).map(GroupId::new);
+            return Ok(host.create_groups(shards, nodes.into_iter().take(3)).await?);
+        }
+        ["put", key, value] => {
+            println!("was {:?}", shard(key)?.propose((key.into(), value.into())).await?);
+            return Ok(());
+        }
+        ["get", key] => {
+            let value = |shard: &Shard| shard.0.get(key).cloned();
+            println!("{:?}", shard(key)?.read(Consistency::Linearizable, value).await?);
+            return Ok(());
+        }
+        ["rebalance"] => host.rebalance(nodes),
+        ["drain", id] => host.drain(node(id)?, nodes),
+        ["readmit", id] => host.readmit_node(node(id)?),
+        _ => return Err("expected create, put, get, rebalance, drain or readmit".into()),
+    };
+    Ok(operation.on_progress(|progress| println!("{progress}")).await?)
+}
+
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let mut words = std::env::args().skip(1);
     let id: u64 = words.next().ok_or("which of the addresses is this node's?")?.parse()?;
-    let members: BTreeMap<u64, String> = (1..).zip(words).collect();
-    let address = members.get(&id).ok_or("this node has no address")?.clone();
+    let nodes: Vec<(u64, String)> = (1..).zip(words).collect();
+    let (_, address) = nodes.iter().find(|(node, _)| *node == id).ok_or("it has no address")?;
 
-    let host = Host::builder(RaftConfig::join_at(id, address))
+    let host = GroupHost::builder(RaftConfig::join_at(id, address.clone()))
         .storage(FileStorage::open(format!("shards-{id}"))?)
-        .start_host()?;
-    let mut shards = BTreeMap::<GroupId, Replicated<Shard>>::new();
-    for group in (1..=SHARDS).map(GroupId::new) {
-        // Creates the group at the first start.
-        host.create(group, members.clone())?;
-        shards.insert(group, host.group(group).replicate(Shard::default())?);
-    }
-
+        .replicate_groups(|_| Shard::default())
+        .await?;
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let (key, value) = line.split_once(' ').unwrap_or((&line, ""));
-        let group = group_of(key);
-        let shard = &shards[&group];
-        if value.is_empty() {
-            let value = shard.read(Consistency::Linearizable, |shard| shard.0.get(key).cloned());
-            println!("{key}: {:?}, group {group}", value.await?);
-        } else {
-            let before = shard.propose((key.into(), value.into())).await?;
-            let leader = shard.raft().leader();
-            println!("{key}: {before:?} -> {value:?}, group {group}, led by {leader:?}");
+        match run(&host, nodes.clone(), &line).await {
+            Ok(()) => println!("ok; {} shards run here", host.counts().running),
+            Err(error) => println!("{error}"),
         }
     }
     host.shutdown().await;

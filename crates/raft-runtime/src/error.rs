@@ -374,13 +374,17 @@ impl fmt::Display for StartError {
                 write!(f, "this node is a member of group {group}, which may need its data: ")?;
                 match error {
                     Some(error) => write!(f, "it cannot leave: {}", with_causes(error)),
-                    None => f.write_str("start the group, so that the node can leave it"),
+                    None => f.write_str(
+                        "start the group, so that the node can leave it; if it cannot run, remove \
+                         this node on another member and call force_remove",
+                    ),
                 }
             }
             Self::HasLeft { group } => write!(
                 f,
                 "this node has voted in group {group} before and has no data of it, so it cannot \
-                 create it: add it to the group as a member, or use another group id"
+                 create it: if the group still runs, add this node as a member; if it has ended, \
+                 call restore_group or use another group id"
             ),
         }
     }
@@ -419,6 +423,45 @@ impl std::error::Error for StartError {
         }
     }
 }
+
+/// The error of an operation on the groups of a cluster. What it has done so far stays, and it can
+/// be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OperationError {
+    /// The arguments are wrong; the text says why.
+    Invalid(String),
+    /// Each of the given nodes has a replica of these groups already. All other groups are done.
+    NoPlace(Vec<GroupId>),
+    /// A node cannot do its part.
+    Failed {
+        /// The node.
+        node: NodeId,
+        /// The reason, with all causes.
+        reason: String,
+    },
+    /// This node has stopped.
+    Stopped,
+}
+
+impl fmt::Display for OperationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(what) => f.write_str(what),
+            Self::NoPlace(groups) => write!(
+                f,
+                "{} groups, the first of them {}, have a replica on each of the given nodes \
+                 already: give another node",
+                groups.len(),
+                groups.first().copied().unwrap_or_default()
+            ),
+            Self::Failed { node, reason } => write!(f, "{node}: {reason}"),
+            Self::Stopped => f.write_str("this node has stopped: repeat the call on another one"),
+        }
+    }
+}
+
+impl std::error::Error for OperationError {}
 
 /// How a node stopped.
 #[derive(Clone, Debug)]

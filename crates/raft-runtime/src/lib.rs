@@ -71,6 +71,7 @@ mod clock;
 mod driver;
 mod error;
 mod handle;
+mod host;
 mod lock;
 mod metrics;
 mod node;
@@ -98,8 +99,8 @@ pub use self::driver::executor::block_on;
 pub use self::error::{ReadError, StartError, WriteError};
 pub use self::handle::raft::{Consistency, Raft};
 pub use self::handle::session::Session;
+pub use self::host::group_host::GroupHost;
 pub use self::node::builder::Builder;
-pub use self::node::group_host::GroupHost;
 pub use self::settings::Settings;
 pub use self::subjects::*;
 #[cfg(feature = "serde")]

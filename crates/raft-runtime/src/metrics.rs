@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{Status, Usage};
+use raft_core::{GroupId, Status, Usage};
 use raft_net::{NetStats, Transport};
 use raft_storage::{SnapshotManager, SnapshotStats, StorageStats};
 
@@ -29,6 +29,8 @@ pub struct Metrics {
     pub(crate) storage: Arc<DiskState>,
     pub(crate) snapshots: Arc<SnapshotManager>,
     pub(crate) clock: Clock,
+    /// The group, if it is one of many.
+    pub(crate) group: Option<GroupId>,
 }
 
 impl Metrics {

@@ -1,7 +1,5 @@
-//! Starts and stops a node with one group or many, and moves groups between nodes.
+//! Starts and stops a node: its storage, its threads, and its only group if it has just one.
 
 pub(crate) mod builder;
-pub(crate) mod group_host;
 pub(crate) mod open;
-pub(crate) mod placement;
 pub(crate) mod resources;

@@ -23,9 +23,10 @@ pub mod cluster {
         Membership, Peer, Promotion, RemovalKind,
     };
 
+    pub use crate::host::monitoring::{GroupCounts, GroupInfo, GroupState};
+    pub use crate::host::operation::{Node, Operation, Progress};
+    pub use crate::host::replica::GroupBuilder;
     pub use crate::node::builder::Host;
-    pub use crate::node::group_host::GroupBuilder;
-    pub use crate::node::placement::GroupCounts;
 }
 
 /// The errors of operations other than starts, reads and writes, and the causes that errors carry.
@@ -35,7 +36,7 @@ pub mod errors {
         TransferError as TransferRefusal,
     };
 
-    pub use crate::error::{ChangeError, Halted, TransferError};
+    pub use crate::error::{ChangeError, Halted, OperationError, TransferError};
 }
 
 /// The status, the events and the metrics of a node.
@@ -48,9 +49,10 @@ pub mod monitoring {
     pub use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats};
 
     pub use crate::handle::events::{Events, EventsError};
+    pub use crate::host::monitoring::GroupEvents;
     pub use crate::metrics::Metrics;
     pub use crate::metrics::families::{Family, FamilyKind, Sample};
-    pub use crate::telemetry::event_log::{EVENTS_MAX, Event, EventRecord};
+    pub use crate::telemetry::event_log::{EVENTS_MAX, Event, EventRecord, GroupEvent};
     pub use crate::telemetry::histogram::DurationStats;
     pub use crate::telemetry::traces::{Stage, TraceId};
 }

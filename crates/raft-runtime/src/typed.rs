@@ -2,6 +2,7 @@
 //! can read the data that it finds.
 
 pub(crate) mod compatibility;
+mod groups;
 pub(crate) mod replicated;
 pub(crate) mod schema;
 pub(crate) mod state;

@@ -25,7 +25,7 @@ use std::{fs, io};
 use tokio::time::Instant;
 
 use self::history::History;
-pub use self::library::{GROUPS, NOT_APPLIED};
+pub use self::library::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX};
 use self::stage::Stage;
 
 /// What a run does.
@@ -57,6 +57,9 @@ pub enum Workload {
     Released(PathBuf),
     /// Hosts of many groups, each a process of this `torture-host`.
     Library(PathBuf),
+    /// Hosts of this `torture-host` that run a thousand groups by themselves, while the cluster
+    /// grows, a disk is wiped and a host is drained.
+    Operations(PathBuf),
 }
 
 /// What happened in a run.
@@ -96,7 +99,9 @@ struct Journal {
 pub async fn run(plan: &Plan) -> Record {
     let stage = Arc::new(Stage::start(plan.clone()).await);
     let running = match plan.workload {
-        Workload::Library(_) => tokio::spawn(library::run(Arc::clone(&stage))),
+        Workload::Library(_) | Workload::Operations(_) => {
+            tokio::spawn(library::run(Arc::clone(&stage)))
+        }
         Workload::Server(_) | Workload::TwoVersions { .. } | Workload::Released(_) => {
             tokio::spawn(server::run(Arc::clone(&stage)))
         }

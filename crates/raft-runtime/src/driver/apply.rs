@@ -1,6 +1,6 @@
 //! Applies committed entries to the state machine, and answers the callers.
 //!
-//! * Slow commands run on a thread of tokio's pool for blocking work, so that they do not delay
+//! * Slow commands run on a thread of the pool, so that they do not delay
 //!   heartbeats or other groups. A group uses one such thread at a time.
 //! * Waking a thread costs more than most commands. The main loop runs quick commands itself unless
 //!   the group has slow ones pending.
@@ -17,9 +17,9 @@ use raft_core::{
     Time,
 };
 use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
-use tokio::runtime::Handle;
 
 use crate::clock::Clock;
+use crate::driver::pool::Pool;
 use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs, SnapshotAccess};
 use crate::lock::Mutex;
 use crate::shared::group_state::Shared;
@@ -50,15 +50,15 @@ pub(crate) enum Job {
 /// The state machine of a group, and its jobs.
 pub(crate) struct Application {
     group: GroupId,
+    span: tracing::Span,
     queue: Arc<PoolQueue>,
     manager: Arc<SnapshotManager>,
-    pool: Handle,
+    pool: Pool,
 }
 
 /// Where the slow jobs of a group run, and how far they may fall behind.
 pub(crate) struct ApplySettings {
-    /// The runtime whose blocking threads run slow jobs.
-    pub(crate) pool: Handle,
+    pub(crate) pool: Pool,
     /// The limit of the core for entries that wait to be applied.
     pub(crate) backlog_bytes_max: u64,
 }
@@ -85,7 +85,7 @@ impl Application {
         SnapshotAccess { manager, jobs: snapshots }: SnapshotAccess,
         ApplySettings { pool, backlog_bytes_max }: ApplySettings,
     ) -> Self {
-        let id = group.id;
+        let (id, span) = (group.id, group.span.clone());
         let worker = Worker {
             applier,
             group,
@@ -103,7 +103,7 @@ impl Application {
         };
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
         let queue = Arc::new(PoolQueue { jobs, pending, worker: Mutex::new(worker) });
-        Self { group: id, queue, manager, pool }
+        Self { group: id, span, queue, manager, pool }
     }
 
     pub(crate) fn submit(&self, job: Job) {
@@ -120,7 +120,8 @@ impl Application {
         self.queue.jobs.lock().push_back(job);
         if self.queue.pending.fetch_add(1, Ordering::AcqRel) == 0 {
             let queue = Arc::clone(&self.queue);
-            self.pool.spawn_blocking(move || queue.run());
+            let span = self.span.clone();
+            self.pool.run(move || span.in_scope(|| queue.run()));
         }
     }
 
@@ -131,12 +132,21 @@ impl Application {
         self.submit(Job::Restore(restore, source));
     }
 
-    /// Waits until all jobs are done. Afterwards, dropping `self` drops the state machine.
-    pub(crate) fn stop(&self) {
+    /// Waits until all jobs are done. Afterwards, dropping `self` drops the state machine. If one
+    /// job takes longer than `patience`, it is left running, and the others are dropped.
+    pub(crate) fn stop(&self, patience: Duration) {
         let (sender, ended) = mpsc::channel();
         self.submit_to_pool(Job::Stop(sender));
-        // The call returns when the sender is dropped.
-        let _ = ended.recv();
+        let pending = || self.queue.pending.load(Ordering::Acquire);
+        let mut before = pending();
+        // The call returns early when the sender is dropped.
+        while ended.recv_timeout(patience) == Err(mpsc::RecvTimeoutError::Timeout) {
+            if std::mem::replace(&mut before, pending()) == before {
+                tracing::error!(?patience, "the state machine hangs: its thread is left running");
+                let dropped = std::mem::take(&mut *self.queue.jobs.lock());
+                return drop(dropped);
+            }
+        }
     }
 }
 
@@ -144,7 +154,8 @@ impl PoolQueue {
     /// Does the jobs until there are no more.
     fn run(self: Arc<Self>) {
         loop {
-            let job = self.jobs.lock().pop_front().expect("each is counted after it was added");
+            // A job is counted after it was added, so there is none only if `stop` has given up.
+            let Some(job) = self.jobs.lock().pop_front() else { return };
             if let Job::Stop(ended) = job {
                 drop(self);
                 return drop(ended);

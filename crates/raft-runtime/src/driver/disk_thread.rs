@@ -98,7 +98,7 @@ impl Disk {
         transport: Arc<dyn Transport>,
         snapshots: SnapshotAccess,
         clock: Clock,
-        log_bytes_max: u64,
+        log_limit: LogLimit,
     ) -> std::io::Result<Self> {
         let is_inline = storage.is_instant();
         let shared = Arc::new(Shared {
@@ -109,6 +109,7 @@ impl Disk {
             state: Arc::new(DiskState {
                 has_room: AtomicBool::new(true),
                 stats: Mutex::new(storage.stats()),
+                moved: Mutex::default(),
             }),
         });
         let next_space_check = Time::ZERO;
@@ -120,7 +121,7 @@ impl Disk {
             transport,
             clock,
             next_space_check,
-            log_limit: LogLimit::new(log_bytes_max),
+            log_limit,
         };
         let worker = if is_inline {
             WorkerMode::Inline(Box::new(worker))
@@ -388,7 +389,8 @@ impl Worker {
         let at = self.clock.now();
         let compacted = submitters.iter().zip(&bases).filter(|(_, base)| base.is_some());
         let compacted = compacted.map(|(submitter, _)| submitter.group);
-        self.log_limit.check(&*self.storage, compacted, &self.registry);
+        let moved = &self.shared.state.moved;
+        self.log_limit.check(&*self.storage, compacted, &self.registry, &mut moved.lock());
         *self.shared.state.stats.lock() = self.storage.stats();
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
@@ -402,6 +404,10 @@ impl Worker {
                 let _ = self.transport.send(Envelope { group: submitter.group, message });
             }
             submitter.inputs.end_write(Input::Persisted(written.persisted, at));
+        }
+        let more = self.log_limit.move_some(&mut *self.storage, &self.registry)?;
+        if !more.is_empty() {
+            moved.lock().extend(more);
         }
         Ok(())
     }

@@ -7,6 +7,9 @@
 //!
 //! The loop is a task on the node's tokio runtime (`executor.rs`).
 
+mod pause;
+mod publish;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,17 +22,18 @@ use std::time::Duration;
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
     Payload, Peer, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusalReason,
-    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Trouble,
-    Violation,
+    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_storage::Query;
 use tokio::sync::watch;
+use tracing::Instrument as _;
 
+use self::pause::{Pause, brings_entries};
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
 use crate::driver::disk_thread::GroupDisk;
-use crate::driver::registry::Registry;
+use crate::driver::registry::{Registry, log_connection};
 use crate::driver::running::Running;
 use crate::driver::snapshot_thread::{self, GroupQueue, Jobs};
 use crate::error::{Halted, TransferError};
@@ -43,6 +47,7 @@ use crate::telemetry::stages::{self, Stages};
 /// The state of the main loop.
 pub(crate) struct GroupLoop {
     pub(crate) group: GroupId,
+    pub(crate) span: tracing::Span,
     pub(crate) registry: Arc<Registry>,
     pub(crate) node: RaftNode,
     pub(crate) clock: Clock,
@@ -67,11 +72,13 @@ pub(crate) struct GroupLoop {
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Peers whose connection was lost, each with the time at which the core is notified.
     pub(crate) lost: Vec<(Time, NodeId)>,
+    /// Set when the group has not dropped its old entries, and may have to take no new ones.
+    pub(crate) pause: Option<Pause>,
     /// The message of the panic that stopped the node.
     pub(crate) panic: Option<String>,
     /// Keeps the state of the handles alive, so that requests of other nodes are still served after
     /// the application has dropped its last handle.
-    pub(crate) _running: Arc<Running>,
+    pub(crate) running: Arc<Running>,
 }
 
 /// A pending read.
@@ -81,13 +88,6 @@ pub(crate) struct Reader {
     query: Query,
 }
 
-/// Interval for publishing the status while the node is active.
-const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Bytes of the newest entries that a node keeps in memory while it does not lead. A follower sends
-/// no entries, and loads older ones from its disk if it becomes leader.
-const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
-
 const DISK_STALLED: &str =
     "stepping down: a disk write has been pending for longer than the election timeout";
 
@@ -96,7 +96,8 @@ impl GroupLoop {
     pub(crate) async fn run_guarded(mut self: Box<Self>) -> (Box<Self>, Result<(), Halted>) {
         let mut message = None;
         let outcome = {
-            let mut run = pin!(self.run());
+            let span = self.span.clone();
+            let mut run = pin!(self.run().instrument(span));
             poll_fn(|context| {
                 let polled = catch_unwind(AssertUnwindSafe(|| run.as_mut().poll(context)));
                 polled.unwrap_or_else(|panic| {
@@ -136,6 +137,7 @@ impl GroupLoop {
                 awaited_until = Time::NEVER;
                 self.inputs.forget_callers();
             }
+            self.review_pause(now);
             for proposal in taken.proposals.drain(..) {
                 self.propose(now, proposal);
             }
@@ -201,7 +203,9 @@ impl GroupLoop {
         now: Time,
         Proposal { payload, ticket, requested_at, leader_term }: Proposal,
     ) {
-        let refused = if leader_term.is_none_or(|term| self.leads_in(term)) {
+        let refused = if self.is_paused() {
+            Some(Refusal::Overloaded)
+        } else if leader_term.is_none_or(|term| self.leads_in(term)) {
             self.node.propose(now, payload, ticket).err().map(refusal)
         } else {
             Some(Refusal::NotLeader { leader: self.node.state().leader() })
@@ -263,6 +267,7 @@ impl GroupLoop {
             }
             Input::Snapshot(answer) => self.request_snapshot(now, answer),
             Input::Compact => self.node.compact(now),
+            Input::Moved { is_large } => self.demand_progress(now, is_large),
             Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
             Input::Status(answer) => {
                 // The caller may have dropped its future.
@@ -290,7 +295,12 @@ impl GroupLoop {
         arrival: TransportEvent,
         later: &mut Vec<Message>,
     ) {
+        if !self.registry.is_host {
+            log_connection(&arrival);
+        }
         match arrival {
+            TransportEvent::Message { envelope, .. }
+                if self.is_paused() && brings_entries(&envelope.message.body) => {}
             TransportEvent::Message { envelope, room } => {
                 if room.class() == Class::Bulk {
                     later.push(envelope.message);
@@ -299,12 +309,10 @@ impl GroupLoop {
                 }
             }
             TransportEvent::PeerUp(peer) => {
-                tracing::info!(peer = %peer, "connected");
                 self.shared.event_log.record(Event::PeerConnected { peer: peer.node });
                 self.shared.set_refusal(peer.node, None);
             }
             TransportEvent::PeerDown(node) => {
-                tracing::info!(peer = %node, "connection lost");
                 self.shared.event_log.record(Event::PeerLost { peer: node });
                 self.lost.push((now.after(self.registry.peer_loss_delay(self.group)), node));
             }
@@ -449,7 +457,11 @@ impl GroupLoop {
         if let Some(fetch) = self.node.take_fetch() {
             let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
             self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
-            let to = GroupQueue { id: self.group, inputs: Arc::clone(&self.inputs) };
+            let to = GroupQueue {
+                id: self.group,
+                inputs: Arc::clone(&self.inputs),
+                span: self.span.clone(),
+            };
             self.snapshots.submit(snapshot_thread::Job::Fetch(fetch, to));
         }
         while let Some(load) = self.node.take_load() {
@@ -585,45 +597,6 @@ impl GroupLoop {
         }
     }
 
-    /// Publishes term, leader and commit index. The full status is published only after a change of
-    /// role or membership, or after an interval.
-    fn publish(&mut self, changed: bool) {
-        let state = self.node.state();
-        let leader = state.leader().map_or(0, NodeId::get);
-        self.shared.term.store(state.current_term().get(), Ordering::Release);
-        self.shared.committed.store(state.commit_index().get(), Ordering::Release);
-        self.shared.leader.store(leader, Ordering::Release);
-        let now = self.clock.now();
-        if changed || now >= self.status_at {
-            self.status_at = now.after(STATUS_INTERVAL);
-            let own_max =
-                if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
-            self.node.limit_log_cache(self.registry.log_cache_bytes_max().min(own_max));
-            self.publish_troubles();
-            self.status.send_if_modified(|status| {
-                self.node.update_status(status);
-                // `Shared` always holds one receiver, from which subscribers are cloned, so the
-                // channel notifies only if there are more. A later subscriber sees the new value
-                // without a notification.
-                self.status.receiver_count() > 1
-            });
-        }
-    }
-
-    /// Publishes the troubles of the node, and logs those that are new.
-    fn publish_troubles(&self) {
-        let troubles = self.node.troubles();
-        let before = self.shared.replace_troubles(troubles.clone());
-        let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
-        let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
-        for trouble in troubles.into_iter().filter(is_new) {
-            if self.logs_troubles {
-                tracing::warn!(group = %self.group, trouble = trouble.name(), "{trouble}");
-            }
-            self.shared.event_log.record(Event::Trouble(trouble));
-        }
-    }
-
     /// The number of members that write their snapshot before this node. All members freeze their
     /// state at the same entry; if they wrote at the same time, every disk would be busy. The
     /// leader is last.
@@ -653,18 +626,6 @@ impl GroupLoop {
         self.end_snapshots(&Err(SnapshotError::Io("the node stopped".into())));
         self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));
         self.publish_end(reason);
-    }
-
-    /// Publishes the last status, without a leader, and the last event.
-    fn publish_end(&self, reason: &str) {
-        let mut last = self.node.status();
-        if last.role == RoleName::Leader {
-            last.role = RoleName::Follower;
-        }
-        last.leader = None;
-        self.shared.leader.store(0, Ordering::Release);
-        self.status.send_replace(last);
-        self.shared.event_log.record(Event::Stopped { reason: reason.to_owned() });
     }
 }
 

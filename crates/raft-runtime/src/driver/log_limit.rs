@@ -1,13 +1,17 @@
 //! Limits the size of the log that all groups of a node share.
 //!
 //! A segment is only deleted when no group needs it, and a group that is not written to needs the
-//! segment of its last entries for ever. Such groups take a snapshot and drop their entries, a few
-//! at a time, because each holds a copy of its state meanwhile.
+//! segment of its last entries for ever.
+//!
+//! * From half of the limit on, such groups take a snapshot and drop their entries, a few at a
+//!   time, because each holds a copy of its state meanwhile.
+//! * Near the limit, the entries of those that could not are moved to the end of the log: they have
+//!   no quorum, hang or do not run. A group that was moved takes no new entries while it lags.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::GroupId;
-use raft_storage::Storage;
+use raft_storage::{Storage, StorageError};
 
 use crate::driver::registry::Registry;
 use crate::shared::input::Input;
@@ -16,6 +20,8 @@ use crate::shared::input::Input;
 pub(crate) struct LogLimit {
     /// The size that the log should not reach.
     bytes_max: u64,
+    /// Version 0.1 cannot read a log in which entries were moved.
+    may_move: bool,
     /// Segments of the log after the last write.
     segments: u64,
     /// Groups that were asked to compact since the last segment began. A group that cannot drop its
@@ -26,19 +32,32 @@ pub(crate) struct LogLimit {
     working: BTreeSet<GroupId>,
     /// The last group that was asked; the next round begins after it.
     last: Option<GroupId>,
+    /// The groups that are moved after the next writes.
+    to_move: Vec<GroupId>,
 }
+
+/// The groups that were moved and have not compacted since, with the bytes of their entries.
+pub(crate) type Moved = BTreeMap<GroupId, u64>;
 
 /// Maximum number of groups that compact at the same time.
 const CONCURRENCY: usize = 64;
 
+/// Maximum number of groups that are moved between two writes.
+const MOVES_MAX: usize = 1024;
+
+/// A moved log is large from this fraction of the limit on.
+const LARGE_SHARE: u64 = 16;
+
 impl LogLimit {
-    pub(crate) const fn new(bytes_max: u64) -> Self {
+    pub(crate) const fn new(bytes_max: u64, may_move: bool) -> Self {
         Self {
             bytes_max,
+            may_move,
             segments: 0,
             requested: BTreeSet::new(),
             working: BTreeSet::new(),
             last: None,
+            to_move: Vec::new(),
         }
     }
 
@@ -49,10 +68,12 @@ impl LogLimit {
         storage: &dyn Storage,
         compacted: impl Iterator<Item = GroupId>,
         registry: &Registry,
+        moved: &mut Moved,
     ) {
         let was_working = !self.working.is_empty();
         for group in compacted {
             self.working.remove(&group);
+            moved.remove(&group);
         }
         let segments = storage.stats().segments;
         let has_grown = segments > self.segments;
@@ -61,37 +82,57 @@ impl LogLimit {
             self.requested.clear();
         }
         if has_grown || was_working && self.working.is_empty() {
-            self.request_compaction(
-                &storage.groups_to_compact(self.bytes_max),
-                registry,
-                has_grown,
-            );
+            self.request_compaction(&storage.groups_to_compact(self.bytes_max), registry);
+        }
+        if has_grown && self.may_move && self.to_move.is_empty() {
+            // Old segments go only when the next one begins, so the moves come before the limit. It
+            // rises with what was moved, so that moving frees more than it writes.
+            let limit = (self.bytes_max / 8 * 7).saturating_add(2 * moved.values().sum::<u64>());
+            // The storage names groups from half of the size that it is given.
+            self.to_move = storage.groups_to_compact(limit.saturating_mul(2));
         }
     }
 
-    fn request_compaction(&mut self, old: &[GroupId], registry: &Registry, is_first: bool) {
+    fn request_compaction(&mut self, old: &[GroupId], registry: &Registry) {
         let next = old.partition_point(|group| Some(*group) <= self.last);
         let (before, after) = old.split_at(next);
         self.working.clear();
-        let mut stopped = Vec::new();
         for group in after.iter().chain(before) {
             if self.working.len() == CONCURRENCY {
                 break;
             }
-            if self.requested.contains(group) {
-                continue;
-            }
-            if registry.send(*group, Input::Compact) {
+            if !self.requested.contains(group) && registry.send(*group, Input::Compact) {
                 self.requested.insert(*group);
                 self.working.insert(*group);
                 self.last = Some(*group);
-            } else {
-                stopped.push(*group);
             }
         }
-        if is_first && let Some(first) = stopped.first() {
-            let count = stopped.len();
-            tracing::warn!(count, %first, "groups that do not run here keep the log long");
+    }
+
+    /// Moves some of the groups that are due, and returns them.
+    pub(crate) fn move_some(
+        &mut self,
+        storage: &mut dyn Storage,
+        registry: &Registry,
+    ) -> Result<Moved, StorageError> {
+        let groups = self.to_move.split_off(self.to_move.len().saturating_sub(MOVES_MAX));
+        if groups.is_empty() {
+            return Ok(Moved::new());
         }
+        let sizes = storage.move_to_end(&groups)?;
+        let moved: Moved = groups.into_iter().zip(sizes).filter(|(_, bytes)| *bytes > 0).collect();
+        let Some(first) = moved.keys().next() else { return Ok(moved) };
+        tracing::warn!(
+            count = moved.len(),
+            %first,
+            bytes = moved.values().sum::<u64>(),
+            "groups do not compact, so their entries were moved to the end of the log; they may \
+             lack a quorum, hang or not run"
+        );
+        for (group, bytes) in &moved {
+            let is_large = *bytes >= self.bytes_max / LARGE_SHARE;
+            registry.send(*group, Input::Moved { is_large });
+        }
+        Ok(moved)
     }
 }

@@ -1,16 +1,17 @@
 //! The registry of the groups of a node: passes each message to its group, and news about the node,
 //! such as a lost peer or a full disk, to all groups.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use raft_core::{GroupId, Member, NodeId};
+use raft_core::{Body, GroupId};
 use raft_net::{InboundHandler, Transport, TransportEvent};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
-use crate::driver::peers::set_peer_list;
+use crate::driver::peers::{Members, Peers};
 use crate::driver::running::Running;
 use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
@@ -27,8 +28,11 @@ const LOG_CACHES_BYTES_MAX: u64 = 256 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     all: RwLock<BTreeMap<GroupId, Entry>>,
-    /// The members of all groups, as the transport knows them.
-    peer_list: Mutex<BTreeMap<NodeId, Member>>,
+    /// Whether the node is a host of many groups.
+    pub(crate) is_host: bool,
+    pub(crate) peers: Mutex<Peers>,
+    /// Gets the groups that do not run here although a leader replicates to this node.
+    pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// The first error of the disk or of a thread that all groups share.
     failure: watch::Sender<Option<Halted>>,
 }
@@ -38,30 +42,56 @@ struct Entry {
     inputs: Arc<InputQueue>,
     /// Serves requests of other nodes. It is empty while the group starts.
     running: Weak<Running>,
-    members: BTreeMap<NodeId, Member>,
+    /// The typed handle, if the group has one.
+    typed: Option<Typed>,
+    members: Members,
 }
 
+/// A `Replicated` of any state.
+pub(crate) type Typed = Arc<dyn Any + Send + Sync>;
+
 impl Registry {
+    pub(crate) fn of_host() -> Self {
+        Self { is_host: true, ..Self::default() }
+    }
+
     /// Adds a group, whose queue gets inputs from now on. Returns `false` if it runs already.
     pub(crate) fn add(&self, id: GroupId, inputs: Arc<InputQueue>) -> bool {
         let mut all = self.all.write();
         if all.contains_key(&id) {
             return false;
         }
-        all.insert(id, Entry { inputs, running: Weak::new(), members: BTreeMap::new() });
+        all.insert(
+            id,
+            Entry { inputs, running: Weak::new(), typed: None, members: Members::new() },
+        );
         true
     }
 
     /// Records that a group has started, so that other nodes can send it requests.
-    pub(crate) fn started(&self, id: GroupId, running: &Arc<Running>) {
+    pub(crate) fn started(&self, id: GroupId, running: &Arc<Running>, typed: Option<Typed>) {
         let mut all = self.all.write();
         if let Some(group) = all.get_mut(&id) {
-            group.running = Arc::downgrade(running);
+            (group.running, group.typed) = (Arc::downgrade(running), typed);
         }
     }
 
     pub(crate) fn remove(&self, id: GroupId) {
-        self.all.write().remove(&id);
+        let removed = self.all.write().remove(&id);
+        if let Some(group) = removed {
+            self.peers.lock().replace(&group.members, &Members::new());
+        }
+    }
+
+    /// The groups that are being started or deleted.
+    pub(crate) fn starting(&self) -> Vec<GroupId> {
+        let all = self.all.read();
+        all.iter().filter(|(_, it)| it.running.strong_count() == 0).map(|(id, _)| *id).collect()
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn typed(&self, id: GroupId) -> Option<Typed> {
+        self.all.read().get(&id)?.typed.clone()
     }
 
     /// The handles of all groups.
@@ -113,6 +143,10 @@ impl Registry {
         self.broadcast(input);
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
+    }
+
     /// Waits for an error that ends all groups.
     pub(crate) async fn failed(&self) -> Halted {
         let mut failure = self.failure.subscribe();
@@ -125,33 +159,16 @@ impl Registry {
         &self,
         transport: &dyn Transport,
         id: GroupId,
-        members: BTreeMap<NodeId, Member>,
+        members: Members,
     ) {
         // The lock is held until the end, so that an earlier list cannot replace a later one.
-        let mut peer_list = self.peer_list.lock();
+        let mut peers = self.peers.lock();
         let mut all = self.all.write();
-        let is_only = all.len() == 1;
         let Some(group) = all.get_mut(&id) else { return };
-        let before = std::mem::replace(&mut group.members, members);
-        let members = &group.members;
-        let is_known = |(node, member): (&NodeId, &Member)| {
-            let known = peer_list.get(node).filter(|known| known.address == member.address);
-            let incarnation = known.and_then(|known| known.incarnation);
-            known.is_some() && (member.incarnation.is_none() || member.incarnation == incarnation)
-        };
-        if !is_only
-            && members.iter().all(is_known)
-            && before.keys().all(|node| members.contains_key(node))
-        {
-            return;
-        }
-        peer_list.clear();
-        for (node, member) in all.values().flat_map(|group| &group.members) {
-            let known = peer_list.entry(*node).or_insert_with(|| member.clone());
-            known.incarnation = known.incarnation.or(member.incarnation);
-        }
+        peers.replace(&group.members, &members);
+        group.members = members;
         drop(all);
-        set_peer_list(transport, &peer_list);
+        peers.pass_to(transport);
     }
 }
 
@@ -161,6 +178,9 @@ impl InboundHandler for Registry {
         let mut arrivals = arrivals.into_iter().peekable();
         while let Some(arrival) = arrivals.next() {
             let TransportEvent::Message { envelope, .. } = &arrival else {
+                if self.is_host {
+                    log_connection(&arrival);
+                }
                 for group in all.values() {
                     group.inputs.push(Input::Arrived(Box::new(copy(&arrival))));
                 }
@@ -170,14 +190,41 @@ impl InboundHandler for Registry {
             let id = envelope.group;
             let rest = std::iter::from_fn(|| arrivals.next_if(|next| is_for(next, id)));
             let own = std::iter::once(arrival).chain(rest);
-            let own = own.map(|arrival| Input::Arrived(Box::new(arrival)));
-            if let Some(group) = all.get(&id) {
-                group.inputs.extend(own);
-            } else {
-                tracing::debug!(group = %id, messages = own.count(), "the group does not run here");
+            match all.get(&id) {
+                // Messages would fill the inbox of all groups while one of them takes long to
+                // start.
+                Some(group) if self.is_host && group.running.strong_count() == 0 => {
+                    own.for_each(drop);
+                }
+                Some(group) => {
+                    group.inputs.extend(own.map(|arrival| Input::Arrived(Box::new(arrival))));
+                }
+                None => {
+                    tracing::debug!(group = %id, "a message is for a group that does not run here");
+                    if own.filter(is_from_leader).count() > 0
+                        && let Some(wanted) = self.wanted.get()
+                    {
+                        // The receiver is gone when the node has stopped.
+                        _ = wanted.send(id);
+                    }
+                }
             }
         }
     }
+}
+
+/// Logs a change of a connection, once for all groups.
+pub(crate) fn log_connection(event: &TransportEvent) {
+    match event {
+        TransportEvent::PeerUp(peer) => tracing::info!(%peer, "connected"),
+        TransportEvent::PeerDown(node) => tracing::info!(peer = %node, "connection lost"),
+        TransportEvent::Message { .. } | TransportEvent::Refused { .. } => {}
+    }
+}
+
+fn is_from_leader(arrival: &TransportEvent) -> bool {
+    let TransportEvent::Message { envelope, .. } = arrival else { return false };
+    matches!(envelope.message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_))
 }
 
 fn is_for(arrival: &TransportEvent, group: GroupId) -> bool {

@@ -5,7 +5,7 @@
 //! * The transport does the fetching. If a fetch is interrupted, the received chunks are kept, and
 //!   the next one fetches the rest.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -18,6 +18,8 @@ use raft_storage::{Receiver, SnapshotManager, SnapshotWork};
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
+use crate::driver::isolated_source::IsolatedSource;
+use crate::driver::pool::Pool;
 use crate::driver::registry::{Registry, guarded};
 use crate::lock::Mutex;
 use crate::shared::input::Input;
@@ -35,6 +37,8 @@ pub(crate) enum Job {
     /// Write the waiting snapshot of a group now, because a caller waits for it or the disk is
     /// full.
     Hurry(GroupId),
+    /// The state machine of a group took this long for a chunk, and its snapshot was given up.
+    Slow(GroupId, Duration),
     /// Delete snapshots of a group that are older than the one that its log starts from.
     RemoveOld(GroupId),
     /// Delete all snapshots of a group that has stopped, and those that it still wanted.
@@ -47,6 +51,8 @@ pub(crate) enum Job {
 pub(crate) struct GroupQueue {
     pub(crate) id: GroupId,
     pub(crate) inputs: Arc<InputQueue>,
+    /// Names the group in the lines of the log, unless it is the only one of its node.
+    pub(crate) span: tracing::Span,
 }
 
 /// A frozen state to write.
@@ -94,14 +100,19 @@ const FETCHES_MAX: usize = 4;
 /// Maximum delay before a frozen state is written, because it takes additional memory.
 const TURN_MAX: Duration = Duration::from_mins(1);
 
+/// How long the snapshots of other groups wait for a chunk of a state machine at first.
+const PATIENCE: Duration = Duration::from_secs(10);
+
 impl Snapshots {
+    /// Starts the thread. With a pool, states are encoded there.
     pub(crate) fn start(
         SnapshotAccess { manager, jobs }: SnapshotAccess,
         registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
         clock: Clock,
+        pool: Option<Pool>,
     ) -> std::io::Result<Self> {
-        let worker = Worker { jobs: jobs.clone(), manager, transport, clock };
+        let worker = Worker { jobs: jobs.clone(), manager, transport, clock, pool };
         let builder = std::thread::Builder::new().name("raft-snapshot".into());
         let left = jobs.clone();
         let thread = builder.spawn(move || {
@@ -128,6 +139,7 @@ struct Worker {
     manager: Arc<SnapshotManager>,
     transport: Arc<dyn Transport>,
     clock: Clock,
+    pool: Option<Pool>,
 }
 
 impl Worker {
@@ -136,6 +148,7 @@ impl Worker {
         // The frozen states, with the time at which each is written.
         let mut waiting: Vec<(Time, Build)> = Vec::new();
         let (mut wanted, mut fetching) = (VecDeque::new(), 0);
+        let mut patience = BTreeMap::new();
         loop {
             while fetching < FETCHES_MAX
                 && let Some((fetch, to)) = wanted.pop_front()
@@ -144,7 +157,9 @@ impl Worker {
             }
             let now = self.clock.now();
             if let Some(due) = waiting.iter().position(|(at, _)| *at <= now) {
-                self.build(waiting.swap_remove(due).1);
+                let build = waiting.swap_remove(due).1;
+                let patience = patience.get(&build.to.id).copied().unwrap_or(PATIENCE);
+                self.build(build, patience);
             }
             let next = waiting.iter().map(|(at, _)| *at).min();
             let wait = next.map_or(IDLE, |at| at.since(self.clock.now()));
@@ -167,9 +182,11 @@ impl Worker {
                         let own = |(_, build): &&mut (Time, Build)| build.to.id == group;
                         waiting.iter_mut().filter(own).for_each(|(at, _)| *at = now);
                     }
+                    Job::Slow(group, took) => drop(patience.insert(group, 2 * took)),
                     Job::RemoveOld(group) => self.manager.remove_old(group),
                     Job::RemoveGroup(group, answer) => {
                         waiting.retain(|(_, build)| build.to.id != group);
+                        patience.remove(&group);
                         wanted.retain(|(_, to)| to.id != group);
                         // The caller may have dropped its future.
                         let _ = answer.send(self.manager.remove_group(group));
@@ -180,10 +197,30 @@ impl Worker {
         }
     }
 
-    fn build(&self, Build { to, capture, mut source, .. }: Build) {
-        let GroupQueue { id: group, inputs } = to;
+    fn build(&self, Build { to, capture, mut source, .. }: Build, patience: Duration) {
+        let (group, _entered) = (to.id, to.span.clone().entered());
         let began = self.clock.now();
-        let captured = match self.manager.build(group, &capture, &mut *source) {
+        let built = if let Some(pool) = &self.pool {
+            let mut source = IsolatedSource::start(source, to.clone(), pool, patience);
+            let built = self.manager.build(group, &capture, &mut source);
+            if source.is_late {
+                tracing::error!(
+                    ?patience,
+                    "cannot take a snapshot: the state machine gives no data"
+                );
+                // The group tries again only when its state machine has answered.
+                let (jobs, clock) = (self.jobs.clone(), self.clock);
+                return pool.run(move || {
+                    source.wait();
+                    jobs.submit(Job::Slow(group, clock.now().since(began)));
+                    to.inputs.push(Input::Captured(Box::new(capture.into_failed())));
+                });
+            }
+            built
+        } else {
+            self.manager.build(group, &capture, &mut *source)
+        };
+        let captured = match built {
             Ok(snapshot) => {
                 let time = began..self.clock.now();
                 self.manager.note_work(SnapshotWork::Build, (group, snapshot.id), time);
@@ -194,12 +231,12 @@ impl Worker {
                 capture.into_failed()
             }
         };
-        inputs.push(Input::Captured(Box::new(captured)));
+        to.inputs.push(Input::Captured(Box::new(captured)));
     }
 
     /// Begins a fetch; returns `false` if the snapshot cannot be stored.
     fn fetch(&self, fetch: Fetch, to: GroupQueue) -> bool {
-        let group = to.id;
+        let (group, _entered) = (to.id, to.span.clone().entered());
         let (from, snapshot) = (fetch.from(), fetch.snapshot());
         let id = snapshot.id;
         match self.manager.receive(group, snapshot) {
@@ -259,7 +296,7 @@ impl ChunkSink for Sink {
 
     fn close(self: Box<Self>, outcome: FetchOutcome) {
         let Self { receiver, fetch, manager, to, clock, began, _slot } = *self;
-        let upto = fetch.snapshot().last_included;
+        let (upto, _entered) = (fetch.snapshot().last_included, to.span.enter());
         let published = match outcome {
             FetchOutcome::Complete => receiver.finish().map_err(|error| error.to_string()),
             FetchOutcome::Broken => Err("connection lost".to_owned()),

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::driver::registry::Registry;
 use crate::error::{ChangeError, TransferError};
 use crate::handle::change_codec::{
-    decode_command, decode_request, decode_response, encode_answer, encode_request, encode_response,
+    decode_command, decode_request, decode_response, decode_version_request, encode_answer,
+    encode_request, encode_response,
 };
 use crate::handle::raft::Raft;
 use crate::shared::input::Input;
@@ -243,6 +244,10 @@ async fn handle(registry: Weak<Registry>, request: Bytes, operation_timeout: Dur
     if let Ok((group, command, limit)) = decode_command(request.clone()) {
         let Some(raft) = raft(group, limit) else { return Bytes::new() };
         return encode_answer(&raft.try_propose(command).await);
+    }
+    if let Some(group) = decode_version_request(request.clone()) {
+        let version = raft(group, operation_timeout).map(|raft| raft.node.application_version);
+        return version.map(|it| Bytes::copy_from_slice(&it.to_le_bytes())).unwrap_or_default();
     }
     let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
     let Some(raft) = raft(group, limit) else { return Bytes::new() };

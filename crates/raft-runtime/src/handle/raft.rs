@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::driver::running::Running;
 use crate::error::{Halted, ReadError, WriteError};
+use crate::handle::change_codec::encode_version_request;
 use crate::handle::events::Events;
 use crate::metrics::Metrics;
 use crate::shared::input::{Input, Inspect};
@@ -429,7 +430,22 @@ impl Raft {
         let mut known = self.node.metrics.transport.application_versions();
         known.insert(self.id(), self.node.application_version);
         let members = self.membership().await;
-        members.members().keys().map(|node| (*node, known.get(node).copied())).collect()
+        let mut versions = BTreeMap::new();
+        for node in members.members().keys() {
+            let mut version = known.get(node).copied();
+            // A host announces one version, and a group may have a later one.
+            if self.node.metrics.group.is_some() && version < Some(self.node.application_version) {
+                version = version.max(self.version_at(*node).await);
+            }
+            versions.insert(*node, version);
+        }
+        versions
+    }
+
+    async fn version_at(&self, node: NodeId) -> Option<u32> {
+        let asked = self.node.metrics.transport.request(node, encode_version_request(self.group()));
+        let answer = timeout(self.node.timeouts.attempt_timeout, asked).await.ok()?.ok()?;
+        Some(u32::from_le_bytes(*answer.first_chunk()?))
     }
 
     /// Waits until all members run this version of the application or a later one. From then on

@@ -40,7 +40,7 @@ pub struct Sample {
 }
 
 /// A value that can be exported as a sample.
-pub(super) trait Number {
+pub(crate) trait Number {
     /// Samples are floats; counts above 2^53 lose precision.
     fn into_float(self) -> f64;
 }
@@ -69,24 +69,24 @@ impl Family {
         Self { name, kind, help, samples: Vec::new() }
     }
 
-    pub(super) const fn gauge(name: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn gauge(name: &'static str, help: &'static str) -> Self {
         Self::new(FamilyKind::Gauge, name, help)
     }
 
-    pub(super) const fn counter(name: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn counter(name: &'static str, help: &'static str) -> Self {
         Self::new(FamilyKind::Counter, name, help)
     }
 
-    pub(super) const fn histogram(name: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn histogram(name: &'static str, help: &'static str) -> Self {
         Self::new(FamilyKind::Histogram, name, help)
     }
 
     /// Adds the only sample, without labels.
-    pub(super) fn is(self, value: impl Number) -> Self {
+    pub(crate) fn is(self, value: impl Number) -> Self {
         self.with(&[], value)
     }
 
-    pub(super) fn with(mut self, labels: &[(&'static str, &str)], value: impl Number) -> Self {
+    pub(crate) fn with(mut self, labels: &[(&'static str, &str)], value: impl Number) -> Self {
         self.push("", labels, value);
         self
     }
@@ -97,7 +97,7 @@ impl Family {
     }
 
     /// Adds samples for each item.
-    pub(super) fn each<T>(
+    pub(crate) fn each<T>(
         self,
         all: impl IntoIterator<Item = T>,
         add: impl Fn(Self, T) -> Self,
@@ -106,7 +106,7 @@ impl Family {
     }
 
     /// Adds the samples of a histogram. `counts` has one element more than `bounds`.
-    pub(super) fn durations(
+    pub(crate) fn durations(
         mut self,
         labels: &[(&'static str, &str)],
         bounds: &[Duration],

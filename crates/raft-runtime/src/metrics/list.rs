@@ -16,7 +16,9 @@ use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats, SyncMode};
 
 use super::families::Family;
 use crate::metrics::Metrics;
+use crate::shared::disk_state::DiskState;
 use crate::telemetry::histogram::DurationStats;
+use crate::telemetry::stages::StageTimes;
 use crate::telemetry::traces::Stage;
 
 impl Metrics {
@@ -40,15 +42,7 @@ impl Metrics {
     fn proposals(&self, status: &Status) -> [Family; 5] {
         let counters = &status.counters;
         [
-            Family::histogram(
-                "raft_proposal_stage_seconds",
-                "Time that proposals spend in each stage, from the request to the response.",
-            )
-            .each(Stage::ALL, |family, stage| {
-                let times = self.stage(stage);
-                let labels = [("stage", stage.name())];
-                family.durations(&labels, &DurationStats::BOUNDS, &times.buckets, times.total)
-            }),
+            stages(&self.shared.stages),
             Family::gauge("raft_waiting_callers", "Proposals and reads in progress.")
                 .is(self.waiting() as u64),
             Family::counter("raft_forwarded_total", "Proposals forwarded to the leader.")
@@ -86,6 +80,38 @@ impl Metrics {
             queues.map(|(queue, usage)| ([("queue", queue)], usage)),
         )
     }
+}
+
+/// The families of what all groups of a node share.
+pub(crate) fn of_node(
+    times: &StageTimes,
+    network: &NetStats,
+    disk: &DiskState,
+    snapshots: &SnapshotStats,
+    snapshot_age: Duration,
+) -> Vec<Family> {
+    let peer = |(node, link): (&NodeId, &PeerStats)| Peer {
+        name: format!("{:x}", node.get()),
+        progress: None,
+        link: link.clone(),
+    };
+    let mut all = vec![stages(times)];
+    all.extend(connections(&network.peers.iter().map(peer).collect::<Vec<_>>()));
+    all.extend(storage(&disk.read(), disk.has_room()));
+    all.extend(taken_snapshots(snapshots, snapshot_age));
+    all.extend(sent_snapshots(network));
+    all
+}
+
+fn stages(times: &StageTimes) -> Family {
+    Family::histogram(
+        "raft_proposal_stage_seconds",
+        "Time that proposals spend in each stage, from the request to the response.",
+    )
+    .each(Stage::ALL, |family, stage| {
+        let (times, labels) = (times.read(stage), [("stage", stage.name())]);
+        family.durations(&labels, &DurationStats::BOUNDS, &times.buckets, times.total)
+    })
 }
 
 fn troubles(troubles: &[Trouble]) -> Family {

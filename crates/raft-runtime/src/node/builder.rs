@@ -13,11 +13,11 @@ use tokio::sync::{oneshot, watch};
 
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
+use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
-use crate::node::group_host::GroupHost;
 use crate::node::open::{CompareTypes, Recover, open_storage, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 use crate::shared::admission::Admission;
@@ -51,11 +51,11 @@ impl Raft {
 #[must_use = "a builder does nothing until it is built"]
 pub struct Builder {
     pub(crate) settings: GroupSettings,
-    storage: Option<Box<dyn Storage>>,
+    pub(crate) storage: Option<Box<dyn Storage>>,
     pub(crate) compare_types: Option<CompareTypes>,
     recover: Option<Recover>,
     transport: Option<Arc<dyn Transport>>,
-    inbox: InboxLimits,
+    pub(crate) inbox: InboxLimits,
     snapshot_compression: SnapshotCompression,
 }
 
@@ -201,14 +201,16 @@ impl Builder {
         let log = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;
         let recovered = recover(&opened, log, state, &settings.config)?;
 
-        let (registry, group) = (Arc::new(Registry::default()), new_queue(GroupId::ZERO));
+        let registry = Arc::new(Registry::default());
+        let group = new_queue(GroupId::ZERO, &registry);
         registry.add(group.id, Arc::clone(&group.inputs));
         registry.update_peer_list(&*transport, group.id, recovered.node.peer_list());
         // A single group limits its log with its own snapshots.
-        let log_bytes_max = u64::MAX;
+        let log_limit = LogLimit::new(u64::MAX, false);
         let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, log_bytes_max)?;
+            Resources::start(opened, storage, transport, registry, self.inbox, log_limit)?;
         let (raft, group, ended) = resources.group(group, recovered, &settings);
+        resources.registry.started(GroupId::ZERO, &raft.node, None);
         resources
             .transport
             .handle_requests(leader_requests(&resources.registry, settings.operation_timeout));
@@ -217,7 +219,7 @@ impl Builder {
 
     /// Opens the storage, and prepares the transport, so that peers can fetch snapshots and learn
     /// the version of the application.
-    fn open(
+    pub(crate) fn open(
         &mut self,
         storage: &mut dyn Storage,
     ) -> Result<(Opened, Arc<dyn Transport>), StartError> {
@@ -228,29 +230,6 @@ impl Builder {
         transport.serve(Arc::clone(&opened.manager) as _);
         transport.set_application_version(self.settings.application_version);
         Ok((opened, transport))
-    }
-
-    /// Starts a node without groups, which are created and started through the returned handle. The
-    /// initial members and the state machine of this builder are not used.
-    ///
-    /// # Errors
-    ///
-    /// As [`build`](Self::build).
-    pub fn start_host(mut self) -> Result<GroupHost, StartError> {
-        // Most groups of a host do nothing most of the time.
-        self.settings.config.idle_heartbeat_interval.get_or_insert(IDLE_HEARTBEAT_INTERVAL);
-        let bytes_max = self.settings.admission_bytes_max;
-        self.settings.node_admission = Some(Arc::new(Admission::new(bytes_max)));
-        self.settings.admission_bytes_max = bytes_max / GROUPS_TO_FILL_A_NODE;
-        let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
-        let (opened, transport) = self.open(&mut *storage)?;
-        let registry = Arc::new(Registry::default());
-        let log_bytes_max = self.settings.config.snapshots.pinned_bytes_max;
-        let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, log_bytes_max)?;
-        let timeout = self.settings.operation_timeout;
-        resources.transport.handle_requests(leader_requests(&resources.registry, timeout));
-        GroupHost::run(resources, executor, self.settings)
     }
 
     /// Builds the node and runs it in the background; returns its handle.
@@ -287,15 +266,9 @@ impl Host {
     }
 }
 
-/// One group may use a quarter of the node's admission limit, so that a stuck group cannot block
-/// the others.
-const GROUPS_TO_FILL_A_NODE: u64 = 4;
-
-/// With a thousand groups of three members, a node sends about seventy heartbeats a second.
-const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Runs the only group of a node in a new thread. Unlike a group of a [`GroupHost`], it takes the
-/// node with it when it ends, and keeps its data when it is removed. The receiver gets the reason.
+/// Runs the only group of a node in a new thread. Unlike a group of a
+/// [`GroupHost`](crate::GroupHost), it takes the node with it when it ends, and keeps its data when
+/// it is removed. The receiver gets the reason.
 fn run(
     group: Box<GroupLoop>,
     resources: Resources,
@@ -306,7 +279,7 @@ fn run(
     spawn_host(move || {
         let (group, outcome) = executor.run(group.run_guarded());
         let end = close_group(group, outcome, |group| {
-            resources.stop(executor, || group.application.stop());
+            resources.stop(executor, || group.application.stop(Duration::MAX));
         });
         // The receivers may have been dropped.
         let _ = sender.send(end.outcome.clone());

@@ -24,7 +24,7 @@ pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Resul
 /// The log of a group, as the storage has it.
 pub(crate) struct StoredLog {
     group: GroupId,
-    restored: Restored,
+    pub(crate) restored: Restored,
     /// Whether the storage verifies the checksums of payloads, so that the applier need not.
     is_verified: bool,
 }
@@ -76,7 +76,7 @@ pub(crate) fn recover(
 }
 
 /// Restores the state machine from the newest snapshot of the log, unless it is already newer.
-fn restore_state(
+pub(crate) fn restore_state(
     recover: Recover,
     Opened { manager, clock, .. }: &Opened,
     group: GroupId,
@@ -154,7 +154,9 @@ pub fn found(
 ///
 /// # Errors
 ///
-/// [`StartError`] of either storage. If `target` was empty, it is incomplete then: delete it.
+/// [`StartError`] of either storage, or if the survivor is a host of many groups, which has
+/// [`GroupHost::recover`](crate::GroupHost::recover) instead. If `target` was empty, it is
+/// incomplete then: delete it.
 pub fn force_new_cluster(
     source: &mut dyn Storage,
     target: &mut dyn Storage,
@@ -187,7 +189,7 @@ fn new_incarnation() -> Result<Incarnation, StartError> {
     Ok(Incarnation::new(number))
 }
 
-fn random_u64() -> Result<u64, StartError> {
+pub(crate) fn random_u64() -> Result<u64, StartError> {
     getrandom::u64()
         .map_err(|error| StartError::System(format!("cannot get random numbers: {error}")))
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::AtomicU64;
 use raft_core::{GroupId, Identity, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
 use raft_storage::{Applier, SnapshotManager, Storage};
-use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
@@ -16,6 +15,8 @@ use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
+use crate::driver::log_limit::LogLimit;
+use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
 use crate::driver::snapshot_thread::{GroupQueue, Jobs, SnapshotAccess, Snapshots};
@@ -28,7 +29,7 @@ use crate::shared::admission::Admission;
 use crate::shared::group_state::Shared;
 use crate::shared::input_queue::InputQueue;
 use crate::shared::pending::Tickets;
-use crate::telemetry::event_log::EventLog;
+use crate::telemetry::event_log::{EventLog, HostEvents};
 use crate::telemetry::stages::{StageTimes, Stages};
 
 /// An opened storage: the identity of its node, its snapshots, and the clock of the node.
@@ -53,13 +54,10 @@ pub(crate) struct Resources {
     pub(crate) disk: Arc<Disk>,
     pub(crate) snapshots: Snapshots,
     /// The times that proposals spend in each stage, summed over all groups.
-    stages: StageTimes,
-    /// Runs slow commands. It has no other tasks, because a state machine may hang.
-    pool: Executor,
+    pub(crate) stages: StageTimes,
+    pub(crate) events: Arc<HostEvents>,
+    pub(crate) pool: Pool,
 }
-
-/// Maximum number of threads for slow commands. A state machine that hangs occupies one of them.
-const APPLY_THREADS_MAX: usize = 64;
 
 impl Resources {
     /// Starts the connections, then the threads.
@@ -69,7 +67,7 @@ impl Resources {
         transport: Arc<dyn Transport>,
         registry: Arc<Registry>,
         inbox: InboxLimits,
-        log_bytes_max: u64,
+        log_limit: LogLimit,
     ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
         let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
@@ -84,32 +82,36 @@ impl Resources {
             Arc::clone(&transport),
             access.clone(),
             opened.clock,
-            log_bytes_max,
+            log_limit,
         )
         .map_err(system)?;
-        let snapshots =
-            Snapshots::start(access, Arc::clone(&registry), Arc::clone(&transport), opened.clock)
-                .map_err(system)?;
-        let mut pool = Builder::new_current_thread();
-        pool.thread_name("raft-apply").max_blocking_threads(APPLY_THREADS_MAX);
-        let pool = Executor::Own(Some(pool.build().map_err(system)?));
-        let (disk, stages) = (Arc::new(disk), StageTimes::default());
-        Ok((Self { opened, registry, transport, disk, snapshots, stages, pool }, executor))
+        let pool = Pool::new(executor.handle().clone()).map_err(system)?;
+        let snapshots = Snapshots::start(
+            access,
+            Arc::clone(&registry),
+            Arc::clone(&transport),
+            opened.clock,
+            registry.is_host.then(|| pool.clone()),
+        )
+        .map_err(system)?;
+        let (disk, stages, events) = (Arc::new(disk), StageTimes::default(), Arc::default());
+        Ok((Self { opened, registry, transport, disk, snapshots, stages, events, pool }, executor))
     }
 
     /// Prepares a group to run. Returns its handle, its main loop, and the sender that notifies the
-    /// handles when the group has stopped.
+    /// handles when the group has stopped. The caller tells the registry that it has started.
     pub(crate) fn group(
         &self,
         group: GroupQueue,
         Recovered { applier, mut node }: Recovered,
         settings: &GroupSettings,
     ) -> (Raft, Box<GroupLoop>, watch::Sender<Option<End>>) {
-        let (id, inputs) = (group.id, Arc::clone(&group.inputs));
+        let (id, inputs, span) = (group.id, Arc::clone(&group.inputs), group.span.clone());
         let Opened { manager, clock, .. } = &self.opened;
         let timeouts = Timeouts::new(&settings.config, settings.trace_one_in);
         node.reserve_for(settings.uses_reserve);
-        let (shared, status) = share(&node, &applier, settings, self.stages.clone());
+        let event_log = EventLog::of_group(id, Arc::clone(&self.events));
+        let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
         let disk = self.disk.for_group(id, Arc::clone(&inputs));
         let (ended_sender, ended) = watch::channel(None);
         let running = Arc::new(Running {
@@ -124,11 +126,11 @@ impl Resources {
                 storage: disk.state(),
                 snapshots: Arc::clone(manager),
                 clock: *clock,
+                group: self.registry.is_host.then_some(id),
             },
             ended,
             timeouts,
         });
-        self.registry.started(id, &running);
         let backlog_bytes_max = settings.config.limits.apply_backlog_bytes_max;
         let application = Application::new(
             applier,
@@ -136,10 +138,11 @@ impl Resources {
             Arc::clone(&shared),
             *clock,
             SnapshotAccess { manager: Arc::clone(manager), jobs: self.snapshots.jobs.clone() },
-            ApplySettings { pool: self.pool.handle().clone(), backlog_bytes_max },
+            ApplySettings { pool: self.pool.clone(), backlog_bytes_max },
         );
         let group_loop = GroupLoop {
             group: id,
+            span,
             registry: Arc::clone(&self.registry),
             stages: Stages::new(shared.stages.clone(), timeouts.sampling, &node),
             node,
@@ -159,8 +162,9 @@ impl Resources {
             heartbeat_interval: timeouts.retry_interval,
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
+            pause: None,
             panic: None,
-            _running: Arc::clone(&running),
+            running: Arc::clone(&running),
         };
         (Raft::new(running, settings.operation_timeout), Box::new(group_loop), ended_sender)
     }
@@ -191,7 +195,14 @@ pub(crate) fn close_group(
 ) -> End {
     let end = End::new(outcome, group.panic.as_deref());
     let (node, id, reason) = (group.node.id(), group.group, &end.reason);
-    if end.outcome.is_ok() {
+    let _entered = group.span.clone().entered();
+    if group.registry.is_host {
+        if matches!(end.outcome, Ok(()) | Err(Halted::Removed)) {
+            tracing::info!(%node, reason, "the group stopped");
+        } else {
+            tracing::error!(%node, reason, "the group stopped");
+        }
+    } else if end.outcome.is_ok() {
         tracing::info!(%node, group = %id, "the node stopped as requested");
     } else {
         tracing::error!(%node, group = %id, reason, "the node stopped");
@@ -208,6 +219,7 @@ fn share(
     applier: &Applier,
     settings: &GroupSettings,
     stages: StageTimes,
+    event_log: EventLog,
 ) -> (Arc<Shared>, watch::Sender<raft_core::Status>) {
     let status = watch::Sender::new(node.status());
     let shared = Shared {
@@ -223,7 +235,7 @@ fn share(
         committed: AtomicU64::new(node.state().commit_index().get()),
         session_limits: settings.session_limits,
         status: status.subscribe(),
-        event_log: EventLog::default(),
+        event_log,
         stages,
         late_heartbeats: AtomicU64::new(0),
         refusal: Mutex::default(),
@@ -233,6 +245,12 @@ fn share(
 }
 
 /// Creates the queue of inputs for a group.
-pub(crate) fn new_queue(id: GroupId) -> GroupQueue {
-    GroupQueue { id, inputs: Arc::new(InputQueue::new()) }
+pub(crate) fn new_queue(id: GroupId, registry: &Registry) -> GroupQueue {
+    // The span has the highest level, so that no filter which shows a line hides its group.
+    let span = if registry.is_host {
+        tracing::error_span!(parent: None, "group", %id)
+    } else {
+        tracing::Span::none()
+    };
+    GroupQueue { id, inputs: Arc::new(InputQueue::new()), span }
 }

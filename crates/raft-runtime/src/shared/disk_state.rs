@@ -1,7 +1,9 @@
 //! What the disk thread publishes about the storage, so that metrics never wait for a write.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use raft_core::GroupId;
 use raft_storage::StorageStats;
 
 use crate::lock::Mutex;
@@ -10,6 +12,8 @@ use crate::lock::Mutex;
 pub(crate) struct DiskState {
     pub(crate) has_room: AtomicBool,
     pub(crate) stats: Mutex<StorageStats>,
+    /// The groups whose entries were moved to the end of the log, with their bytes.
+    pub(crate) moved: Mutex<BTreeMap<GroupId, u64>>,
 }
 
 impl DiskState {

@@ -45,6 +45,10 @@ pub(crate) enum Input {
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.
     Compact,
+    /// The group did not compact, so its entries were moved to the end of the shared log.
+    Moved {
+        is_large: bool,
+    },
     Inspect(Inspect),
     Status(oneshot::Sender<Status>),
     /// The disk got full (`false`), or has enough space again (`true`).

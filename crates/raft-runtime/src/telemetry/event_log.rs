@@ -7,13 +7,13 @@
 //! * The wall-clock time is for display only.
 
 use std::collections::VecDeque;
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::SystemTime;
 
 use raft_core::{
-    Body, EntryId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
+    Body, EntryId, GroupId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
 };
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use crate::lock::Mutex;
 
@@ -108,6 +108,50 @@ pub enum Event {
         /// The reason, with all causes.
         reason: String,
     },
+    /// A host started the group. Only [`GroupHost::events`](crate::GroupHost::events) has it.
+    Started,
+    /// A host deleted the data of the group. Only [`GroupHost::events`](crate::GroupHost::events)
+    /// has it.
+    Deleted,
+}
+
+/// An event of one of the groups of a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupEvent {
+    /// The group.
+    pub group: GroupId,
+    /// The event.
+    pub what: Event,
+}
+
+/// The events of all groups of a host. They cost nothing before the first subscription.
+#[derive(Debug, Default)]
+pub(crate) struct HostEvents(OnceLock<broadcast::Sender<GroupEvent>>);
+
+/// The number of events by which a subscriber may lag: an election in each of 10,000 groups.
+const HOST_EVENTS_MAX: usize = 1 << 15;
+
+impl HostEvents {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<GroupEvent> {
+        self.0.get_or_init(|| broadcast::Sender::new(HOST_EVENTS_MAX)).subscribe()
+    }
+
+    pub(crate) fn record(&self, group: GroupId, what: &Event) {
+        // Every group would repeat these.
+        let is_of_node = matches!(
+            what,
+            Event::PeerConnected { .. }
+                | Event::PeerLost { .. }
+                | Event::Refused { .. }
+                | Event::DiskFull
+                | Event::DiskHasRoom
+        );
+        if let Some(sender) = self.0.get().filter(|_| !is_of_node) {
+            // All subscribers may have gone.
+            drop(sender.send(GroupEvent { group, what: what.clone() }));
+        }
+    }
 }
 
 /// An event with its sequence number and timestamp.
@@ -126,9 +170,15 @@ pub struct EventRecord {
 pub(crate) struct EventLog {
     kept: Mutex<VecDeque<EventRecord>>,
     pub(crate) count: watch::Sender<u64>,
+    host: Option<(GroupId, Arc<HostEvents>)>,
 }
 
 impl EventLog {
+    /// A log whose events also go to the subscribers of the host.
+    pub(crate) fn of_group(group: GroupId, host: Arc<HostEvents>) -> Self {
+        Self { host: Some((group, host)), ..Self::default() }
+    }
+
     /// All events that are kept, oldest first.
     pub(crate) fn kept(&self) -> Vec<EventRecord> {
         self.lock().iter().cloned().collect()
@@ -149,6 +199,9 @@ impl EventLog {
 
     #[expect(clippy::disallowed_methods, reason = "shown to people; it decides nothing")]
     fn add(&self, kept: &mut VecDeque<EventRecord>, what: Event) {
+        if let Some((group, host)) = &self.host {
+            host.record(*group, &what);
+        }
         let number = *self.count.borrow();
         if kept.len() == EVENTS_MAX {
             kept.pop_front();

@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::{fs, io};
 
-use raft_core::{EntryId, GroupId, Restored};
-use raft_storage::Storage;
+use raft_core::{EntryId, GroupId, History, Restored};
+use raft_storage::{FIRST, Storage};
 use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
@@ -60,6 +60,47 @@ struct GroupTypes {
 /// The prefix of encoded `GroupTypes`. The encoded shape of a single group never begins with it.
 const MANY: &[u8] = &[0xff; 12];
 
+impl GroupTypes {
+    /// Reads the record, lets `change` change it, and writes it if it differs.
+    fn update(
+        storage: &mut dyn Storage,
+        change: impl FnOnce(&mut Self) -> Result<(), StartError>,
+    ) -> Result<(), StartError> {
+        let stored = storage.types().map_err(StartError::Storage)?.unwrap_or_default();
+        let known = match stored.strip_prefix(MANY) {
+            Some(many) => decode::<Self>(many),
+            None if stored.is_empty() => Some(Self::default()),
+            None => decode(&stored).map(|kind| Self { kinds: vec![kind], ..Self::default() }),
+        };
+        // A description that cannot be decoded was written by a later version.
+        let Some(mut types) = known else { return Ok(()) };
+        let before = types.clone();
+        change(&mut types)?;
+        if types == before {
+            return Ok(());
+        }
+        storage.set_types(&[MANY, &encode(&types)].concat()).map_err(StartError::Storage)
+    }
+
+    fn of(&self, group: GroupId) -> Option<&Shape> {
+        self.kinds.get(self.others.get(&group.get()).copied().unwrap_or_default())
+    }
+
+    /// Records that a group runs with this program. No shape is changed, because other groups may
+    /// have it and evolve in another way.
+    fn record(&mut self, group: GroupId, program: &Shape) {
+        let known = self.of(group).filter(|known| known.difference(program).is_none());
+        let mut shape = known.cloned().unwrap_or_default();
+        shape.learn(program);
+        let kind = self.kinds.iter().position(|kind| *kind == shape).unwrap_or_else(|| {
+            self.kinds.push(shape);
+            self.kinds.len() - 1
+        });
+        self.others.remove(&group.get());
+        self.others.extend((kind > 0).then_some((group.get(), kind)));
+    }
+}
+
 /// As [`compare_types`], for one of many groups.
 pub(crate) fn compare_group_types<S: State>(
     storage: &mut dyn Storage,
@@ -67,38 +108,37 @@ pub(crate) fn compare_group_types<S: State>(
     restored: &Restored,
 ) -> Result<(), StartError> {
     let program = Shape::of::<S>();
-    let stored = storage.types().map_err(StartError::Storage)?.unwrap_or_default();
-    let known = match stored.strip_prefix(MANY) {
-        Some(many) => decode::<GroupTypes>(many),
-        None if stored.is_empty() => Some(GroupTypes::default()),
-        None => decode(&stored).map(|kind| GroupTypes { kinds: vec![kind], ..Default::default() }),
-    };
-    // A description that cannot be decoded was written by a later version.
-    let Some(mut types) = known else { return Ok(()) };
-    let before = types.clone();
-    let own = types.others.get(&group.get()).copied().unwrap_or_default();
-    if restored.last != EntryId::ZERO
-        && let Some(known) = types.kinds.get(own)
-    {
-        readable(known.clone(), restored, &program)?;
-    }
-    let fits =
-        |kind: &usize| types.kinds.get(*kind).is_some_and(|it| it.difference(&program).is_none());
-    let kind = std::iter::once(own).chain(0..types.kinds.len()).find(fits);
-    let kind = kind.unwrap_or_else(|| {
-        types.kinds.push(Shape::default());
-        types.kinds.len() - 1
+    // The backup with which a log begins was stored without its types.
+    let is_backup = restored.snapshot.as_ref().is_some_and(|snapshot| {
+        let since = snapshot.membership.history().map_or(FIRST, History::since);
+        (snapshot.last_included, restored.last) == (since, since)
     });
-    types.kinds[kind].learn(&program);
-    types.others.remove(&group.get());
-    if kind > 0 {
-        types.others.insert(group.get(), kind);
-    }
-    if types != before {
-        let stored = [MANY, &encode(&types)].concat();
-        storage.set_types(&stored).map_err(StartError::Storage)?;
-    }
-    Ok(())
+    GroupTypes::update(storage, |types| {
+        if let Some(known) =
+            types.of(group).filter(|_| restored.last != EntryId::ZERO && !is_backup)
+        {
+            readable(known.clone(), restored, &program)?;
+        }
+        types.record(group, &program);
+        Ok(())
+    })
+}
+
+/// Records the types of many groups with one write, instead of one at the start of each. Groups
+/// whose types differ are left to [`compare_group_types`].
+pub(crate) fn record_group_types<S: State>(
+    storage: &mut dyn Storage,
+    groups: &[GroupId],
+) -> Result<(), StartError> {
+    let program = Shape::of::<S>();
+    GroupTypes::update(storage, |types| {
+        for group in groups {
+            if types.of(*group).is_none_or(|known| known.difference(&program).is_none()) {
+                types.record(*group, &program);
+            }
+        }
+        Ok(())
+    })
 }
 
 /// Compares the types of a [`State`] with those that a file describes: a test that a change of the

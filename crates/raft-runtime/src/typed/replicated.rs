@@ -12,9 +12,8 @@ use crate::error::{ReadError, StartError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::handle::session::Session;
 use crate::node::builder::Builder;
-use crate::node::group_host::GroupBuilder;
-use crate::typed::compatibility::{compare_group_types, compare_types};
-use crate::typed::state::{State, TypedStateMachine, decode};
+use crate::typed::compatibility::compare_types;
+use crate::typed::state::{State, TypedStateMachine, check_encoding, decode};
 
 /// A handle on a [`State`] that is replicated to every node of a group. Cheap to clone.
 ///
@@ -71,29 +70,13 @@ impl Builder {
     /// # Errors
     ///
     /// As [`start`](Self::start), and [`StartError::Types`] if the stored data was written by a
-    /// program with an incompatible `S` or `S::Command`.
+    /// program with an incompatible `S` or `S::Command`, or if `state` cannot be encoded.
     pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
         self.compare_types = Some(compare_types::<S>);
+        check_encoding(&state)?;
         let state = TypedStateMachine::new(state);
         let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;
-        Ok(Replicated { raft, state, session: Arc::default() })
-    }
-}
-
-impl GroupBuilder {
-    /// Starts the group with `state` as its state machine. The initial state must be the same on
-    /// every member. [`State::VERSION`] has no effect here: the node has one version for all
-    /// groups, which [`Builder::application_version`] sets.
-    ///
-    /// # Errors
-    ///
-    /// As [`start`](Self::start), and [`StartError::Types`] if the stored data of the group was
-    /// written by a program with an incompatible `S` or `S::Command`.
-    pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
-        self.compare_types = Some(compare_group_types::<S>);
-        let state = TypedStateMachine::new(state);
-        let raft = self.state_machine(state.clone()).start()?;
-        Ok(Replicated { raft, state, session: Arc::default() })
+        Ok(Replicated::new(raft, state))
     }
 }
 
@@ -101,6 +84,10 @@ impl GroupBuilder {
 const SESSIONS_TRIED_MAX: usize = 3;
 
 impl<S: State> Replicated<S> {
+    pub(crate) fn new(raft: Raft, state: TypedStateMachine<S>) -> Self {
+        Self { raft, state, session: Arc::default() }
+    }
+
     /// Proposes a command and waits for its answer. It takes effect at most once. If the future is
     /// dropped, the command may or may not take effect.
     ///

@@ -16,6 +16,7 @@ use raft_core::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::error::StartError;
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -188,9 +189,20 @@ impl<S: State> SnapshotSource for Frozen<S> {
     }
 }
 
+/// Refuses a state at the start whose first snapshot would fail.
+pub(crate) fn check_encoding(state: &impl Serialize) -> Result<(), StartError> {
+    let size = postcard::serialize_with_flavor(state, postcard::ser_flavors::Size::default());
+    size.map(drop).map_err(|error| {
+        StartError::Snapshot(format!(
+            "the state cannot be encoded ({error}); remove attributes such as #[serde(flatten)], \
+             which need a format with field names"
+        ))
+    })
+}
+
 /// # Panics
 ///
-/// If serialization fails, which only a hand-written `Serialize` does.
+/// If serialization fails, as with `#[serde(flatten)]` or a hand-written `Serialize`.
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_allocvec(value).expect("the type can be written by serde").into()
 }

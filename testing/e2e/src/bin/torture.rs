@@ -63,6 +63,8 @@ enum Kind {
     Server,
     /// Hosts of many groups.
     Library,
+    /// Hosts of a thousand groups, which are rebalanced, readmitted and drained.
+    Operations,
     /// Members that change between this version and the last release.
     TwoVersions,
     /// The last release alone, which has known bugs.
@@ -121,6 +123,7 @@ async fn run(cli: Arc<Cli>, seed: u64) -> Result<Record, Failure> {
     let workload = match kind {
         Kind::Server => Workload::Server(current),
         Kind::Library => Workload::Library(host),
+        Kind::Operations => Workload::Operations(host),
         Kind::TwoVersions => Workload::TwoVersions { current, released },
         Kind::Released => Workload::Released(released),
     };

@@ -3,18 +3,20 @@
 //! It takes the flags of `raftd`, so that the tools of the tests can run it. Hosts are named by
 //! their position among the initial members. A command is the path of an HTTP request, such as
 //! `/write/3/17`, and its answer is a list of numbers.
+//!
+//! With `--initial-cluster-state=auto` the host runs its groups by itself; otherwise this program
+//! starts each of them.
 
-use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    Consistency, FileStorage, Founding, GroupHost, GroupId, Halted, NodeId, Outcome, RaftConfig,
-    Replicated, SnapshotPolicy, State,
+    Consistency, FileOptions, FileStorage, Founding, GroupHost, GroupId, Halted, NodeId, Outcome,
+    RaftConfig, SnapshotPolicy, State,
 };
 use raft_server::config::Config;
-use raft_tests::torture::{GROUPS, NOT_APPLIED};
+use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -39,10 +41,11 @@ struct Node {
     host: GroupHost,
     /// The id and the address of each host.
     hosts: Vec<(NodeId, String)>,
-    registers: Mutex<BTreeMap<u64, Replicated<Register>>>,
 }
 
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+const SEGMENT_BYTES: u64 = 4 << 20;
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<(), Failure> {
@@ -56,15 +59,26 @@ async fn main() -> Result<(), Failure> {
     let address = |url: &dyn ToString| url.to_string().replace("http://", "");
     let ids = flags.initial_member_ids().into_values().filter_map(|id| NodeId::new(id.get()));
     let hosts = ids.zip(flags.initial_cluster.values().map(|urls| address(&urls[0]))).collect();
-    let config = RaftConfig::join_at(flags.member_id().get(), address(&flags.listen_peer_urls[0]))
-        .with_founding(Founding::Unanimous)
-        .with_heartbeat_interval(flags.heartbeat_interval)
-        .with_election_timeout(flags.election_timeout, 2 * flags.election_timeout)
-        .with_snapshots(SnapshotPolicy { entries: 30, keep_entries: 10, ..Default::default() });
-    let host =
-        GroupHost::builder(config).storage(FileStorage::open(&flags.data_dir)?).start_host()?;
-    let node = Arc::new(Node { host, hosts, registers: Mutex::default() });
-    for group in 0..GROUPS {
+    let mut config =
+        RaftConfig::join_at(flags.member_id().get(), address(&flags.listen_peer_urls[0]))
+            .with_founding(Founding::Unanimous)
+            .with_heartbeat_interval(flags.heartbeat_interval)
+            .with_election_timeout(flags.election_timeout, 2 * flags.election_timeout)
+            .with_snapshots(SnapshotPolicy { entries: 30, keep_entries: 10, ..Default::default() });
+    let runs_groups = std::env::args().any(|flag| flag == "--initial-cluster-state=auto");
+    let host = if runs_groups {
+        config.snapshots.pinned_bytes_max = SEGMENTS_MAX * SEGMENT_BYTES;
+        let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
+        let storage = FileStorage::open_with_options(&flags.data_dir, options)?;
+        GroupHost::builder(config)
+            .storage(storage)
+            .replicate_groups(|_| Register::default())
+            .await?
+    } else {
+        GroupHost::builder(config).storage(FileStorage::open(&flags.data_dir)?).start_host()?
+    };
+    let node = Arc::new(Node { host, hosts });
+    for group in (0..GROUPS).filter(|_| !runs_groups) {
         tokio::spawn(Arc::clone(&node).run_group(group));
     }
     let listener = TcpListener::bind(address(&flags.listen_client_urls[0])).await?;
@@ -91,7 +105,6 @@ impl Node {
             pace.tick().await;
             match self.host.group(id).replicate(Register::default()) {
                 Ok(register) => {
-                    self.registers().insert(id.get(), register.with_timeout(TIMEOUT));
                     let stopped = register.raft().stopped().await;
                     tracing::info!("group {id} has stopped: {stopped:?}");
                     assert!(matches!(stopped, Ok(()) | Err(Halted::Removed | Halted::Storage(_))));
@@ -99,10 +112,6 @@ impl Node {
                 Err(error) => tracing::warn!("group {id} does not start: {error}"),
             }
         }
-    }
-
-    fn registers(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Replicated<Register>>> {
-        self.registers.lock().expect("no thread panics with this lock")
     }
 
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<(), Failure> {
@@ -120,9 +129,40 @@ impl Node {
         let mut words = path.split('/').skip(1);
         let command = words.next().unwrap_or_default();
         let numbers: Vec<u64> = words.map(str::parse).collect::<Result<_, _>>()?;
-        // A path without a group is the probe of readiness.
-        let Some((group, numbers)) = numbers.split_first() else { return Ok(Vec::new()) };
-        let register = self.registers().get(group).cloned().ok_or("the group does not run")?;
+        let host = |at: &u64| usize::try_from(*at).map(|at| self.hosts[at].clone());
+        let all = self.hosts.iter().map(|(node, address)| (node.get(), address.clone()));
+        match (command, &numbers[..]) {
+            ("create", []) => {
+                let groups = (0..MANY_GROUPS as u64).map(GroupId::new);
+                self.host.create_groups(groups, all.take(3)).await?;
+            }
+            ("rebalance", []) => self.host.rebalance(all).await?,
+            ("readmit", [wiped]) => self.host.readmit_node(host(wiped)?.0).await?,
+            ("drain", [old]) => self.host.drain(host(old)?.0, all).await?,
+            ("counts", []) => return Ok(self.counts()),
+            (_, [group, numbers @ ..]) => return self.answer_for(*group, command, numbers).await,
+            // Any other path is the probe of readiness.
+            (_, []) => {}
+        }
+        Ok(Vec::new())
+    }
+
+    /// The number of groups in which this host votes, and the segments of its log.
+    fn counts(&self) -> Vec<u64> {
+        let groups = self.host.list();
+        let votes = groups.iter().filter(|it| it.membership.is_voter(self.host.id())).count();
+        let any = groups.iter().find_map(|group| self.host.raft(group.id));
+        vec![votes as u64, any.map_or(0, |group| group.metrics().storage().segments)]
+    }
+
+    async fn answer_for(
+        &self,
+        group: u64,
+        command: &str,
+        numbers: &[u64],
+    ) -> Result<Vec<u64>, Failure> {
+        let register = self.host.replicated::<Register>(GroupId::new(group));
+        let register = register.ok_or("the group does not run")?.with_timeout(TIMEOUT);
         let (raft, fresh) = (register.raft(), Consistency::Linearizable);
         if !raft.status().borrow().membership.members().contains_key(&raft.id()) {
             return Err("this host is no member".into());
@@ -155,8 +195,8 @@ impl Node {
             ("replace", [old, new]) => {
                 raft.replace_member(host(old)?.0, host(new)?.0, host(new)?.1).await?;
             }
-            ("leave", []) => self.host.remove(GroupId::new(*group)).await?,
-            _ => return Err(format!("{path}: no such command").into()),
+            ("leave", []) => self.host.remove(GroupId::new(group)).await?,
+            _ => return Err(format!("{command}: no such command").into()),
         }
         Ok(Vec::new())
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::task::JoinSet;
 
+use super::Workload;
 use super::stage::{Stage, linger, pass};
 use crate::disk::{Random, VolatileDisk};
 
@@ -19,11 +20,14 @@ const PAUSE_MAX: usize = 4_000;
 
 /// Adds these faults to the tasks of a workload, and returns when all have ended.
 pub(super) async fn inject(stage: &Arc<Stage>, mut tasks: JoinSet<()>) {
+    // An operation takes no step while a host is silent, so it needs some time between the faults.
+    let pause_max =
+        PAUSE_MAX * if let Workload::Operations(_) = stage.plan.workload { 6 } else { 1 };
     for task in 0..3 {
         let (stage, mut random) = (Arc::clone(stage), stage.random(task));
         tasks.spawn(async move {
             while !stage.is_calm() {
-                linger(&mut random, PAUSE_MAX).await;
+                linger(&mut random, pause_max).await;
                 if task == 0 {
                     partition(&stage, &mut random).await;
                 } else {

@@ -3,6 +3,8 @@
 //! Each group is a register that remembers all its values (`bin/torture_host.rs`). To the judge it
 //! is a store with one key, and its values in their order are the log.
 
+mod operator;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,16 +12,22 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::faults;
 use super::history::{
     End, Found, History, KeyValue, Keys, Operation, Persisted, Request, Response, StepResult,
 };
 use super::stage::{Stage, linger};
+use super::{Workload, faults};
 use crate::disk::Random;
 use crate::{eventually, http};
 
 /// The number of groups. Each begins on three of the four hosts.
 pub const GROUPS: usize = 12;
+
+/// The number of groups for operations. Each begins on the first three of the five hosts.
+pub const MANY_GROUPS: usize = 1000;
+
+/// The limit of the log of such a host, in segments.
+pub const SEGMENTS_MAX: u64 = 16;
 
 /// The start of the error of a write that was certainly not applied.
 pub const NOT_APPLIED: &str = "not applied: ";
@@ -34,17 +42,24 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(2);
 struct Hosts {
     stage: Arc<Stage>,
     ports: Vec<u16>,
+    groups: usize,
 }
 
 pub(super) async fn run(stage: Arc<Stage>) {
     let cluster = stage.cluster().await;
     let ports = (0..stage.size).map(|host| cluster.ports().client(host)).collect();
     drop(cluster);
-    stage.journal.record().histories = vec![History::default(); GROUPS];
-    let hosts = Arc::new(Hosts { stage: Arc::clone(&stage), ports });
+    let has_operator = matches!(stage.plan.workload, Workload::Operations(_));
+    let groups = if has_operator { MANY_GROUPS } else { GROUPS };
+    stage.journal.record().histories = vec![History::default(); groups];
+    let hosts = Arc::new(Hosts { stage: Arc::clone(&stage), ports, groups });
+    if has_operator {
+        hosts.operation("/create").await;
+    }
     // The judge has to see that each register begins empty.
-    for group in 0..GROUPS {
-        eventually("a new group answers", || hosts.operate(group % stage.size, group, None)).await;
+    for group in 0..groups {
+        let host = group % if has_operator { 3 } else { stage.size };
+        eventually("a new group answers", || hosts.operate(host, group, None)).await;
     }
     let (mut clients, mut movers) = (JoinSet::new(), JoinSet::new());
     for client in 0..CLIENTS {
@@ -52,11 +67,16 @@ pub(super) async fn run(stage: Arc<Stage>) {
     }
     let supervised = Arc::clone(&stage);
     clients.spawn(async move { supervised.supervise().await });
-    movers.spawn(Arc::clone(&hosts).move_replicas());
+    if has_operator {
+        movers.spawn(Arc::clone(&hosts).operate_hosts());
+        clients.spawn(Arc::clone(&hosts).watch_logs());
+    } else {
+        movers.spawn(Arc::clone(&hosts).move_replicas());
+    }
     faults::inject(&stage, movers).await;
     stage.is_over.store(true, Ordering::Relaxed);
     clients.join_all().await;
-    for group in 0..GROUPS {
+    for group in 0..groups {
         hosts.finish(group).await;
     }
 }
@@ -92,7 +112,7 @@ impl Hosts {
     async fn use_registers(self: Arc<Self>, client: u64) {
         let mut random = self.stage.random(10 + client);
         for number in (0..).take_while(|_| !self.stage.is_over()) {
-            let (host, group) = (random.below(self.stage.size), random.below(GROUPS));
+            let (host, group) = (random.below(self.stage.size), random.below(self.groups));
             let value = random.chance(50).then_some(number * CLIENTS + client);
             _ = self.operate(host, group, value).await;
             linger(&mut random, 40).await;
@@ -116,7 +136,7 @@ impl Hosts {
     /// Adds a host to a group with fewer than three members. Otherwise one of them leaves, or is
     /// replaced by the fourth host.
     async fn move_replica(&self, random: &mut Random) -> Result<(), String> {
-        let (host, group) = (random.below(self.stage.size), random.below(GROUPS));
+        let (host, group) = (random.below(self.stage.size), random.below(self.groups));
         let began = self.stage.journal.now();
         let members = self.members(host, group).await?;
         let old = members[random.below(members.len())];

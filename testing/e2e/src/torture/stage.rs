@@ -48,6 +48,7 @@ impl Stage {
                 (released, None, 3, 1)
             }
             Workload::Library(host) => (host, None, 4, 0),
+            Workload::Operations(host) => (host, Some(AUTO), 5, 0),
         };
         let disks: Vec<_> = (0..size).map_while(|_| VolatileDisk::mount()).collect();
         let dir = tempfile::tempdir().expect("a directory can be made");
@@ -57,7 +58,7 @@ impl Stage {
             faked_clock(library, &file)
         };
         let clocks = plan.faketime.iter().flat_map(|it| (0..size).map(move |at| clock(it, at)));
-        let settings = Settings {
+        let mut settings = Settings {
             members: size,
             spares,
             is_proxied: true,
@@ -67,6 +68,10 @@ impl Stage {
             program: Some(program.clone()),
             ..Settings::default()
         };
+        if let Workload::Operations(_) = plan.workload {
+            // Unoptimized hosts on two cores cannot keep the usual pace for a thousand groups.
+            (settings.heartbeat_ms, settings.election_ms) = (300, 2000);
+        }
         Self {
             cluster: Mutex::new(Cluster::start(settings).await),
             journal: Journal::new(),
@@ -178,8 +183,12 @@ impl Stage {
     pub(super) async fn replace_data(&self, member: usize, copy: Option<&Path>) {
         let dir = self.cluster().await.data_dir(member);
         let replace = || {
-            if dir.exists() {
-                fs::remove_dir_all(&dir)?;
+            // The disk of the tests skips files of a long listing while others are removed.
+            while dir.exists() {
+                match fs::remove_dir_all(&dir) {
+                    Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+                    result => result?,
+                }
             }
             copy.map_or(Ok(()), |copy| copy_dir(copy, &dir))?;
             File::open(dir.parent().unwrap_or(&dir))?.sync_all()

@@ -1,47 +1,20 @@
-//! Leaders and members of all groups of a node: where they are, and how they move.
-//!
-//! Leaders and members move only when one of these functions is called. They act on the groups that
-//! run here, a few at a time, so that the groups keep serving meanwhile.
+//! Moves leaders and members of the groups that run on this node, a few at a time. These calls need
+//! no other host to take part; those of `operation.rs` reach all groups of a cluster.
 
 use std::future::Future;
 
 use bytes::Bytes;
-use raft_core::{GroupId, NodeId};
+use raft_core::{GroupId, NodeId, Promotion};
 use tokio::task::JoinSet;
 
 use crate::error::ChangeError;
 use crate::handle::raft::Raft;
-use crate::node::group_host::GroupHost;
+use crate::host::group_host::GroupHost;
 
 /// Maximum number of groups that change at the same time.
 const CONCURRENCY: usize = 32;
 
-/// The groups that run on a node, counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupCounts {
-    /// Groups that run here.
-    pub running: usize,
-    /// Groups that this node leads.
-    pub led: usize,
-    /// Groups of which this node knows no leader.
-    pub without_leader: usize,
-}
-
 impl GroupHost {
-    /// Counts the groups that run here, for metrics of the node, which have no series for each
-    /// group. [`Raft::metrics`] has the metrics of one group.
-    pub fn counts(&self) -> GroupCounts {
-        let mut counts = GroupCounts::default();
-        for group in self.running() {
-            let leader = group.leader();
-            counts.running += 1;
-            counts.led += usize::from(leader == Some(self.id()));
-            counts.without_leader += usize::from(leader.is_none());
-        }
-        counts
-    }
-
     /// Spreads leaders evenly over the nodes: hands over the groups that another node should lead.
     /// Call it on each node, for example some minutes after one has started.
     ///
@@ -73,7 +46,8 @@ impl GroupHost {
     /// [`Raft::replace_member`] does for one. The new node has to run these groups already
     /// ([`group`](Self::group)), without having created them.
     ///
-    /// Returns the groups where it failed; the call can be repeated.
+    /// It returns when the replacements have begun, with the groups where that failed, and can be
+    /// repeated. [`drain`](Self::drain) reaches all groups of the node, and waits for the end.
     pub async fn replace_node(
         &self,
         old: NodeId,
@@ -84,7 +58,10 @@ impl GroupHost {
         let replaced = self.for_all(|_, group| {
             let address = address.clone();
             async move {
-                if !group.membership().await.members().contains_key(&old) {
+                let membership = group.membership().await;
+                let is_under_way = membership.promotion(new) == Promotion::Replaces(old)
+                    || membership.is_joint() && !membership.voters().contains(&old);
+                if is_under_way || !membership.members().contains_key(&old) {
                     return Ok(());
                 }
                 group.replace_member(old, new, address).await.map(drop)

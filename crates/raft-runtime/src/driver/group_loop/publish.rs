@@ -1,0 +1,69 @@
+//! Publishes the state of a group to its handles.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raft_core::{NodeId, RoleName, Trouble};
+
+use super::GroupLoop;
+use crate::telemetry::event_log::Event;
+
+/// Interval for publishing the status while the node is active.
+const STATUS_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Bytes of the newest entries that a node keeps in memory while it does not lead. A follower sends
+/// no entries, and loads older ones from its disk if it becomes leader.
+const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
+
+impl GroupLoop {
+    /// Publishes term, leader and commit index. The full status is published only after a change of
+    /// role or membership, or after an interval.
+    pub(super) fn publish(&mut self, changed: bool) {
+        let state = self.node.state();
+        let leader = state.leader().map_or(0, NodeId::get);
+        self.shared.term.store(state.current_term().get(), Ordering::Release);
+        self.shared.committed.store(state.commit_index().get(), Ordering::Release);
+        self.shared.leader.store(leader, Ordering::Release);
+        let now = self.clock.now();
+        if changed || now >= self.status_at {
+            self.status_at = now.after(STATUS_INTERVAL);
+            let own_max =
+                if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
+            self.node.limit_log_cache(self.registry.log_cache_bytes_max().min(own_max));
+            self.publish_troubles();
+            self.status.send_if_modified(|status| {
+                self.node.update_status(status);
+                // `Shared` always holds one receiver, from which subscribers are cloned, so the
+                // channel notifies only if there are more. A later subscriber sees the new value
+                // without a notification.
+                self.status.receiver_count() > 1
+            });
+        }
+    }
+
+    /// Publishes the troubles of the node, and logs those that are new.
+    fn publish_troubles(&self) {
+        let troubles = self.node.troubles();
+        let before = self.shared.replace_troubles(troubles.clone());
+        let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
+        let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
+        for trouble in troubles.into_iter().filter(is_new) {
+            if self.logs_troubles {
+                tracing::warn!(group = %self.group, trouble = trouble.name(), "{trouble}");
+            }
+            self.shared.event_log.record(Event::Trouble(trouble));
+        }
+    }
+
+    /// Publishes the last status, without a leader, and the last event.
+    pub(super) fn publish_end(&self, reason: &str) {
+        let mut last = self.node.status();
+        if last.role == RoleName::Leader {
+            last.role = RoleName::Follower;
+        }
+        last.leader = None;
+        self.shared.leader.store(0, Ordering::Release);
+        self.status.send_replace(last);
+        self.shared.event_log.record(Event::Stopped { reason: reason.to_owned() });
+    }
+}

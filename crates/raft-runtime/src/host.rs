@@ -1,0 +1,15 @@
+//! A node with many groups: it starts and deletes their replicas, shows their state, and carries
+//! out operations on all groups of a cluster.
+
+mod create;
+pub(crate) mod group_host;
+mod leaders;
+pub(crate) mod managed;
+pub(crate) mod monitoring;
+pub(crate) mod operation;
+mod plan;
+mod recovery;
+pub(crate) mod replica;
+mod requests;
+mod steps;
+mod survey;

@@ -1,0 +1,280 @@
+//! `GroupHost`: many groups on one node.
+//!
+//! The groups share the disk, the connections and the threads. Each has its own members, log and
+//! state machine, and the handle of a group is the same as that of a node with one group.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use raft_core::{GroupId, NodeId, RaftConfig, Status};
+use raft_storage::Storage;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+
+use crate::driver::executor::Executor;
+use crate::driver::log_limit::LogLimit;
+use crate::driver::registry::Registry;
+use crate::error::{Halted, StartError};
+use crate::handle::raft::Raft;
+use crate::host::managed::Program;
+use crate::host::monitoring::Totals;
+use crate::host::steps::request_handler;
+use crate::lock::Mutex;
+use crate::node::builder::{Builder, GroupSettings, Host};
+use crate::node::resources::{Resources, spawn_host};
+use crate::shared::admission::Admission;
+
+impl Host {
+    /// Does what [`GroupHost::builder`] does.
+    pub fn builder(config: RaftConfig) -> Builder {
+        Builder::new(config)
+    }
+}
+
+/// A running node with many groups. Cheap to clone. Dropping it does not stop the node;
+/// [`shutdown`](Self::shutdown) does.
+///
+/// All groups share a log, of which one sync makes the writes of all groups durable, the
+/// connections to other nodes, and a few threads. A group has its own members, and the settings of
+/// the node.
+///
+/// ```
+/// use raft_runtime::{GroupHost, GroupId, Loopback, MemoryStorage, RaftConfig, State};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Clone, Default, Serialize, Deserialize)]
+/// struct Counter(u64);
+///
+/// impl State for Counter {
+///     type Command = u64;
+///     type Answer = u64;
+///     fn apply(&mut self, number: u64) -> u64 {
+///         self.0 += number;
+///         self.0
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let host = GroupHost::builder(RaftConfig::join(1))
+///     .storage(MemoryStorage::new()) // durable: `FileStorage::open(path)?`
+///     .transport(Loopback::network().join())
+///     .replicate_groups(|_group| Counter::default())
+///     .await?;
+/// host.create_groups((1..=100).map(GroupId::new), [(1, "")]).await?;
+/// let orders = host.replicated::<Counter>(GroupId::new(7)).ok_or("it runs elsewhere")?;
+/// assert_eq!(orders.propose(2).await?, 2);
+/// # host.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Limits
+///
+/// * An idle group costs a heartbeat to each follower every ten seconds. Followers learn from the
+///   transport that a node has stopped or is silent. With [lease reads], preferred leaders or
+///   without pre-vote, all groups send heartbeats at the usual interval.
+/// * The log that all groups share stays near [`SnapshotPolicy::pinned_bytes_max`]: groups that
+///   hold old parts of it take a snapshot, and the entries of those that cannot are moved.
+///
+/// [lease reads]: RaftConfig::with_lease_reads
+/// [`SnapshotPolicy::pinned_bytes_max`]: raft_core::SnapshotPolicy::pinned_bytes_max
+#[derive(Clone)]
+pub struct GroupHost {
+    pub(super) inner: Arc<Inner>,
+}
+
+pub(super) struct Inner {
+    pub(super) resources: Resources,
+    pub(super) settings: GroupSettings,
+    pub(super) runtime: Handle,
+    /// How the host starts groups by itself, if it does.
+    pub(super) program: OnceLock<Program>,
+    /// The groups that do not run. No message starts one that has stopped.
+    pub(super) idle: Mutex<BTreeMap<GroupId, Idle>>,
+    /// Held while groups are created or deleted, so that these do not interleave.
+    pub(super) changing: Mutex<()>,
+    pub(super) totals: Mutex<Totals>,
+    pub(super) is_stopping: AtomicBool,
+    stop: watch::Sender<bool>,
+    pub(super) stopped: watch::Receiver<bool>,
+}
+
+/// A group that does not run.
+#[derive(Clone, Debug)]
+pub(super) enum Idle {
+    /// It is on the disk, and has not run in this process.
+    NotStarted,
+    /// It has no status if it could not start.
+    Stopped { reason: String, status: Option<Box<Status>> },
+}
+
+impl fmt::Debug for GroupHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupHost").field("node", &self.id()).finish_non_exhaustive()
+    }
+}
+
+/// One group may use a quarter of the node's admission limit, so that a stuck group cannot block
+/// the others.
+const GROUPS_TO_FILL_A_NODE: u64 = 4;
+
+/// With a thousand groups of three members, a node sends about seventy heartbeats a second.
+const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Builder {
+    /// Starts a node on which the program itself creates and starts each group, through the
+    /// returned handle. Most programs want [`replicate_groups`](Self::replicate_groups) or
+    /// [`start_groups`](Self::start_groups) instead. The initial members and the state machine of
+    /// this builder are not used.
+    ///
+    /// # Errors
+    ///
+    /// As [`build`](Self::build).
+    pub fn start_host(mut self) -> Result<GroupHost, StartError> {
+        // Most groups of a host do nothing most of the time.
+        self.settings.config.idle_heartbeat_interval.get_or_insert(IDLE_HEARTBEAT_INTERVAL);
+        let bytes_max = self.settings.admission_bytes_max;
+        self.settings.node_admission = Some(Arc::new(Admission::new(bytes_max)));
+        self.settings.admission_bytes_max = bytes_max / GROUPS_TO_FILL_A_NODE;
+        let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
+        let (opened, transport) = self.open(&mut *storage)?;
+        let (stored, config) = (storage.groups(), &self.settings.config);
+        let log_limit =
+            LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade());
+        let registry = Arc::new(Registry::of_host());
+        let (resources, executor) =
+            Resources::start(opened, storage, transport, registry, self.inbox, log_limit)?;
+        GroupHost::run(resources, executor, self.settings, stored)
+    }
+}
+
+impl GroupHost {
+    /// Creates a builder for a node with many groups: [`Builder::replicate_groups`] starts it.
+    pub fn builder(config: RaftConfig) -> Builder {
+        Builder::new(config)
+    }
+
+    /// Drives the runtime of the node in a new thread, until the node is shut down.
+    fn run(
+        resources: Resources,
+        executor: Executor,
+        settings: GroupSettings,
+        stored: Vec<GroupId>,
+    ) -> Result<Self, StartError> {
+        let (stop, mut stop_requested) = watch::channel(false);
+        let (ended, stopped) = watch::channel(false);
+        let inner = Arc::new(Inner {
+            resources,
+            settings,
+            runtime: executor.handle().clone(),
+            program: OnceLock::new(),
+            idle: Mutex::new(stored.into_iter().map(|id| (id, Idle::NotStarted)).collect()),
+            changing: Mutex::default(),
+            totals: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            stop,
+            stopped,
+        });
+        inner.resources.transport.handle_requests(request_handler(&inner));
+        let host = Self { inner: Arc::clone(&inner) };
+        spawn_host(move || {
+            executor.run(async move {
+                // This thread holds the sender, so the groups keep running without any handle.
+                drop(stop_requested.wait_for(|is_requested| *is_requested).await);
+            });
+            // Each group has stopped its own state machine.
+            inner.resources.stop(executor, || ());
+            ended.send_replace(true);
+        })?;
+        Ok(host)
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> NodeId {
+        self.inner.settings.config.node_id()
+    }
+
+    /// The handle of a group; `None` if it does not run here. A handle ends with its replica, so
+    /// ask for it anew for each request.
+    pub fn raft(&self, id: GroupId) -> Option<Raft> {
+        let running = self.registry().get(id)?;
+        Some(Raft::new(running, self.inner.settings.operation_timeout))
+    }
+
+    /// The groups that run here, in the order of their ids.
+    pub(super) fn running(&self) -> impl Iterator<Item = Raft> + use<> {
+        let timeout = self.inner.settings.operation_timeout;
+        self.registry().running().into_iter().map(move |running| Raft::new(running, timeout))
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.inner.resources.registry
+    }
+
+    /// The groups on the disk, whether they run or not. It blocks until the disk thread answers;
+    /// [`list`](Self::list) does not.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the node has stopped.
+    pub fn groups(&self) -> Result<Vec<GroupId>, StartError> {
+        self.with_storage(|storage| storage.groups())
+    }
+
+    /// Stops all groups and the node, and waits until its storage is closed. Groups that this node
+    /// leads get another leader first. A state machine that hangs is left running after the time
+    /// limit of operations.
+    pub async fn shutdown(&self) {
+        self.inner.is_stopping.store(true, Ordering::SeqCst);
+        let mut ending = JoinSet::new();
+        for group in self.running() {
+            ending.spawn(async move { group.shutdown().await });
+        }
+        while ending.join_next().await.is_some() {}
+        self.inner.stop.send_replace(true);
+        // An error means that the thread has ended already.
+        let _ = self.inner.stopped.clone().wait_for(|has_stopped| *has_stopped).await;
+    }
+
+    /// Waits until the node has been [shut down](Self::shutdown), or until an error has ended all
+    /// of its groups. An error of a single group is returned by [`Raft::stopped`] of that group.
+    ///
+    /// # Errors
+    ///
+    /// [`Halted`] if the disk failed, or if a thread that all groups share panicked. Call
+    /// [`shutdown`](Self::shutdown) then, which closes the connections and the storage.
+    pub async fn stopped(&self) -> Result<(), Halted> {
+        let mut stopped = self.inner.stopped.clone();
+        tokio::select! {
+            // A failure is also returned after the shutdown that followed it.
+            biased;
+            halted = self.registry().failed() => Err(halted),
+            ended = stopped.wait_for(|has_stopped| *has_stopped) => {
+                ended.map(drop).map_err(|_| Halted::Panicked("host"))
+            }
+        }
+    }
+
+    /// Runs work that may block on a thread of the pool. It begins with this call, and continues if
+    /// the caller drops the future.
+    pub(super) fn unblocked<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, StartError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, StartError>> + 'static {
+        let (host, (answer, result)) = (self.clone(), oneshot::channel());
+        self.inner.resources.pool.run(move || drop(answer.send(work(&host))));
+        async move { result.await.unwrap_or(Err(StartError::Stopped)) }
+    }
+
+    pub(super) fn with_storage<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut dyn Storage) -> T + Send + 'static,
+    ) -> Result<T, StartError> {
+        self.inner.resources.disk.with_storage(work).ok_or(StartError::Stopped)
+    }
+}

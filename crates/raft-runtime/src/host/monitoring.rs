@@ -1,0 +1,310 @@
+//! What a host shows of its groups: a list, counts, events and metrics.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use raft_core::{EntryId, GroupId, Index, Membership, NodeId, Status, Term, Trouble};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, watch};
+
+use crate::handle::events::EventsError;
+use crate::handle::raft::Raft;
+use crate::host::group_host::{GroupHost, Idle};
+use crate::metrics::families::Family;
+use crate::metrics::list::of_node;
+use crate::telemetry::event_log::GroupEvent;
+
+/// A group on a node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    /// The group.
+    pub id: GroupId,
+    /// Whether it runs here.
+    pub state: GroupState,
+    /// Its leader, if it runs and knows one.
+    pub leader: Option<NodeId>,
+    /// Its members, as this node knew them last; empty if it has not run.
+    pub membership: Membership,
+    /// The last entry of its log on this node.
+    pub last: EntryId,
+    /// The last entry that is known to be committed.
+    pub commit_index: Index,
+    /// The last entry that is applied on this node.
+    pub applied_index: Index,
+    /// Why this node, or a peer, takes no part in it.
+    pub troubles: Vec<Trouble>,
+    /// `None` if its log has not been read.
+    pub(super) term: Option<Term>,
+}
+
+/// Whether a group runs on a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupState {
+    /// It is on the disk, and the program has not started it.
+    NotStarted,
+    /// Its state is being read from the disk.
+    Starting,
+    /// It runs, and has no data yet: it waits for a leader or fetches its first snapshot.
+    Waiting,
+    /// It runs.
+    Running,
+    /// It has stopped or could not start, and keeps its data.
+    Stopped {
+        /// The reason, with all causes.
+        reason: String,
+    },
+}
+
+impl GroupState {
+    const NAMES: [&str; 5] = ["not_started", "starting", "waiting", "running", "stopped"];
+
+    const fn name(&self) -> &'static str {
+        Self::NAMES[match self {
+            Self::NotStarted => 0,
+            Self::Starting => 1,
+            Self::Waiting => 2,
+            Self::Running => 3,
+            Self::Stopped { .. } => 4,
+        }]
+    }
+
+    pub(super) const fn runs(&self) -> bool {
+        matches!(self, Self::Waiting | Self::Running)
+    }
+}
+
+impl GroupInfo {
+    fn new(id: GroupId, state: GroupState, status: Option<&Status>) -> Self {
+        Self {
+            id,
+            state,
+            leader: None,
+            membership: status.map(|it| it.membership.clone()).unwrap_or_default(),
+            last: status.map(|it| it.last).unwrap_or_default(),
+            commit_index: status.map(|it| it.commit_index).unwrap_or_default(),
+            applied_index: status.map(|it| it.last_applied).unwrap_or_default(),
+            troubles: Vec::new(),
+            term: status.map(|it| it.term),
+        }
+    }
+
+    fn of_running(group: &Raft) -> Self {
+        let status = group.node.shared.status.borrow();
+        let is_empty = status.last == EntryId::ZERO;
+        let state = if is_empty { GroupState::Waiting } else { GroupState::Running };
+        Self {
+            leader: status.leader,
+            commit_index: group.commit_index(),
+            applied_index: group.applied_index(),
+            troubles: group.troubles(),
+            ..Self::new(group.group(), state, Some(&status))
+        }
+    }
+
+    fn of_idle(id: GroupId, idle: &Idle) -> Self {
+        match idle {
+            Idle::NotStarted => Self::new(id, GroupState::NotStarted, None),
+            Idle::Stopped { reason, status } => {
+                Self::new(id, GroupState::Stopped { reason: reason.clone() }, status.as_deref())
+            }
+        }
+    }
+}
+
+/// The groups of a node, counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupCounts {
+    /// Groups that run here.
+    pub running: usize,
+    /// Groups that this node leads.
+    pub led: usize,
+    /// Groups that run here and know no leader.
+    pub without_leader: usize,
+    /// Groups that have stopped here or could not start, and keep their data.
+    pub stopped: usize,
+}
+
+/// A subscription to the events of all groups of a node, from now on. Connections and the disk are
+/// left out, because they are the same for all groups.
+#[derive(Debug)]
+pub struct GroupEvents {
+    events: broadcast::Receiver<GroupEvent>,
+    stopped: watch::Receiver<bool>,
+}
+
+impl GroupEvents {
+    /// Waits for the next event. Cancel-safe: dropping the future loses no event.
+    ///
+    /// # Errors
+    ///
+    /// [`EventsError::Missed`] once per gap: read [`GroupHost::list`] then.
+    /// [`EventsError::Stopped`] after the last event of a host that has stopped.
+    pub async fn next(&mut self) -> Result<GroupEvent, EventsError> {
+        tokio::select! {
+            biased;
+            event = self.events.recv() => event.map_err(|error| match error {
+                RecvError::Lagged(count) => EventsError::Missed { count },
+                RecvError::Closed => EventsError::Stopped,
+            }),
+            _ = self.stopped.wait_for(|has_stopped| *has_stopped) => Err(EventsError::Stopped),
+        }
+    }
+}
+
+/// The counters of the groups that have stopped, so that the sums of the node never fall.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Totals {
+    counters: [u64; COUNTERS.len()],
+    /// The families with a label for the group, as they were published last.
+    #[cfg(feature = "metrics")]
+    published: Vec<Family>,
+}
+
+const COUNTERS: [(&str, &str); 4] = [
+    ("raft_leader_changes_total", "Changes of the known leader, including its loss."),
+    ("raft_forwarded_total", "Proposals forwarded to the leader."),
+    ("raft_proposals_failed_total", "Proposals that were refused, or whose outcome is unknown."),
+    ("raft_reads_total", "Linearizable reads that were confirmed."),
+];
+
+impl Totals {
+    pub(super) fn add(&mut self, Status { counters: it, .. }: &Status) {
+        let more = [it.leader_changes, it.forwarded, it.proposals_failed, it.reads];
+        self.counters.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
+    }
+}
+
+/// Maximum number of groups that one metric names.
+const NAMED_MAX: usize = 10;
+
+impl GroupHost {
+    /// All groups of this node, in the order of their ids. It does not wait for any of them.
+    pub fn list(&self) -> Vec<GroupInfo> {
+        let idle = self.inner.idle.lock();
+        let mut all: BTreeMap<_, _> =
+            idle.iter().map(|(id, idle)| (*id, GroupInfo::of_idle(*id, idle))).collect();
+        for id in self.registry().starting() {
+            all.insert(id, GroupInfo::new(id, GroupState::Starting, None));
+        }
+        for group in self.running() {
+            // A group that is stopping is still in the registry.
+            if !matches!(idle.get(&group.group()), Some(Idle::Stopped { .. })) {
+                all.insert(group.group(), GroupInfo::of_running(&group));
+            }
+        }
+        all.into_values().collect()
+    }
+
+    /// Counts the groups of this node.
+    pub fn counts(&self) -> GroupCounts {
+        let mut counts = GroupCounts::default();
+        for group in self.running() {
+            let leader = group.leader();
+            counts.running += 1;
+            counts.led += usize::from(leader == Some(self.id()));
+            counts.without_leader += usize::from(leader.is_none());
+        }
+        let is_stopped = |idle: &&Idle| matches!(idle, Idle::Stopped { .. });
+        counts.stopped = self.inner.idle.lock().values().filter(is_stopped).count();
+        counts
+    }
+
+    /// Subscribes to the events of all groups: starts, changes of leader and members, ends and
+    /// deletions. Subscribe first and then read [`list`](Self::list), to miss nothing.
+    pub fn events(&self) -> GroupEvents {
+        let events = self.inner.resources.events.subscribe();
+        GroupEvents { events, stopped: self.inner.stopped.clone() }
+    }
+
+    /// The metrics of this node, for an exporter: those of its disk and its connections, sums over
+    /// its groups, and at most ten groups each that lag, lack a leader or keep the log.
+    pub fn families(&self) -> Vec<Family> {
+        let (resources, groups) = (&self.inner.resources, self.list());
+        let (disk, snapshots) = (resources.disk.state(), resources.opened.manager.stats());
+        let age = snapshots.newest.map(|it| it.age(resources.opened.clock.now()));
+        let network = resources.transport.stats();
+        let mut all =
+            of_node(&resources.stages, &network, &disk, &snapshots, age.unwrap_or_default());
+
+        let mut totals = self.inner.totals.lock().clone();
+        let (mut waiting, mut lags) = (0, Vec::new());
+        for group in self.running() {
+            let (shared, status) = (&group.node.shared, group.node.shared.status.borrow());
+            totals.add(&status);
+            waiting += shared.tickets.len() as u64;
+            let slowest = status.progress.iter().map(|(_, it)| it.match_index).min();
+            let done = shared.applied().min(slowest.unwrap_or(status.last.index));
+            let lag = shared.committed.load(Ordering::Acquire).saturating_sub(done.get());
+            lags.push((group.group(), lag));
+        }
+        let counters = COUNTERS.into_iter().zip(totals.counters);
+        all.extend(counters.map(|((name, help), sum)| Family::counter(name, help).is(sum)));
+
+        let count = |holds: &dyn Fn(&GroupInfo) -> bool| {
+            groups.iter().filter(|it| holds(it)).count() as u64
+        };
+        let has_no_leader = |group: &GroupInfo| group.leader.is_none();
+        let moved = disk.moved.lock().clone();
+        all.extend([
+            Family::gauge("raft_waiting_callers", "Proposals and reads in progress.").is(waiting),
+            Family::gauge("raft_groups", "Groups of this node, by state.").each(
+                GroupState::NAMES,
+                |family, state| {
+                    family.with(&[("state", state)], count(&|it| it.state.name() == state))
+                },
+            ),
+            Family::gauge("raft_groups_led", "Groups that this node leads.")
+                .is(count(&|it| it.leader == Some(self.id()))),
+            Family::gauge(
+                "raft_groups_without_leader",
+                "Groups that know no leader or do not run.",
+            )
+            .is(count(&has_no_leader)),
+            Family::gauge("raft_groups_with_trouble", "Groups in which a node takes no part.")
+                .is(count(&|it| !it.troubles.is_empty())),
+            Family::gauge("raft_groups_keeping_log", "Groups that cannot compact their log.")
+                .is(moved.len() as u64),
+            largest(
+                "raft_group_lag_entries",
+                "Committed entries that this node has not applied, or that a follower lacks.",
+                lags,
+            ),
+            largest(
+                "raft_group_without_leader",
+                "1 for a group that knows no leader or does not run.",
+                groups.iter().map(|group| (group.id, has_no_leader(group).into())),
+            ),
+            largest("raft_group_kept_log_bytes", "Log of a group that cannot compact it.", moved),
+        ]);
+        all
+    }
+
+    /// Publishes [`families`](Self::families) to the global recorder of the `metrics` crate, as
+    /// [`Metrics::publish`](crate::Metrics::publish) does. A group that is named no more gets zero.
+    #[cfg(feature = "metrics")]
+    pub fn publish_metrics(&self) {
+        let families = self.families();
+        let named = families.iter().filter(|it| it.name.starts_with("raft_group_")).cloned();
+        let mut before =
+            std::mem::replace(&mut self.inner.totals.lock().published, named.collect());
+        before.iter_mut().flat_map(|family| &mut family.samples).for_each(|it| it.value = 0.0);
+        crate::metrics::exporter::publish(&[before, families].concat());
+    }
+}
+
+/// A gauge with the groups whose values are the largest, and above zero.
+fn largest(
+    name: &'static str,
+    help: &'static str,
+    values: impl IntoIterator<Item = (GroupId, u64)>,
+) -> Family {
+    let mut values: Vec<_> = values.into_iter().filter(|(_, value)| *value > 0).collect();
+    values.sort_by_key(|(_, value)| Reverse(*value));
+    Family::gauge(name, help).each(values.into_iter().take(NAMED_MAX), |family, (group, value)| {
+        family.with(&[("group", &group.to_string())], value)
+    })
+}

@@ -1,0 +1,421 @@
+//! Operations on all groups of a cluster. Each one surveys the nodes, plans the next steps and
+//! sends them, until nothing is left to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use raft_core::{GroupId, HistoryId, Index, NodeId, Promotion, StateMachine};
+use raft_storage::Applier;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{OperationError, StartError};
+use crate::host::create::checked_nodes;
+use crate::host::group_host::GroupHost;
+use crate::host::plan::{Place, Places, Plan, Planner, Task, unsettled};
+use crate::host::recovery::{highest, resume, stop_all};
+use crate::host::requests::{Request, Step, decode_failures};
+use crate::host::survey::{Introductions, Survey};
+use crate::node::open::random_u64;
+
+/// A node that may get replicas. A pair of id and address converts into one.
+#[derive(Clone, Debug)]
+pub struct Node {
+    id: u64,
+    place: Place,
+}
+
+impl Node {
+    /// A node without a zone.
+    pub fn new(id: u64, address: impl Into<Bytes>) -> Self {
+        Self { id, place: Place { address: address.into(), zone: None } }
+    }
+
+    /// Names the zone of the node, such as a rack or a data centre: its nodes may fail together.
+    #[must_use]
+    pub fn in_zone(mut self, zone: impl Into<String>) -> Self {
+        self.place.zone = Some(zone.into());
+        self
+    }
+}
+
+impl<A: Into<Bytes>> From<(u64, A)> for Node {
+    fn from((id, address): (u64, A)) -> Self {
+        Self::new(id, address)
+    }
+}
+
+/// How far an operation has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The groups of the cluster.
+    pub groups: usize,
+    /// The groups that are known to need a change. One may need several, one after the other.
+    pub remaining: usize,
+    /// The nodes that do not answer. The operation waits for them.
+    pub silent: Vec<NodeId>,
+    /// The groups that the operation waits for, each with the reason.
+    pub waiting: Vec<(GroupId, String)>,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} groups to go", self.remaining, self.groups)?;
+        for node in &self.silent {
+            write!(f, "; {node} does not answer")?;
+        }
+        let first = self.waiting.first();
+        first.map_or(Ok(()), |(group, reason)| write!(f, "; group {group}: {reason}"))
+    }
+}
+
+/// An operation on all groups of a cluster, which runs when it is awaited.
+///
+/// It can be called on any node that has a group or is given one that has. It has no time limit: it
+/// ends when it is done, and waits for nodes that do not answer. Dropping it stops it; calling it
+/// again, on any node, continues it. Run one operation at a time.
+#[must_use = "an operation does nothing until it is awaited"]
+pub struct Operation {
+    host: GroupHost,
+    goal: Goal,
+    nodes: Option<Vec<Node>>,
+    lost: BTreeSet<NodeId>,
+    moves_max: usize,
+    report: Box<dyn FnMut(&Progress) + Send>,
+}
+
+enum Goal {
+    Readmit(NodeId),
+    UpdateAddress(NodeId, Bytes),
+    Drain(NodeId),
+    /// It counts how often the leadership of each group was to be transferred.
+    Rebalance(BTreeMap<GroupId, u32>),
+    Recover,
+    Restore(GroupId, Backup),
+}
+
+enum Backup {
+    Unwritten(Option<Box<Applier>>),
+    Written(HistoryId),
+}
+
+/// A group keeps its leader after this many transfers, because it may prefer that one.
+const TRANSFERS_MAX: u32 = 4;
+
+/// Maximum number of steps in one request, whose size is limited.
+const STEPS_MAX: usize = 128;
+
+impl GroupHost {
+    /// Readmits a node that was started with an empty disk to all of its groups, as
+    /// [`Raft::readmit_member`](crate::Raft::readmit_member) does for one. It ends when the node
+    /// votes in them again. Call it on another node.
+    pub fn readmit_node(&self, node: NodeId) -> Operation {
+        self.operation(Goal::Readmit(node), None)
+    }
+
+    /// Changes the address of a node in all of its groups, once it answers at the new one.
+    pub fn update_address(&self, node: NodeId, address: impl Into<Bytes>) -> Operation {
+        self.operation(Goal::UpdateAddress(node, address.into()), None)
+    }
+
+    /// Moves all replicas of a node, which may be dead, to these nodes. Each goes to the zone that
+    /// has the fewest replicas of its group, and there to the emptiest node. To replace a node,
+    /// give only the new one.
+    pub fn drain(&self, node: NodeId, to: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
+        self.operation(Goal::Drain(node), Some(to.into_iter().map(Into::into).collect()))
+    }
+
+    /// Spreads the replicas of each group over the zones of these nodes, and then replicas and
+    /// leaders over the nodes. No move takes a copy or a zone from a group. Replicas on other nodes
+    /// stay where they are.
+    pub fn rebalance(&self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
+        let nodes = nodes.into_iter().map(Into::into).collect();
+        self.operation(Goal::Rebalance(BTreeMap::new()), Some(nodes))
+    }
+
+    /// Continues each group that has lost the disks of a majority from its most up-to-date replica.
+    /// **Writes that only the lost disks had are lost.** Name the nodes that are gone for good with
+    /// [`without`](Operation::without), make sure that they stay down, and [`drain`](Self::drain)
+    /// them afterwards. Nodes that run with an empty disk get these groups again.
+    ///
+    /// The hosts must run their groups by themselves ([`Builder::start_groups`]).
+    ///
+    /// [`Builder::start_groups`]: crate::Builder::start_groups
+    pub fn recover(&self) -> Operation {
+        self.operation(Goal::Recover, None)
+    }
+
+    /// Puts the state of `backup` in the place of a group, on these members, of which this node
+    /// must be one. **The present data of the group is deleted on all nodes**, if there is any. Its
+    /// sessions end. Until the operation ends, the group may have a single voter.
+    ///
+    /// A second call begins with the backup again, and so deletes what was written since. To finish
+    /// a restore that was interrupted, or to start the old replicas if it had not begun, call
+    /// [`recover`](Self::recover).
+    ///
+    /// The hosts must run their groups by themselves ([`Builder::start_groups`]).
+    ///
+    /// [`Builder::start_groups`]: crate::Builder::start_groups
+    pub fn restore_group(
+        &self,
+        id: GroupId,
+        members: impl IntoIterator<Item = impl Into<Node>>,
+        backup: impl StateMachine,
+    ) -> Operation {
+        let backup = Backup::Unwritten(Some(Box::new(Applier::new(backup))));
+        self.operation(
+            Goal::Restore(id, backup),
+            Some(members.into_iter().map(Into::into).collect()),
+        )
+    }
+
+    fn operation(&self, goal: Goal, nodes: Option<Vec<Node>>) -> Operation {
+        let (host, lost, report) = (self.clone(), BTreeSet::new(), Box::new(|_: &Progress| ()));
+        Operation { host, goal, nodes, lost, moves_max: 32, report }
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        !self.inner.is_stopping.load(Ordering::SeqCst) && !self.registry().has_failed()
+    }
+
+    pub(super) fn check_running(&self) -> Result<(), OperationError> {
+        self.is_serving().then_some(()).ok_or(OperationError::Stopped)
+    }
+}
+
+impl Operation {
+    /// Calls `report` whenever the progress changes. The log has it, too.
+    pub fn on_progress(self, report: impl FnMut(&Progress) + Send + 'static) -> Self {
+        Self { report: Box::new(report), ..self }
+    }
+
+    /// Limits the groups that move at the same time. Default 32.
+    pub fn moves_max(self, groups: usize) -> Self {
+        Self { moves_max: groups.max(1), ..self }
+    }
+
+    /// Names nodes that are gone, so that the operation does not wait for them. It cannot see a
+    /// group that only these nodes have.
+    pub fn without(mut self, lost: impl IntoIterator<Item = NodeId>) -> Self {
+        self.lost.extend(lost);
+        self
+    }
+
+    async fn run(mut self) -> Result<(), OperationError> {
+        let places = self.places()?;
+        let mut nodes = Introductions::new(&self.host);
+        if let Goal::UpdateAddress(node, address) = &self.goal {
+            nodes.add(*node, address, true);
+        }
+        for (node, place) in &places {
+            nodes.add(*node, &place.address, false);
+        }
+        let (mut reported, mut log_at) = (None, Instant::now());
+        loop {
+            self.host.check_running()?;
+            let began = Instant::now();
+            let survey = nodes.survey(&self.lost).await;
+            let (silent, took) = (self.silent(&survey, &places)?, began.elapsed());
+            let plan = self.plan(&survey, &places, &silent).await?;
+            let (groups, remaining) = (survey.groups.len(), plan.len());
+            let stuck = plan.iter().filter(|(_, task)| **task == Task::NoPlace).map(|(id, _)| *id);
+            let stuck: Vec<GroupId> = stuck.collect();
+            let waiting = self.take_steps(plan).await;
+            let progress = Progress { groups, remaining, silent, waiting };
+            let is_over = progress.silent.is_empty() && remaining == stuck.len();
+            if is_over || Instant::now() >= log_at {
+                tracing::info!(operation = self.goal.name(), "{progress}");
+                log_at = Instant::now() + self.host.inner.settings.operation_timeout;
+            }
+            if reported.as_ref() != Some(&progress) {
+                (self.report)(reported.insert(progress));
+            }
+            if is_over {
+                return if stuck.is_empty() { Ok(()) } else { Err(OperationError::NoPlace(stuck)) };
+            }
+            // Surveys take at most a fifth of the time, however many groups there are.
+            let settings = &self.host.inner.settings;
+            let pause = (4 * took).min(settings.config.election_timeout_max);
+            sleep(pause.max(settings.config.heartbeat_interval)).await;
+        }
+    }
+
+    fn places(&mut self) -> Result<Places, OperationError> {
+        let nodes = self.nodes.take().map(|nodes| nodes.into_iter().map(|it| (it.id, it.place)));
+        let mut places = nodes.map(checked_nodes).transpose()?.unwrap_or_default();
+        places.retain(|node, _| !self.lost.contains(node));
+        let me = self.host.id();
+        let needs_program = matches!(self.goal, Goal::Recover | Goal::Restore(..));
+        let fault = match self.goal {
+            _ if self.lost.contains(&me) => format!("{me} is named as lost: call another node"),
+            _ if needs_program && self.host.inner.program.get().is_none() => {
+                "this host starts no groups by itself: start it with start_groups".to_owned()
+            }
+            Goal::Restore(..) if !places.contains_key(&me) => {
+                format!("{me} is not among the members: restore the group on one of them")
+            }
+            Goal::Readmit(node) if node == me => {
+                format!("{me} cannot readmit itself: call another node")
+            }
+            Goal::Readmit(_)
+            | Goal::UpdateAddress(..)
+            | Goal::Drain(_)
+            | Goal::Rebalance(_)
+            | Goal::Recover
+            | Goal::Restore(..) => return Ok(places),
+        };
+        Err(OperationError::Invalid(fault))
+    }
+
+    /// The nodes whose answer is missing. Any of them may have a group that no other node shows.
+    fn silent(&self, survey: &Survey, places: &Places) -> Result<Vec<NodeId>, OperationError> {
+        let mut needed = survey.members();
+        needed.extend(places.keys().chain([&self.host.id()]));
+        if let Goal::Drain(node) = &self.goal {
+            needed.remove(node);
+        }
+        let is_silent = |node: &NodeId| !survey.answers(*node) && !self.lost.contains(node);
+        let silent: Vec<NodeId> = needed.into_iter().filter(is_silent).collect();
+        if survey.groups.is_empty() && silent.is_empty() && !matches!(self.goal, Goal::Restore(..))
+        {
+            let fault = "neither this node nor a given one has a group: call a node that has one";
+            return Err(OperationError::Invalid(fault.into()));
+        }
+        Ok(silent)
+    }
+
+    async fn plan(
+        &mut self,
+        survey: &Survey,
+        places: &Places,
+        silent: &[NodeId],
+    ) -> Result<Plan, OperationError> {
+        let planner = Planner { survey, places };
+        let mut plan = match &mut self.goal {
+            Goal::Readmit(node) => planner.readmit(*node),
+            Goal::UpdateAddress(node, address) => planner.update_address(*node, address),
+            Goal::Drain(node) => planner.drain(*node),
+            Goal::Rebalance(transfers) => {
+                let is_left_alone = |id| transfers.get(&id).is_some_and(|it| *it >= TRANSFERS_MAX);
+                let plan = planner.spread_replicas();
+                if plan.is_empty() { planner.spread_leaders(is_left_alone) } else { plan }
+            }
+            Goal::Recover => planner.recover(),
+            Goal::Restore(id, backup) => {
+                let group = survey.groups.get(id).cloned().unwrap_or_default();
+                let task = match backup {
+                    Backup::Written(history) => resume(&group)
+                        .or_else(|| planner.rejoin(&group, *history, Index::new(u64::MAX)))
+                        .or_else(|| unsettled(&group)),
+                    Backup::Unwritten(state) => match stop_all(&group) {
+                        None if silent.is_empty() => {
+                            let state = state.take().expect("it is written once");
+                            let member = |it: &Place| (it.address.clone(), Promotion::Automatic);
+                            let members = places.iter().map(|(node, it)| (*node, member(it)));
+                            let (host, above) = (&self.host, highest(&group));
+                            let written =
+                                host.begin_history(*id, members.collect(), above, |_| Ok(*state));
+                            let failed = |error: StartError| OperationError::Failed {
+                                node: host.id(),
+                                reason: format!("{error}; `recover` starts the old replicas again"),
+                            };
+                            *backup = Backup::Written(written.await.map_err(failed)?);
+                            Some(Task::Waits("it begins".to_owned()))
+                        }
+                        task => task.or_else(|| Some(Task::Steps(Vec::new()))),
+                    },
+                };
+                task.map(|task| (*id, task)).into_iter().collect()
+            }
+        };
+        if !matches!(self.goal, Goal::Restore(..)) {
+            for (id, _) in survey.groups.iter().filter(|(_, group)| group.is_unknown()) {
+                let waits =
+                    || Task::Waits("it has no leader, and has not started on a node".into());
+                plan.entry(*id).or_insert_with(waits);
+            }
+        }
+        // A picture that lacks a node could lead to needless moves, or to a recovery from a stale
+        // replica.
+        if !silent.is_empty() {
+            for task in plan.values_mut() {
+                *task = Task::Steps(Vec::new());
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Sends the steps that are due. Returns the groups that wait, or whose step failed.
+    async fn take_steps(&mut self, plan: Plan) -> Vec<(GroupId, String)> {
+        let moving = plan.values().filter(|task| matches!(task, Task::Moving(_))).count();
+        let mut moves_left = self.moves_max.saturating_sub(moving);
+        let (mut due, mut waiting) = (BTreeMap::<NodeId, Vec<_>>::new(), Vec::new());
+        // Each round begins at another group, so that steps which always fail hold up no others.
+        let mut plan: Vec<_> = plan.into_iter().collect();
+        let first = random_u64().unwrap_or_default() % plan.len().max(1) as u64;
+        plan.rotate_left(usize::try_from(first).unwrap_or_default());
+        for (id, task) in plan {
+            match task {
+                Task::Steps(steps) => {
+                    for (node, step) in steps {
+                        due.entry(node).or_default().push((id, step));
+                    }
+                }
+                Task::Move(leader, step) if moves_left > 0 => {
+                    moves_left -= 1;
+                    if let (Goal::Rebalance(transfers), Step::Transfer(_)) = (&mut self.goal, &step)
+                    {
+                        *transfers.entry(id).or_default() += 1;
+                    }
+                    due.entry(leader).or_default().push((id, step));
+                }
+                Task::Moving(reason) | Task::Waits(reason) => waiting.push((id, reason)),
+                Task::Move(..) | Task::NoPlace => {}
+            }
+        }
+        let mut asking = JoinSet::new();
+        for (node, mut steps) in due {
+            steps.truncate(STEPS_MAX);
+            let (host, limit) = (self.host.clone(), self.host.inner.settings.operation_timeout);
+            asking.spawn(async move { host.ask(node, &Request::Steps(steps), limit).await });
+        }
+        let answers = asking.join_all().await.into_iter().flatten();
+        let mut failed: Vec<_> =
+            answers.filter_map(|it| decode_failures(it).ok()).flatten().collect();
+        failed.sort();
+        waiting.sort();
+        [failed, waiting].concat()
+    }
+}
+
+impl Goal {
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Readmit(_) => "readmit",
+            Self::UpdateAddress(..) => "update address",
+            Self::Drain(_) => "drain",
+            Self::Rebalance(_) => "rebalance",
+            Self::Recover => "recover",
+            Self::Restore(..) => "restore",
+        }
+    }
+}
+
+impl IntoFuture for Operation {
+    type Output = Result<(), OperationError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
+
+impl fmt::Debug for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operation").field("goal", &self.goal.name()).finish_non_exhaustive()
+    }
+}

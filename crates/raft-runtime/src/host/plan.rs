@@ -1,0 +1,273 @@
+//! Decides the next steps of an operation from a survey. It does no I/O and remembers nothing, so
+//! an operation that is repeated after a crash continues where the cluster is.
+//!
+//! A replica moves by a learner that replaces a voter once it has caught up. So a group never has
+//! fewer copies than before.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use raft_core::{Change, ChangeRequest, GroupId, NodeId, Promotion};
+
+use crate::host::requests::{Replica, Step};
+use crate::host::survey::{Group, Survey};
+
+/// The nodes that may get replicas.
+pub(super) type Places = BTreeMap<NodeId, Place>;
+
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub(super) address: Bytes,
+    pub(super) zone: Option<String>,
+}
+
+/// What is left to do for a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Task {
+    /// These nodes have to take these steps.
+    Steps(Vec<(NodeId, Step)>),
+    /// The leader has to take this step, which copies the group or interrupts it. So only a few
+    /// begin at a time.
+    Move(NodeId, Step),
+    /// A learner of a move is catching up.
+    Moving(String),
+    Waits(String),
+    /// None of the given nodes can take the replica.
+    NoPlace,
+}
+
+pub(super) type Plan = BTreeMap<GroupId, Task>;
+
+pub(super) struct Planner<'a> {
+    pub(super) survey: &'a Survey,
+    pub(super) places: &'a Places,
+}
+
+/// A number for each node.
+type Loads = BTreeMap<NodeId, usize>;
+
+impl Planner<'_> {
+    /// Plans for each group that has this node.
+    fn for_member(&self, node: NodeId, mut plan: impl FnMut(&Group) -> Option<Task>) -> Plan {
+        let task = |(id, group): (&GroupId, &Group)| {
+            let is_member = group.membership.members().contains_key(&node);
+            // The change that took the node out may not be committed yet.
+            let was_member = |it: &Replica| it.membership.members().contains_key(&node);
+            let task = match unsettled(group) {
+                None if is_member => plan(group),
+                Some(task) if is_member || group.replicas.values().any(was_member) => Some(task),
+                Some(_) | None => None,
+            };
+            Some((*id, task?))
+        };
+        self.survey.groups.iter().filter_map(task).collect()
+    }
+
+    pub(super) fn readmit(&self, node: NodeId) -> Plan {
+        self.for_member(node, |group| {
+            let promotion = group.membership.promotion(node);
+            if !self.is_wiped(group, node) {
+                return (promotion != Promotion::Manual).then(|| Task::Waits(lag(group, node)));
+            }
+            // A readmitted learner would be promoted without replacing a voter.
+            Some(now(
+                group,
+                match promotion {
+                    Promotion::Replaces(_) => Change::Remove { node },
+                    Promotion::Manual | Promotion::Automatic => {
+                        Change::Readmit { node, incarnation: self.survey.disks[&node] }
+                    }
+                },
+            ))
+        })
+    }
+
+    pub(super) fn update_address(&self, node: NodeId, address: &Bytes) -> Plan {
+        self.for_member(node, |group| {
+            let change = Change::UpdateAddress { node, address: address.clone() };
+            (group.membership.members()[&node].address != address).then(|| now(group, change))
+        })
+    }
+
+    pub(super) fn drain(&self, node: NodeId) -> Plan {
+        let mut loads = self.loads();
+        loads.remove(&node);
+        self.for_member(node, |group| {
+            if let Some(task) = self.move_under_way(group, Some(node)) {
+                return Some(task);
+            }
+            let (membership, holders) = (&group.membership, holders(group));
+            let free = loads.iter_mut().filter(|(to, _)| !membership.members().contains_key(to));
+            let best = free.min_by_key(|(to, load)| (self.crowding(&holders, node, **to), **load));
+            let Some((to, load)) = best else { return Some(Task::NoPlace) };
+            *load += 1;
+            Some(self.begin_move(group, node, *to))
+        })
+    }
+
+    /// Spreads the replicas over zones first, and then over nodes.
+    pub(super) fn spread_replicas(&self) -> Plan {
+        let groups = &self.survey.groups;
+        let under_way = |(id, group)| Some((id, self.move_under_way(group, None)?));
+        let mut plan: Plan =
+            groups.iter().filter_map(under_way).map(|(id, it)| (*id, it)).collect();
+        // Groups without a leader come last, so that they hold up no more than they must.
+        let mut free: Vec<_> = groups.iter().filter(|(id, _)| !plan.contains_key(id)).collect();
+        free.sort_by_key(|(_, group)| !group.is_settled);
+        let mut loads = self.loads();
+        let total = loads.values().sum::<usize>();
+        // Moves across the mean are not undone by later ones. Others are needed only if zones keep
+        // some nodes away from the mean.
+        for must_cross_mean in [true, false] {
+            if !must_cross_mean && !plan.is_empty() {
+                break;
+            }
+            for (id, group) in &free {
+                let evens_out = |from: usize, to: usize| {
+                    let crosses = from * loads.len() > total && to * loads.len() < total;
+                    from >= to + 2 && (crosses || !must_cross_mean)
+                };
+                if let Some((from, to)) = self.best_move(group, &loads, evens_out) {
+                    shift(&mut loads, from, to);
+                    let task = unsettled(group).unwrap_or_else(|| self.begin_move(group, from, to));
+                    plan.insert(**id, task);
+                }
+            }
+        }
+        plan
+    }
+
+    fn best_move(
+        &self,
+        group: &Group,
+        loads: &Loads,
+        evens_out: impl Fn(usize, usize) -> bool,
+    ) -> Option<(NodeId, NodeId)> {
+        let (membership, holders) = (&group.membership, holders(group));
+        let sources = loads.iter().filter(|(node, _)| membership.is_voter(**node));
+        let targets = loads.iter().filter(|(node, _)| !membership.members().contains_key(node));
+        let pairs = sources.flat_map(|from| targets.clone().map(move |to| (from, to)));
+        let useful = pairs.filter_map(|((from, high), (to, low))| {
+            let [before, after] = [from, to].map(|node| self.crowding(&holders, *from, *node));
+            let is_useful = after < before || after == before && evens_out(*high, *low);
+            is_useful.then_some(((after == before, Reverse(*high), after, *low), (*from, *to)))
+        });
+        useful.min().map(|(_, pair)| pair)
+    }
+
+    /// Spreads the leaders over the nodes, except for those of the groups that are `left_alone`.
+    pub(super) fn spread_leaders(&self, left_alone: impl Fn(GroupId) -> bool) -> Plan {
+        let mut led: Loads = self.places.keys().map(|node| (*node, 0)).collect();
+        for leader in self.survey.groups.values().filter_map(|group| group.leader) {
+            led.entry(leader).and_modify(|count| *count += 1);
+        }
+        let mut plan = Plan::new();
+        for (id, group) in self.survey.groups.iter().filter(|(id, _)| !left_alone(**id)) {
+            let Some((from, high)) = group.leader.and_then(|it| Some((it, *led.get(&it)?))) else {
+                continue;
+            };
+            let voters = led.iter().filter(|(node, _)| group.membership.is_voter(**node));
+            let least = voters.map(|(node, count)| (*count, *node)).min();
+            if let Some((_, to)) = least.filter(|(low, _)| high >= low + 2) {
+                shift(&mut led, from, to);
+                plan.insert(*id, Task::Move(from, Step::Transfer(to)));
+            }
+        }
+        plan
+    }
+
+    /// The task of a group that has a move under way. It is given up if its learner cannot finish.
+    fn move_under_way(&self, group: &Group, leaving: Option<NodeId>) -> Option<Task> {
+        let mut promotions = group.membership.promotions().iter();
+        let Some((&node, _)) = promotions.find(|(_, it)| matches!(it, Promotion::Replaces(_)))
+        else {
+            return group.membership.is_joint().then(|| Task::Moving("its voters change".into()));
+        };
+        let is_unwanted = !self.places.contains_key(&node) && !self.survey.answers(node);
+        let is_in_vain = is_unwanted || leaving == Some(node) || self.is_wiped(group, node);
+        Some(match unsettled(group) {
+            None if is_in_vain => now(group, Change::Remove { node }),
+            Some(task) if group.leader.is_none() => task,
+            Some(_) | None => Task::Moving(lag(group, node)),
+        })
+    }
+
+    fn begin_move(&self, group: &Group, from: NodeId, node: NodeId) -> Task {
+        let address = self.places[&node].address.clone();
+        let changes = if holders(group).contains(&from) {
+            vec![Change::AddLearner { node, address, promotion: Promotion::Replaces(from) }]
+        } else {
+            let promotion = Promotion::Manual;
+            vec![Change::Remove { node: from }, Change::AddLearner { node, address, promotion }]
+        };
+        let (leader, step) = change(group, changes);
+        Task::Move(leader, step)
+    }
+
+    /// Whether a node runs with another disk than the group has recorded.
+    pub(super) fn is_wiped(&self, group: &Group, node: NodeId) -> bool {
+        let recorded = group.membership.members().get(&node).and_then(|it| it.incarnation);
+        recorded.zip(self.survey.disks.get(&node)).is_some_and(|(recorded, disk)| recorded != *disk)
+    }
+
+    /// The number of replicas that each of the given nodes has when the moves under way are done.
+    fn loads(&self) -> Loads {
+        let mut loads: Loads = self.places.keys().map(|node| (*node, 0)).collect();
+        for node in self.survey.groups.values().flat_map(holders) {
+            loads.entry(node).and_modify(|load| *load += 1);
+        }
+        loads
+    }
+
+    /// How many of the other replicas share the zone of `node`, if it takes the place of `from`.
+    fn crowding(&self, holders: &BTreeSet<NodeId>, from: NodeId, node: NodeId) -> usize {
+        let zone = |node: &NodeId| self.places.get(node).and_then(|place| place.zone.as_ref());
+        let shares = |other: &&NodeId| zone(&node).is_some() && zone(other) == zone(&node);
+        holders.iter().filter(|other| **other != from).filter(shares).count()
+    }
+}
+
+/// The nodes that vote in a group when all of its learners are promoted that wait for it.
+fn holders(group: &Group) -> BTreeSet<NodeId> {
+    let mut holders = group.membership.voters().clone();
+    holders.extend(group.membership.promotions().keys());
+    for promotion in group.membership.promotions().values() {
+        if let Promotion::Replaces(old) = promotion {
+            holders.remove(old);
+        }
+    }
+    holders
+}
+
+fn shift(loads: &mut Loads, from: NodeId, to: NodeId) {
+    loads.entry(from).and_modify(|load| *load -= 1);
+    loads.entry(to).and_modify(|load| *load += 1);
+}
+
+/// Why a group takes no change now, if it does not.
+pub(super) fn unsettled(group: &Group) -> Option<Task> {
+    let reason = if group.leader.is_none() { "it has no leader" } else { "its members change" };
+    (!group.is_settled).then(|| Task::Waits(reason.to_owned()))
+}
+
+/// Why a learner has not been promoted.
+pub(super) fn lag(group: &Group, node: NodeId) -> String {
+    match group.replicas.get(&node) {
+        Some(replica) if replica.runs => format!("{node} catches up"),
+        Some(_) | None => format!("it does not run on {node}"),
+    }
+}
+
+fn now(group: &Group, one: Change) -> Task {
+    Task::Steps(vec![change(group, vec![one])])
+}
+
+/// A change for the leader of a settled group. It is refused if the survey is outdated.
+fn change(group: &Group, changes: Vec<Change>) -> (NodeId, Step) {
+    let request = ChangeRequest::new(changes).with_expected(group.membership.id());
+    (group.leader.expect("a settled group has a leader"), Step::Change(request))
+}
+
+#[cfg(test)]
+mod tests;

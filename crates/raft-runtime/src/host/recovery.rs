@@ -1,0 +1,221 @@
+//! Gives a group another history under its id: from a backup, or from a survivor.
+//!
+//! 1. All replicas stop, so that the old history acknowledges nothing more.
+//! 2. One node replaces its log by a snapshot in which it is the only voter, and the other members
+//!    are learners. That is one write, so a crash leaves the old replica or the new one.
+//! 3. The other nodes delete their replicas, get the snapshot, and are promoted.
+//!
+//! This is outside of Raft: no quorum agrees to it. A replica that was away has another history
+//! afterwards, so it takes no part and keeps its data.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft_core::{
+    EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Promotion, Restored,
+};
+use raft_storage::{Applier, Storage, begin_history};
+
+use crate::error::StartError;
+use crate::host::create::write;
+use crate::host::group_host::{GroupHost, Idle};
+use crate::host::managed::guarded;
+use crate::host::plan::{Plan, Planner, Task, lag, unsettled};
+use crate::host::requests::{Replica, Step};
+use crate::host::survey::Group;
+use crate::node::open::{random_u64, read_log, restore_state};
+
+/// Entries of this many bytes are held in memory at once.
+const REPLAY_BYTES: u64 = 1 << 20;
+
+/// The members of a new history, and when each of them is promoted.
+pub(super) type Members = BTreeMap<NodeId, (Bytes, Promotion)>;
+
+impl Planner<'_> {
+    /// Continues each group from a survivor that has lost the disks of a majority.
+    pub(super) fn recover(&self) -> Plan {
+        let task = |(id, group): (&GroupId, &Group)| {
+            let history = group.membership.history();
+            let has_data = |node| {
+                let is_own = |it: &Replica| {
+                    it.history().is_none_or(|it| Some(it) == history.map(History::id))
+                };
+                !self.is_wiped(group, node) && group.replicas.get(&node).is_some_and(is_own)
+            };
+            let task = if group.membership.is_empty() || group.membership.has_quorum(has_data) {
+                // A replica with later entries than the survivor had may hold their only copy.
+                let rejoin = |it: &History| self.rejoin(group, it.id(), it.since().index);
+                resume(group).or_else(|| history.and_then(rejoin))
+            } else if let Some((node, _)) = group.replicas.iter().find(|(_, it)| it.is_unread) {
+                // It may have the newest entries, or be the survivor that begins the new history.
+                Some(Task::Waits(format!(
+                    "it has not started on {node}; if it cannot, force_remove it"
+                )))
+            } else {
+                stop_all(group).or_else(|| survive(group))
+            };
+            Some((*id, task?))
+        };
+        self.survey.groups.iter().filter_map(task).collect()
+    }
+
+    /// Deletes the replicas of the old history that end below an index, and waits for the promotion
+    /// of the learners.
+    pub(super) fn rejoin(&self, group: &Group, history: HistoryId, below: Index) -> Option<Task> {
+        let is_old = |(node, replica): &(&NodeId, &Replica)| {
+            replica.history() != Some(history)
+                && !group.membership.is_voter(**node)
+                && !replica.is_starting
+                && (replica.last != EntryId::ZERO || !replica.runs)
+                && replica.last.index < below
+        };
+        let discard = |(node, _): (&NodeId, _)| (*node, Step::Discard { kept: history, below });
+        let steps: Vec<_> = group.replicas.iter().filter(is_old).map(discard).collect();
+        let joins = |node: &&NodeId| self.survey.answers(**node) && !self.is_wiped(group, **node);
+        let learner = group.membership.promotions().keys().find(joins);
+        if steps.is_empty() && learner.is_none() && !group.membership.is_joint() {
+            return None;
+        }
+        unsettled(group).or_else(|| {
+            let waits = learner.filter(|_| steps.is_empty());
+            Some(waits.map_or(Task::Steps(steps), |node| Task::Waits(lag(group, *node))))
+        })
+    }
+}
+
+/// A step for each replica that `needs` it; `None` if none does.
+fn for_each(group: &Group, step: &Step, needs: impl Fn(&Replica) -> bool) -> Option<Task> {
+    let nodes = group.replicas.iter().filter(|(_, replica)| needs(replica));
+    let steps: Vec<_> = nodes.map(|(node, _)| (*node, step.clone())).collect();
+    (!steps.is_empty()).then_some(Task::Steps(steps))
+}
+
+pub(super) fn stop_all(group: &Group) -> Option<Task> {
+    for_each(group, &Step::Stop, |it| it.runs || it.is_starting)
+}
+
+/// Starts the replicas again that were stopped for an operation that was given up.
+pub(super) fn resume(group: &Group) -> Option<Task> {
+    let history = group.membership.history().map(History::id);
+    for_each(group, &Step::Start, |it| {
+        it.is_suspended && (it.history() == history || it.last == EntryId::ZERO)
+    })
+}
+
+/// The highest term and the highest index that any replica has used.
+pub(super) fn highest(group: &Group) -> EntryId {
+    let replicas = group.replicas.values();
+    let term = replicas.clone().map(|it| it.term).max().unwrap_or_default();
+    EntryId::new(term, replicas.map(|it| it.last.index).max().unwrap_or_default())
+}
+
+/// Chooses the replica that is most up-to-date (§5.4.1).
+fn survive(group: &Group) -> Option<Task> {
+    let history = group.membership.history().map(History::id);
+    let own = group.replicas.iter().filter(|(_, replica)| replica.history() == history);
+    let (node, best) = own.max_by_key(|(_, replica)| replica.last)?;
+    Some(if best.last == EntryId::ZERO {
+        Task::Waits("no node has data of it: restore it from a backup, or remove it".to_owned())
+    } else {
+        Task::Steps(vec![(*node, Step::Survive { last: best.last, above: highest(group) })])
+    })
+}
+
+impl GroupHost {
+    /// Continues a group from the stopped replica of this node, with all entries of its log: any of
+    /// them may have been acknowledged.
+    pub(super) async fn survive(
+        &self,
+        id: GroupId,
+        last: EntryId,
+        above: EntryId,
+    ) -> Result<(), StartError> {
+        let old = match self.inner.idle.lock().get(&id) {
+            Some(Idle::Stopped { status: Some(it), .. }) if it.last == last => {
+                it.membership.clone()
+            }
+            Some(_) | None => return Err(StartError::AlreadyRunning { group: id }),
+        };
+        let member = |(node, member): (&NodeId, &Member)| {
+            let promotion = match old.promotion(*node) {
+                _ if old.voters().contains(node) => Promotion::Automatic,
+                // The voter that it was to replace stays.
+                Promotion::Replaces(_) if *node != self.id() => return None,
+                Promotion::Automatic | Promotion::Replaces(_) => Promotion::Automatic,
+                Promotion::Manual => Promotion::Manual,
+            };
+            Some((*node, (member.address.clone(), promotion)))
+        };
+        let members = old.members().iter().filter_map(member).collect();
+        self.begin_history(id, members, above, move |host| host.replay(id)).await.map(drop)
+    }
+
+    /// The state after all entries of the log of a group.
+    fn replay(&self, id: GroupId) -> Result<Applier, StartError> {
+        let group = self.configured(id);
+        let (state, compare_types) = (group.recover, group.compare_types);
+        let state = state.ok_or(StartError::Missing("function that makes state machines"))?;
+        let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??.restored;
+        let opened = &self.inner.resources.opened;
+        let mut applier = restore_state(state, opened, id, log.snapshot.as_ref())?;
+        let mut next = log.covered().index.next();
+        while next <= log.last.index {
+            let range = next..log.last.index.next();
+            let entries = self.with_storage(move |it| it.entries(id, range, REPLAY_BYTES))?;
+            let entries = entries.map_err(StartError::Storage)?;
+            let damaged = || StartError::Snapshot(format!("entry {next} is damaged on this disk"));
+            next = entries.last().ok_or_else(damaged)?.id.index.next();
+            applier.replay(&entries).map_err(|error| StartError::Snapshot(error.to_string()))?;
+        }
+        Ok(applier)
+    }
+
+    /// Replaces the stopped replica of this node by the first one of a new history, and starts it.
+    pub(super) async fn begin_history(
+        &self,
+        id: GroupId,
+        members: Members,
+        above: EntryId,
+        state: impl FnOnce(&Self) -> Result<Applier, StartError> + Send + 'static,
+    ) -> Result<HistoryId, StartError> {
+        let queue = self.reserve(id)?;
+        let work = move |host: &Self| {
+            let written = guarded(|| host.write_history(id, members, above, &state(host)?));
+            let history = written.inspect_err(|_| host.registry().remove(id))?;
+            tracing::warn!(group = %id, %history, "the group begins another history on this node");
+            host.start_reserved(queue).map(|_| history)
+        };
+        self.unblocked(work).await
+    }
+
+    fn write_history(
+        &self,
+        id: GroupId,
+        members: Members,
+        above: EntryId,
+        state: &Applier,
+    ) -> Result<HistoryId, StartError> {
+        let opened = &self.inner.resources.opened;
+        let old: Restored =
+            self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)?;
+        let (term, index) = (old.hard_state.term, old.last.index.max(old.floor().index));
+        let index = index.max(above.index).max(state.applied().index);
+        let first = EntryId::new(term.max(above.term).next(), index.next());
+        let me = opened.identity.peer;
+        let learners =
+            members.iter().filter(|(node, it)| **node != me.node && it.1 != Promotion::Manual);
+        let promotions = learners.map(|(node, (_, promotion))| (*node, *promotion)).collect();
+        let members = members.into_iter().map(|(node, (address, _))| {
+            (node, Member { address, incarnation: (node == me.node).then_some(me.incarnation) })
+        });
+        let membership =
+            Membership::from_parts(first, members.collect(), [me.node].into(), [].into())
+                .and_then(|membership| membership.with_plans(promotions, BTreeMap::new()))
+                .ok_or(StartError::HasLeft { group: id })?;
+        let history = HistoryId::new(u128::from(random_u64()?) << 64 | u128::from(random_u64()?));
+        let writes = begin_history(&opened.manager, id, history, membership, state);
+        let writes = writes.map_err(|error| StartError::Snapshot(error.to_string()))?;
+        self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))??;
+        Ok(history)
+    }
+}

@@ -1,0 +1,255 @@
+//! The life of one replica on a host: its start, its end, and the deletion of its data.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use raft_core::{ChangeError as ChangeRefusal, EntryId, GroupId, NodeId, StateMachine, Status};
+use raft_storage::{Applier, Storage};
+use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::driver::group_loop::GroupLoop;
+use crate::driver::registry::Typed;
+use crate::driver::snapshot_thread::{self, GroupQueue};
+use crate::error::{ChangeError, End, Halted, StartError};
+use crate::handle::raft::Raft;
+use crate::host::group_host::{GroupHost, Idle};
+use crate::node::open::{CompareTypes, Recover, read_log, recover};
+use crate::node::resources::{close_group, new_queue};
+use crate::shared::input::Input;
+use crate::telemetry::event_log::Event;
+
+/// Starts a group on a node; see [`GroupHost::group`] and
+/// [`Builder::start_groups`](crate::Builder::start_groups).
+#[must_use = "a builder does nothing until the group is started"]
+pub struct GroupBuilder {
+    host: GroupHost,
+    id: GroupId,
+    pub(super) recover: Option<Recover>,
+    pub(crate) compare_types: Option<CompareTypes>,
+    pub(crate) application_version: u32,
+    pub(crate) make_typed: Option<MakeTyped>,
+    /// Why the state machine that was given cannot run.
+    pub(crate) refusal: Option<StartError>,
+}
+
+type MakeTyped = Box<dyn FnOnce(Raft) -> Typed + Send>;
+
+impl GroupBuilder {
+    /// The id of the group.
+    pub const fn id(&self) -> GroupId {
+        self.id
+    }
+
+    /// Sets the state machine of the group. Required.
+    pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
+        self.recover = Some(Box::new(|snapshot| Applier::recovered(machine, snapshot)));
+        self
+    }
+
+    /// Starts the group and returns its handle. It blocks while the state is read from the disk.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`], also if the group runs already.
+    pub fn start(self) -> Result<Raft, StartError> {
+        self.start_typed().map(|(raft, _)| raft)
+    }
+
+    pub(crate) fn start_typed(self) -> Result<(Raft, Option<Typed>), StartError> {
+        let (host, id) = (self.host.clone(), self.id);
+        let started = self.start_in(host.reserve(id)?);
+        started.inspect_err(|_| host.registry().remove(id))
+    }
+
+    /// Starts the group in the place that was reserved for it.
+    pub(super) fn start_in(self, queue: GroupQueue) -> Result<(Raft, Option<Typed>), StartError> {
+        self.refusal.map_or(Ok(()), Err)?;
+        let Self {
+            host, id, recover: state, compare_types, application_version, make_typed, ..
+        } = self;
+        let (resources, _entered) = (&host.inner.resources, queue.span.clone().entered());
+        let state = state.ok_or(StartError::Missing("state machine"))?;
+        let log = host.with_storage(move |storage| read_log(storage, id, compare_types))??;
+        let none: [(u64, Bytes); 0] = [];
+        let mut settings = host.inner.settings.clone();
+        settings.config = settings.config.with_group(none);
+        settings.application_version = settings.application_version.max(application_version);
+        let recovered = recover(&resources.opened, log, state, &settings.config)?;
+        resources.registry.update_peer_list(&*resources.transport, id, recovered.node.peer_list());
+        let (raft, group, ended) = resources.group(queue, recovered, &settings);
+        let typed = make_typed.map(|make| make(raft.clone()));
+        resources.registry.started(id, &raft.node, typed.clone());
+        host.inner.idle.lock().remove(&id);
+        resources.events.record(id, &Event::Started);
+        if host.inner.is_stopping.load(Ordering::SeqCst) {
+            // The shutdown may have looked for running groups already.
+            raft.node.inputs.push(Input::Stop);
+        }
+        host.inner.runtime.spawn(host.clone().run_group(group, ended));
+        Ok((raft, typed))
+    }
+}
+
+impl GroupHost {
+    /// A builder that starts a group on this node by hand. If the group is not on the disk, it
+    /// waits until a member adds this node.
+    pub fn group(&self, id: GroupId) -> GroupBuilder {
+        GroupBuilder {
+            host: self.clone(),
+            id,
+            recover: None,
+            compare_types: None,
+            application_version: 0,
+            make_typed: None,
+            refusal: None,
+        }
+    }
+
+    /// Takes the place of a group in the registry, so that nothing else starts or deletes it.
+    pub(super) fn reserve(&self, id: GroupId) -> Result<GroupQueue, StartError> {
+        let queue = new_queue(id, self.registry());
+        let is_free = self.registry().add(id, Arc::clone(&queue.inputs));
+        is_free.then_some(queue).ok_or(StartError::AlreadyRunning { group: id })
+    }
+
+    async fn run_group(self, group: Box<GroupLoop>, ended: watch::Sender<Option<End>>) {
+        let (mut group, outcome) = group.run_guarded().await;
+        if matches!(outcome, Err(Halted::StateMachine(_) | Halted::Panicked("apply"))) {
+            // The connections stay open, so the followers would not notice that the group has
+            // stopped here.
+            group.hand_over();
+        }
+        let (id, status) = (group.group, group.node.status());
+        self.inner.totals.lock().add(&status);
+        // A replica that has only waited leaves nothing to show, and may start again.
+        if outcome.is_err() || status.last != EntryId::ZERO || !status.membership.is_empty() {
+            let reason = End::new(outcome.clone(), group.panic.as_deref()).reason;
+            let stopped = Idle::Stopped { reason, status: Some(Box::new(status)) };
+            self.inner.idle.lock().insert(id, stopped);
+        }
+        // Closing runs on a blocking thread, because it waits for the state machine and the disk.
+        drop(spawn_blocking(move || {
+            let has_left = matches!(outcome, Err(Halted::Removed));
+            let patience = self.inner.settings.operation_timeout;
+            let end = close_group(group, outcome, |group| group.application.stop(patience));
+            ended.send_replace(Some(end));
+            // The entries of a group that was left would keep the shared log from shrinking.
+            if has_left && let Err(error) = self.delete(id) {
+                tracing::warn!(group = %id, %error, "cannot delete a group that was left");
+            }
+        }));
+    }
+
+    /// Stops a group, so that no message starts it again. A start or a deletion that is under way
+    /// is awaited within the time limit of operations.
+    pub(super) async fn halt(&self, id: GroupId, reason: &str) {
+        let settings = &self.inner.settings;
+        let deadline = Instant::now() + settings.operation_timeout;
+        loop {
+            let mut status = None;
+            if let Some(group) = self.raft(id) {
+                group.shutdown().await;
+                status = Some(Box::new(group.metrics().status()));
+            }
+            self.mark_stopped(id, reason, status);
+            if !self.registry().contains(id) || Instant::now() >= deadline {
+                return;
+            }
+            sleep(settings.config.heartbeat_interval).await;
+        }
+    }
+
+    fn mark_stopped(&self, id: GroupId, reason: &str, status: Option<Box<Status>>) {
+        let mut idle = self.inner.idle.lock();
+        if status.is_some() || !matches!(idle.get(&id), Some(Idle::Stopped { .. })) {
+            idle.insert(id, Idle::Stopped { reason: reason.to_owned(), status });
+        }
+    }
+
+    /// Leaves a group and deletes its data on this node. To end a group, call it on one member
+    /// after the other: the last one has nothing to leave.
+    ///
+    /// The group must run here. If another node removes this one from the group, that has the same
+    /// effect. It cannot be created here again; [`Raft::add_member`] brings this node back.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::StillMember`] if the other members did not remove this node, for example
+    /// because most of them do not answer: the group keeps running then. Other [`StartError`]s if
+    /// the disk is full or has failed: the group has stopped, and the call can be repeated.
+    pub async fn remove(&self, id: GroupId) -> Result<(), StartError> {
+        let me = self.id();
+        let ask = move |host: &Self| host.with_storage(move |storage| has_left(storage, id, me))?;
+        if !self.unblocked(ask).await? {
+            let group = self.raft(id).ok_or(StartError::StillMember { group: id, error: None })?;
+            match group.remove_member(me).await {
+                Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {}
+                // The other members have left at the same time.
+                Err(ChangeError::Refused(ChangeRefusal::NoVoters))
+                    if group.membership().await.members().len() == 1 => {}
+                Err(error) => {
+                    return Err(StartError::StillMember { group: id, error: Some(error) });
+                }
+            }
+        }
+        self.force_remove(id).await
+    }
+
+    /// Deletes the data of a group on this node, whether the group needs it or not: for a group
+    /// that has lost most of its members, or that ends on all nodes at once.
+    ///
+    /// If other members keep running, they treat this like a lost disk: if the group starts here
+    /// again, this node has no vote until it has caught up.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the disk failed or the node has stopped.
+    pub async fn force_remove(&self, id: GroupId) -> Result<(), StartError> {
+        self.halt(id, "it is being deleted").await;
+        self.unblocked(move |host| host.delete(id)).await
+    }
+
+    /// Deletes the data of a group that does not run.
+    fn delete(&self, id: GroupId) -> Result<(), StartError> {
+        // The lock is held until the end, so that a second call waits and the group is not created
+        // meanwhile.
+        let _changing = self.inner.changing.lock();
+        drop(self.reserve(id)?.inputs.close());
+        let deleted = self.delete_data(id);
+        if deleted.is_ok() && self.inner.idle.lock().remove(&id).is_some() {
+            self.inner.resources.disk.state().moved.lock().remove(&id);
+            self.inner.resources.events.record(id, &Event::Deleted);
+        }
+        self.registry().remove(id);
+        deleted
+    }
+
+    fn delete_data(&self, id: GroupId) -> Result<(), StartError> {
+        let removed = self.with_storage(move |storage| storage.remove_group(id))?;
+        removed.map_err(StartError::Storage)?;
+        let (answer, removed) = oneshot::channel();
+        self.inner.resources.snapshots.jobs.submit(snapshot_thread::Job::RemoveGroup(id, answer));
+        let removed = removed.blocking_recv().map_err(|_| StartError::Stopped)?;
+        removed.map_err(|error| StartError::Snapshot(error.to_string()))
+    }
+}
+
+/// Whether the other members of a group do not count on this node, as far as its own log tells.
+fn has_left(storage: &mut dyn Storage, id: GroupId, me: NodeId) -> Result<bool, StartError> {
+    let restored = storage.restore(id).map_err(StartError::Storage)?;
+    let newest = restored.memberships.last();
+    let covered = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
+    let newest = newest.or(covered);
+    let Some(newest) = newest.or(restored.created.as_ref()) else { return Ok(true) };
+    // A replica that is catching up sees memberships from before it was added, which do not mean
+    // that it has left.
+    if restored.last < restored.floor() {
+        return Ok(false);
+    }
+    let is_alone = newest.members().keys().all(|node| *node == me);
+    let is_committed = newest.id().index <= restored.hard_state.commit;
+    Ok(is_alone || is_committed && !newest.members().contains_key(&me))
+}

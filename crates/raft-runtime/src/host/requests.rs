@@ -1,0 +1,336 @@
+//! The requests with which one host operates on the groups of another, and their responses.
+//! `docs/internals/WIRE_FORMAT.md` has the bytes. A host of version 0.1 answers with none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
+use raft_core::{
+    ChangeRequest, EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId,
+    Term,
+};
+
+use crate::handle::change_codec::{
+    FOR_HOST, decode_request, encode_request, put_bytes, put_id, take_id, take_node,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    /// Asks for the replicas of the node, from this group on.
+    List(GroupId),
+    Create(Create),
+    Steps(Vec<(GroupId, Step)>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Create {
+    pub(super) groups: Vec<GroupId>,
+    pub(super) members: BTreeMap<NodeId, Bytes>,
+    /// Whether the node only says which of the groups have begun.
+    pub(super) only_asks: bool,
+}
+
+/// What an operation wants of one replica. Each step can be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Change(ChangeRequest),
+    Transfer(NodeId),
+    /// Stop the replica, and keep its data.
+    Stop,
+    /// Start the replica again.
+    Start,
+    /// Continue the group alone, if the replica has stopped with this last entry. The new history
+    /// begins after `above`.
+    Survive {
+        last: EntryId,
+        above: EntryId,
+    },
+    /// Delete the replica, unless it has this history or an entry from `below` on.
+    Discard {
+        kept: HistoryId,
+        below: Index,
+    },
+}
+
+/// A replica, as its node describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub(super) struct Replica {
+    pub(super) runs: bool,
+    pub(super) is_starting: bool,
+    /// Whether an operation has stopped it.
+    pub(super) is_suspended: bool,
+    /// Whether its log has not been read, so that term, last entry and membership are unknown.
+    pub(super) is_unread: bool,
+    pub(super) leads: bool,
+    /// Whether it knows that its membership is committed.
+    pub(super) is_settled: bool,
+    pub(super) term: Term,
+    pub(super) last: EntryId,
+    pub(super) membership: Membership,
+}
+
+/// The response to [`Request::List`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Page {
+    pub(super) incarnation: Incarnation,
+    pub(super) replicas: Vec<(GroupId, Replica)>,
+    pub(super) is_last: bool,
+}
+
+/// A page ends after this size, well below the limit of a response.
+const PAGE_BYTES: usize = 512 << 10;
+
+type Decoded<T> = Result<T, CodecError>;
+
+impl Request {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::from(&[FOR_HOST][..]);
+        match self {
+            Self::List(from) => {
+                out.put_u8(0);
+                put_varint(&mut out, from.get());
+            }
+            Self::Create(Create { groups, members, only_asks }) => {
+                out.put_u8(if *only_asks { 1 } else { 2 });
+                put_groups(&mut out, groups);
+                for (node, address) in members {
+                    put_varint(&mut out, node.get());
+                    put_bytes(&mut out, address);
+                }
+            }
+            Self::Steps(steps) => {
+                out.put_u8(3);
+                for (group, step) in steps {
+                    put_varint(&mut out, group.get());
+                    step.put(&mut out);
+                }
+            }
+        }
+        out.freeze()
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Decoded<Self> {
+        let mut reader = Reader::new(bytes);
+        match (reader.byte("kind")?, reader.byte("kind")?) {
+            (FOR_HOST, 0) => Ok(Self::List(take_group(&mut reader)?)),
+            (FOR_HOST, kind @ (1 | 2)) => {
+                let groups = take_groups(&mut reader)?;
+                let members = rest(reader, |it| Ok((take_node(it)?, it.bytes("address")?)))?;
+                Ok(Self::Create(Create { groups, members, only_asks: kind == 1 }))
+            }
+            (FOR_HOST, 3) => {
+                rest(reader, |it| Ok((take_group(it)?, Step::take(it)?))).map(Self::Steps)
+            }
+            (_, kind) => Err(CodecError::Invalid("kind", kind.into())),
+        }
+    }
+}
+
+impl Step {
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            Self::Change(request) => {
+                out.put_u8(0);
+                put_bytes(out, &encode_request(GroupId::ZERO, request, Duration::ZERO));
+            }
+            Self::Transfer(to) => {
+                out.put_u8(1);
+                put_varint(out, to.get());
+            }
+            Self::Stop => out.put_u8(2),
+            Self::Start => out.put_u8(5),
+            Self::Survive { last, above } => {
+                out.put_u8(3);
+                put_id(out, *last);
+                put_id(out, *above);
+            }
+            Self::Discard { kept, below } => {
+                out.put_u8(4);
+                out.put_u128_le(kept.get());
+                put_varint(out, below.get());
+            }
+        }
+    }
+
+    fn take(reader: &mut Reader) -> Decoded<Self> {
+        Ok(match reader.byte("step")? {
+            0 => Self::Change(decode_request(reader.bytes("change")?)?.1),
+            1 => Self::Transfer(take_node(reader)?),
+            2 => Self::Stop,
+            5 => Self::Start,
+            3 => Self::Survive { last: take_id(reader)?, above: take_id(reader)? },
+            4 => Self::Discard {
+                kept: HistoryId::new(reader.u128("history")?),
+                below: Index::new(reader.varint("index")?),
+            },
+            kind => return Err(CodecError::Invalid("step", kind.into())),
+        })
+    }
+}
+
+impl Replica {
+    pub(super) fn history(&self) -> Option<HistoryId> {
+        self.membership.history().map(History::id)
+    }
+}
+
+impl Page {
+    /// Encodes as many of the replicas as fit.
+    pub(super) fn encode(
+        incarnation: Incarnation,
+        replicas: impl Iterator<Item = (GroupId, Replica)>,
+    ) -> Bytes {
+        let mut out = BytesMut::from(&[1][..]);
+        out.put_u128_le(incarnation.get());
+        for (group, it) in replicas {
+            if out.len() > PAGE_BYTES {
+                out[0] = 0;
+                break;
+            }
+            put_varint(&mut out, group.get());
+            let flags =
+                [it.runs, it.is_starting, it.leads, it.is_settled, it.is_suspended, it.is_unread];
+            out.put_u8(flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)));
+            put_varint(&mut out, it.term.get());
+            put_id(&mut out, it.last);
+            put_bytes(&mut out, &encode_membership(&it.membership));
+        }
+        out.freeze()
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Decoded<Self> {
+        let mut reader = Reader::new(bytes);
+        let is_last = reader.byte("end")? == 1;
+        let incarnation = Incarnation::new(reader.u128("incarnation")?);
+        let replicas = rest(reader, |reader| {
+            let (group, flags) = (take_group(reader)?, reader.byte("flags")?);
+            let [runs, is_starting, leads, is_settled, is_suspended, is_unread] =
+                [1, 2, 4, 8, 16, 32].map(|bit| flags & bit != 0);
+            let (term, last) = (Term::new(reader.varint("term")?), take_id(reader)?);
+            let membership = decode_membership(reader.bytes("membership")?)?;
+            Ok((
+                group,
+                Replica {
+                    runs,
+                    is_starting,
+                    is_suspended,
+                    is_unread,
+                    leads,
+                    is_settled,
+                    term,
+                    last,
+                    membership,
+                },
+            ))
+        })?;
+        Ok(Self { incarnation, replicas, is_last })
+    }
+}
+
+/// Encodes the response to [`Request::Create`]: the groups that have begun, or an error.
+pub(super) fn encode_groups(result: &Result<Vec<GroupId>, String>) -> Bytes {
+    let mut out = BytesMut::from(&[u8::from(result.is_err())][..]);
+    match result {
+        Ok(groups) => put_groups(&mut out, groups),
+        Err(reason) => put_bytes(&mut out, reason.as_bytes()),
+    }
+    out.freeze()
+}
+
+pub(super) fn decode_groups(bytes: Bytes) -> Decoded<Result<BTreeSet<GroupId>, String>> {
+    let mut reader = Reader::new(bytes);
+    Ok(match reader.byte("result")? {
+        0 => Ok(take_groups(&mut reader)?.into_iter().collect()),
+        _ => Err(take_text(&mut reader)?),
+    })
+}
+
+/// Encodes the response to [`Request::Steps`]: the groups whose step failed, each with the reason.
+pub(super) fn encode_failures(failures: &[(GroupId, String)]) -> Bytes {
+    let mut out = BytesMut::new();
+    for (group, reason) in failures {
+        put_varint(&mut out, group.get());
+        put_bytes(&mut out, reason.as_bytes());
+    }
+    out.freeze()
+}
+
+pub(super) fn decode_failures(bytes: Bytes) -> Decoded<Vec<(GroupId, String)>> {
+    rest(Reader::new(bytes), |reader| Ok((take_group(reader)?, take_text(reader)?)))
+}
+
+fn put_groups(out: &mut BytesMut, groups: &[GroupId]) {
+    put_varint(out, groups.len() as u64);
+    for group in groups {
+        put_varint(out, group.get());
+    }
+}
+
+fn take_groups(reader: &mut Reader) -> Decoded<Vec<GroupId>> {
+    (0..reader.count("groups", 1)?).map(|_| take_group(reader)).collect()
+}
+
+fn take_group(reader: &mut Reader) -> Decoded<GroupId> {
+    reader.varint("group").map(GroupId::new)
+}
+
+fn take_text(reader: &mut Reader) -> Decoded<String> {
+    Ok(String::from_utf8_lossy(&reader.bytes("text")?).into_owned())
+}
+
+/// Takes items up to the end.
+fn rest<T, C: FromIterator<T>>(
+    mut reader: Reader,
+    take: impl Fn(&mut Reader) -> Decoded<T>,
+) -> Decoded<C> {
+    std::iter::from_fn(|| (reader.remaining() > 0).then(|| take(&mut reader))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::Change;
+
+    use super::*;
+
+    #[test]
+    fn requests_come_back_whole_and_no_part_of_one_causes_a_panic() {
+        let (node, id) = (NodeId::new(3).unwrap(), EntryId::new(Term::new(2), Index::new(900)));
+        let steps = [
+            Step::Change(ChangeRequest::new([Change::Remove { node }]).with_expected(id)),
+            Step::Transfer(node),
+            Step::Stop,
+            Step::Start,
+            Step::Survive { last: id, above: id },
+            Step::Discard { kept: HistoryId::new(u128::MAX - 1), below: id.index },
+        ];
+        let groups = vec![GroupId::ZERO, GroupId::new(u64::MAX)];
+        for request in [
+            Request::List(GroupId::new(300)),
+            Request::Create(Create {
+                groups,
+                members: [(node, "a".into())].into(),
+                only_asks: true,
+            }),
+            Request::Steps((1..).map(GroupId::new).zip(steps).collect()),
+        ] {
+            let bytes = request.encode();
+            assert_eq!(Request::decode(bytes.clone()).unwrap(), request);
+            for len in 0..bytes.len() {
+                assert_ne!(Request::decode(bytes.slice(..len)).ok().as_ref(), Some(&request));
+            }
+        }
+    }
+
+    #[test]
+    fn a_page_says_whether_more_replicas_follow() {
+        let replica = Replica { leads: true, ..Replica::default() };
+        let page = |count| {
+            let replicas = (0..count).map(|id| (GroupId::new(id), replica.clone()));
+            Page::decode(Page::encode(Incarnation::new(7), replicas)).unwrap()
+        };
+        assert_eq!((page(1).is_last, &page(1).replicas[0].1), (true, &replica));
+        assert!(!page(200_000).is_last);
+    }
+}

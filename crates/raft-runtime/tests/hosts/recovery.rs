@@ -1,0 +1,178 @@
+//! A group gets another history under its id: from a backup, or from a survivor.
+
+use raft_runtime::{Operation, Trouble, TypedStateMachine};
+
+use super::*;
+
+fn backup(word: &str) -> TypedStateMachine<Word> {
+    TypedStateMachine::new(Word(word.into()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_is_restored_under_its_id_again_and_again_and_after_its_deletion() {
+    let (mut cluster, id) = (Cluster::new(4, 2).await, GroupId::new(1));
+    for members in [[1, 2, 3], [4, 2, 3]] {
+        in_time(cluster[members[0]].restore_group(id, nodes(&members), backup("saved")))
+            .await
+            .unwrap();
+        for member in members {
+            assert!(cluster.voted_in(member).contains(&1));
+            assert_eq!(cluster.read(member, 1).await, "saved");
+        }
+        cluster.write(2, 1, "bad").await;
+    }
+    assert_eq!(cluster[1].groups().unwrap(), [GroupId::new(2)], "it is no member any more");
+    for member in [4, 2, 3] {
+        cluster[member].raft(id).unwrap().shutdown().await;
+    }
+    for member in [4, 2, 3] {
+        cluster[member].force_remove(id).await.unwrap();
+    }
+    in_time(cluster[3].restore_group(id, nodes(&[1, 2, 3]), backup("last"))).await.unwrap();
+    cluster.stop(3).await;
+    cluster.start(3).await;
+    assert_eq!([cluster.read(3, 1).await, cluster.read(3, 2).await], ["last", "2"]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_continue_from_a_survivor_and_lost_nodes_that_return_change_nothing() {
+    let mut cluster = Cluster::new(5, 6).await;
+    cluster.check_numbers(1).await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    let lost = [node(2), node(3)];
+    in_time(cluster[1].recover().without(lost)).await.unwrap();
+    for node in lost {
+        in_time(cluster[1].drain(node, nodes(&[4, 5])).without(lost)).await.unwrap();
+    }
+    assert_eq!([4, 5].map(|id| cluster.voted_in(id).len()), [6, 6]);
+    cluster.check_numbers(5).await;
+
+    cluster.start(2).await;
+    cluster.start(3).await;
+    cluster.write(2, 1, "of the old history").await;
+    cluster.check_numbers(4).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_most_up_to_date_survivor_continues_and_empty_nodes_join_it() {
+    let (mut cluster, id) = (Cluster::new(5, 0).await, GroupId::new(1));
+    in_time(cluster[1].create_groups([id], nodes(&[1, 2, 3, 4, 5]))).await.unwrap();
+    cluster.write(1, 1, "early").await;
+    for member in 1..=5 {
+        cluster.read(member, 1).await;
+    }
+    cluster.stop(1).await;
+    cluster.write(2, 1, "late").await;
+    cluster.read(2, 1).await;
+    for wiped in 3..=5 {
+        cluster.stop(wiped).await;
+        std::fs::remove_dir_all(cluster.path(wiped)).unwrap();
+    }
+    cluster.stop(2).await;
+    for member in 1..=5 {
+        cluster.start(member).await;
+    }
+    in_time(cluster[1].recover()).await.unwrap();
+    for member in 1..=5 {
+        assert_eq!(
+            (cluster.voted_in(member), cluster.read(member, 1).await),
+            (vec![1], "late".into())
+        );
+    }
+    let is_forked = |trouble: &Trouble| matches!(trouble, Trouble::TwoHistories { .. });
+    until(async || cluster.led().first().filter(|it| !it.troubles.iter().any(is_forked)).map(drop))
+        .await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_has_a_quorum_is_not_recovered() {
+    let mut cluster = Cluster::new(3, 1).await;
+    cluster.read(2, 1).await;
+    let history = |cluster: &Cluster| cluster[1].list()[0].membership.history().unwrap().id();
+    let before = history(&cluster);
+    cluster.stop(3).await;
+    in_time(cluster[1].recover().without([node(3)])).await.unwrap();
+    cluster.check_numbers(2).await;
+    assert_eq!(history(&cluster), before);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_returns_with_a_later_term_does_not_replace_the_restored_group() {
+    let (mut cluster, id) = (Cluster::new(4, 2).await, GroupId::new(1));
+    cluster.read(1, 1).await;
+    cluster.stop(1).await;
+    for leader in [2, 3, 2, 3, 2, 3] {
+        let lead =
+            async |from| cluster[from].raft(id)?.transfer_leadership(Some(node(leader))).await.ok();
+        let leads = || cluster[leader].raft(id)?.leader().filter(|it| *it == node(leader));
+        until(async || lead(5 - leader).await.or_else(leads)).await;
+        cluster.write(leader, 1, "old").await;
+    }
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    cluster.start(1).await;
+    let restore = cluster[1].restore_group(id, nodes(&[1, 4]), backup("saved"));
+    in_time(restore.without([node(2), node(3)])).await.unwrap();
+    cluster.write(4, 1, "new").await;
+
+    cluster.start(2).await;
+    in_time(cluster[1].recover().without([node(3)])).await.unwrap();
+    assert_eq!(cluster.read(1, 1).await, "new");
+    assert!(cluster[2].groups().unwrap().contains(&id), "it has the only copy of its entries");
+    cluster.end().await;
+}
+
+/// Runs an operation until its progress has such a reason, or a replica of node 1 has stopped.
+async fn interrupt(cluster: &Cluster, operation: Operation, reason: &'static str) {
+    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let host = cluster[1].clone();
+    let operation = operation.on_progress(move |progress| {
+        let waits = progress.waiting.iter().any(|(_, it)| it.contains(reason));
+        _ = sender.send(waits || host.counts().stopped > 0);
+    });
+    tokio::select! {
+        biased;
+        () = async { while in_time(reports.recv()).await == Some(false) {} } => {}
+        ended = operation.into_future() => panic!("{ended:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_were_stopped_for_a_recovery_start_again_if_the_lost_nodes_return() {
+    let mut cluster = Cluster::new(3, 1).await;
+    cluster.read(1, 1).await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    interrupt(&cluster, cluster[1].recover().without([node(2), node(3)]), "nothing").await;
+    cluster.start(2).await;
+    cluster.start(3).await;
+    in_time(cluster[2].recover()).await.unwrap();
+    assert_eq!(cluster.read(1, 1).await, "1");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_waits_for_a_replica_that_cannot_start() {
+    let (mut cluster, id) = (Cluster::new(4, 0).await, GroupId::new(1));
+    in_time(cluster[1].create_groups([id], nodes(&[1, 2, 3, 4]))).await.unwrap();
+    in_time(cluster[2].create_groups([GroupId::new(2)], nodes(&[2]))).await.unwrap();
+    cluster.write(1, 1, "1").await;
+    cluster.read(2, 1).await;
+    for member in 2..=4 {
+        cluster.stop(member).await;
+    }
+    let broken = cluster.builder(2).replicate_groups(move |group| {
+        assert_ne!(group, id, "this start was meant to");
+        Word::default()
+    });
+    cluster.hosts.insert(2, broken.await.unwrap());
+    interrupt(&cluster, cluster[1].recover().without([node(3), node(4)]), "not started on n2")
+        .await;
+    assert_eq!(cluster[1].counts().stopped, 0);
+    cluster.end().await;
+}
