@@ -77,6 +77,7 @@ fn after((_, before): &Start, begins: &'static str, actions: &[Action]) -> Start
 
 impl Scope {
     /// All scopes.
+    #[expect(clippy::too_many_lines, reason = "it is a table")]
     pub fn all() -> Vec<Self> {
         let blank: Start = ("all disks are empty", Vec::new());
         let asked = [At(1, Tick), At(2, Tick), At(3, Tick), Settle];

@@ -68,7 +68,9 @@ impl Hosts {
             let share = if drained == Some(host) { 0 } else { share };
             eventually(&format!("n{} votes in {share} groups", host + 1), || async {
                 let votes = self.ask(host, "/counts".into()).await?[0];
-                (votes.abs_diff(share) <= share / 10).then_some(()).ok_or(format!("in {votes}"))
+                (votes.abs_diff(share) <= share / 10)
+                    .then_some(())
+                    .ok_or_else(|| format!("in {votes}"))
             })
             .await;
         }
