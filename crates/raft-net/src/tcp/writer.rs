@@ -61,7 +61,7 @@ pub(super) enum OutboundClosed {
 impl fmt::Display for OutboundClosed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Moved => f.write_str("the address of the node changed"),
+            Self::Moved => f.write_str("the node has another address, or is no member any more"),
             Self::Io(class, error) => write!(f, "{} connection: {error}", class.name()),
             Self::Silent(limit) => write!(f, "no answer for {limit:?}"),
             Self::Unanswered(limit) => write!(

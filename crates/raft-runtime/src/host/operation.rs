@@ -231,6 +231,15 @@ impl Operation {
                 tracing::info!(operation = self.goal.name(), "{progress}");
                 log_at = Instant::now() + self.host.inner.settings.operation_timeout;
             }
+            // This is no error, because an operation that is done may be repeated.
+            if let Goal::Readmit(node) | Goal::UpdateAddress(node, _) | Goal::Drain(node) =
+                self.goal
+                && is_over
+                && reported.is_none()
+                && !survey.members().contains(&node)
+            {
+                tracing::warn!(%node, "the node is a member of no group, so nothing was changed");
+            }
             if reported.as_ref() != Some(&progress) {
                 (self.report)(reported.insert(progress));
             }

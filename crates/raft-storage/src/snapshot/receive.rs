@@ -70,7 +70,8 @@ impl Receiver {
     fn names(&self) -> Result<MutexGuard<'_, Names>, SnapshotError> {
         let names = self.manager.names();
         if names.receivers.get(&self.group) != Some(&self.number) {
-            let text = format!("another fetch of group {} has begun", self.group);
+            let text =
+                format!("another fetch of group {} has begun, or it was deleted", self.group);
             return Err(SnapshotError::Io(text));
         }
         Ok(names)

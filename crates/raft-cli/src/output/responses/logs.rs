@@ -69,11 +69,13 @@ impl Printable for Inspected {
         }
         for (group, log) in &self.found.groups {
             let [group, first, last, term, vote, commit, snapshot] = row(*group, log);
+            let is_left = log.last.index.get() == 0 && log.created.is_none();
+            let note = if is_left { "; it has no data here, only its term and vote" } else { "" };
             line(
                 out,
                 format!(
                     "group {group}: entries {first} to {last}, term {term}, vote {vote}, commit \
-                     {commit}, snapshot {snapshot}"
+                     {commit}, snapshot {snapshot}{note}"
                 ),
             );
         }
