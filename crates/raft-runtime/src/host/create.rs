@@ -113,7 +113,9 @@ impl GroupHost {
                     host.with_storage(create)?
                 })
                 .await?;
-            host.inner.idle.lock().extend(new.iter().map(|id| (*id, Idle::NotStarted)));
+            // A leader that the other members have elected may have started a replica meanwhile.
+            let unstarted = new.iter().filter(|id| !host.registry().contains(**id));
+            host.inner.idle.lock().extend(unstarted.map(|id| (*id, Idle::NotStarted)));
             host.start_all(new).await.map(|()| begun)
         });
         let begun = created.await.map_err(|_| StartError::Stopped)??;
