@@ -132,8 +132,8 @@ impl GroupHost {
     /// whether it exists ([`RaftConfig::with_founding`]), so a node that has lost its disk does not
     /// begin it again.
     ///
-    /// Other nodes are added later ([`Raft::add_member`]); there, [`group`](Self::group) alone is
-    /// enough.
+    /// Other nodes are added later ([`Raft::add_member`](crate::Raft::add_member)); there,
+    /// [`group`](Self::group) alone is enough.
     ///
     /// # Errors
     ///
