@@ -7,7 +7,7 @@ use raft_sim::{GroupsRun, run_groups};
 #[test]
 fn groups_on_the_same_disks_do_no_harm_to_each_other() {
     let mut sum = GroupsRun::default();
-    for seed in 0..80 {
+    for seed in 0..100 {
         match run_groups(seed) {
             Ok(run) => sum += run,
             Err(what) => panic!("seed {seed}: {what}"),
