@@ -88,6 +88,7 @@ pub struct Origin {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Payload {
     kind: PayloadKind,
+    pub(crate) is_split: bool,
     origin: Option<Origin>,
     /// Boxed, because few payloads have one.
     session: Option<Arc<SessionTag>>,
@@ -129,6 +130,12 @@ impl Payload {
         Self::in_session(SessionTag { client, serial: 0, answered: 0 }, Bytes::new())
     }
 
+    /// Seals a step of splitting a group. It is replicated as a command, but does not reach
+    /// [`StateMachine::apply`](crate::StateMachine::apply). Version 0.1 refuses to decode it.
+    pub fn split(step: impl Into<Bytes>) -> Self {
+        Self { is_split: true, ..Self::command(step) }.sealed()
+    }
+
     /// Seals the entry a new leader appends (§5.4.2).
     pub fn no_op() -> Self {
         Self::seal(PayloadKind::NoOp, None, None, Bytes::new())
@@ -167,7 +174,7 @@ impl Payload {
         bytes: Bytes,
         checksum: Checksum,
     ) -> Self {
-        Self { kind, origin, session: session.map(Arc::new), bytes, checksum }
+        Self { kind, is_split: false, origin, session: session.map(Arc::new), bytes, checksum }
     }
 
     /// Whether the bytes still match their checksum.
@@ -183,6 +190,11 @@ impl Payload {
     /// Whether it is a command, a membership or a no-op.
     pub const fn kind(&self) -> PayloadKind {
         self.kind
+    }
+
+    /// Whether it is a step of [splitting](Self::split) the group.
+    pub const fn is_split(&self) -> bool {
+        self.is_split
     }
 
     /// The node that forwarded it; `None` if it was proposed at the leader.
@@ -217,6 +229,7 @@ impl fmt::Debug for Payload {
         match self.kind {
             PayloadKind::NoOp => f.write_str("no-op"),
             PayloadKind::Membership => f.write_str("membership"),
+            PayloadKind::Command if self.is_split => f.write_str("split"),
             PayloadKind::Command => match core::str::from_utf8(&self.bytes) {
                 Ok(text) if text.len() <= 32 => write!(f, "{text:?}"),
                 Ok(_) | Err(_) => write!(f, "{} bytes", self.bytes.len()),

@@ -156,7 +156,7 @@ pub use self::snapshot::{Chunk, ChunkSink, ChunkStore, FetchOutcome, SnapshotMet
 pub use self::state::RaftState;
 pub use self::state_machine::{
     FatalError, InMemoryStateMachine, SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource,
-    StateMachine, StateMachineCodec,
+    Splittable, StateMachine, StateMachineCodec,
 };
 pub use self::status::{
     Counters, ElectionCause, ProgressMode, ProgressStatus, RoleCause, RoleName, Status, Usage,

@@ -17,8 +17,8 @@ use bytes::Bytes;
 
 pub use self::in_memory::InMemoryStateMachine;
 pub use self::items::SnapshotItems;
-use crate::EntryId;
 use crate::codec::Reader;
+use crate::{EntryId, GroupId};
 
 /// A deterministic state machine, replicated by applying the same commands in the same order.
 ///
@@ -104,6 +104,47 @@ pub trait StateMachine: Send + 'static {
     fn digest(&self) -> Option<u64> {
         None
     }
+
+    /// `Some(self)` if the group of this state machine can be split.
+    fn splittable(&mut self) -> Option<&mut dyn Splittable> {
+        None
+    }
+}
+
+/// A [`StateMachine`] that can hand a part of its state to a new group.
+///
+/// The part stays in the state, and in its snapshots, until the new group has it on a quorum. There
+/// is at most one part at a time. Like `apply`, these methods must be deterministic.
+pub trait Splittable {
+    /// Sets the part aside that `at` describes, as the command of entry `id`. From now on, commands
+    /// and queries must not touch it: they should answer that it is in the group `new`. An inner
+    /// error refuses the split with a reason for the caller, and must leave the state unchanged.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] stops the node.
+    fn begin_split(
+        &mut self,
+        id: EntryId,
+        new: GroupId,
+        at: &[u8],
+    ) -> Result<Result<(), String>, FatalError>;
+
+    /// The part as it was set aside, as a snapshot that the state machine of the new group can
+    /// [`restore`](StateMachine::restore). `None` unless entry `id` has set the present part aside.
+    /// Cheap: the bytes are pulled later, on another thread, and maybe after the split has ended.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] if the state cannot be read any more.
+    fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError>;
+
+    /// Deletes the part.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] stops the node.
+    fn end_split(&mut self) -> Result<(), FatalError>;
 }
 
 /// The types behind the bytes of a [`StateMachine`], for tools that show them to people. The

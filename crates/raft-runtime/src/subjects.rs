@@ -8,7 +8,7 @@
 pub mod application {
     pub use raft_core::{
         EntryId, InMemoryStateMachine, Index, SessionTag, SnapshotCursor, SnapshotItems,
-        SnapshotMeta, SnapshotSource, Term,
+        SnapshotMeta, SnapshotSource, Splittable, Term,
     };
 
     pub use crate::handle::session::Request;

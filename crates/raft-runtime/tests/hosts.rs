@@ -4,6 +4,7 @@ mod isolation;
 mod operations;
 mod recovery;
 mod replicas;
+mod splits;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,6 +25,12 @@ impl State for Word {
     type Answer = ();
     fn apply(&mut self, word: String) {
         self.0 = word;
+    }
+
+    /// The new group gets the end of the word.
+    fn split_group(&mut self, _new: GroupId, end: &[u8]) -> Result<Self, String> {
+        let rest = self.0.as_bytes().strip_suffix(end).ok_or("the word has another end")?.len();
+        Ok(Self(self.0.split_off(rest)))
     }
 }
 

@@ -5,11 +5,14 @@
 //! * A read is answered once every entry up to its read index is applied.
 //! * Every ticket leaves with an answer.
 //! * A command that a client session repeats does not reach the state machine again (thesis §6.3).
-//! * A snapshot begins with the client sessions, followed by the state machine's bytes.
+//! * A snapshot begins with the client sessions and the splits (`split.rs`), followed by the state
+//!   machine's bytes.
 //! * A state machine that keeps its data on disk may hold more entries than this log has applied
 //!   yet. They are not applied again, and it is frozen only once the log has caught up.
 //!
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
+
+mod split;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,8 @@ use raft_core::{
     SnapshotSource, StateMachine, Ticket,
 };
 
+use self::split::{Context, Splits};
+pub use self::split::{NewGroup, Split, SplitRefusal, SplitStep};
 use crate::seal::is_sealed;
 
 /// A state machine with its client sessions and its pending reads.
@@ -32,6 +37,11 @@ pub struct Applier {
     held: EntryId,
     /// The sessions as of `reached`.
     sessions: SessionTable,
+    /// The entry that brought the membership as of `reached`.
+    members_at: EntryId,
+    splits: Splits,
+    /// The groups that splits have begun since the host last took them.
+    new_groups: Vec<NewGroup>,
     waiting: BTreeMap<Index, Vec<(Ticket, Query)>>,
     is_verified: bool,
 }
@@ -68,6 +78,9 @@ impl Applier {
             reached: EntryId::ZERO,
             held,
             sessions: SessionTable::default(),
+            members_at: EntryId::ZERO,
+            splits: Splits::default(),
+            new_groups: Vec::new(),
             waiting: BTreeMap::new(),
             is_verified: false,
         }
@@ -107,13 +120,45 @@ impl Applier {
         let covered = meta.last_included;
         let fault =
             |error: SnapshotError| FatalError::new(format!("snapshot of {covered}: {error}"));
-        let (sessions, mut content) = open(source).map_err(fault)?;
+        let (sessions, splits, mut content) = open(source).map_err(fault)?;
         if covered.index > self.held.index {
             self.machine.restore(&mut content).map_err(fault)?;
             self.machine.end_batch(covered)?;
         }
         (self.sessions, self.reached) = (sessions, covered);
+        (self.splits, self.members_at) = (splits, meta.membership.id());
+        self.announce_split()
+    }
+
+    fn announce_split(&mut self) -> Result<(), FatalError> {
+        let new_group = self.new_group()?;
+        self.new_groups.extend(new_group);
         Ok(())
+    }
+
+    /// Takes the groups that splits have begun since the last call, also if those have ended. Ask
+    /// [`Split::is_due`] whether to write them.
+    pub fn take_new_groups(&mut self) -> Vec<NewGroup> {
+        std::mem::take(&mut self.new_groups)
+    }
+
+    /// The new group of the split that has begun and not ended.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] of the state machine.
+    pub fn new_group(&mut self) -> Result<Option<NewGroup>, FatalError> {
+        self.splits.new_group(&mut *self.machine)
+    }
+
+    /// The split that has begun and not ended, with its entry.
+    pub fn pending_split(&self) -> Option<(EntryId, &Split)> {
+        self.splits.pending.as_ref().map(|pending| (pending.id, &pending.split))
+    }
+
+    /// The value for [`Split::after`].
+    pub const fn last_split(&self) -> Index {
+        self.splits.last
     }
 
     /// Freezes the state for a snapshot. Cheap: the bytes are pulled later, on another thread.
@@ -163,7 +208,7 @@ impl Applier {
     /// A hash of the whole state and of the client sessions, if the state machine has one of its
     /// own.
     pub fn digest(&self) -> Option<u64> {
-        let digest = self.machine.digest()?;
+        let digest = self.machine.digest()? ^ u64::from(Checksum::of(&self.splits.encode()).get());
         if self.sessions.is_empty() {
             return Some(digest);
         }
@@ -175,7 +220,8 @@ impl Applier {
     /// ([`StateMachine::is_quick`]).
     pub fn is_quick(&self, apply: &Apply) -> bool {
         let is_quick = |payload: &Payload| {
-            payload.kind() != PayloadKind::Command || self.machine.is_quick(payload.bytes())
+            payload.kind() != PayloadKind::Command
+                || !payload.is_split() && self.machine.is_quick(payload.bytes())
         };
         apply.entries().iter().all(|entry| is_quick(&entry.payload))
     }
@@ -227,7 +273,7 @@ impl Applier {
 
     /// The data of a snapshot of the present state.
     pub(crate) fn freeze(&self) -> Result<impl SnapshotSource + use<>, FatalError> {
-        Ok(framed(self.machine.snapshot()?, &self.sessions))
+        Ok(framed(self.machine.snapshot()?, &self.sessions, &self.splits))
     }
 
     /// Executes an entry, unless it took effect before: in a state machine that kept its data
@@ -247,8 +293,14 @@ impl Applier {
                  is restored from here"
             )));
         }
+        if payload.kind() == PayloadKind::Membership {
+            self.members_at = *id;
+        }
         if payload.kind() != PayloadKind::Command {
             return Ok(Execution { id: *id, answer: Ok(Bytes::new()) });
+        }
+        if payload.is_split() {
+            return Ok(Execution { id: *id, answer: Ok(self.split(entry)?) });
         }
         let (machine, held) = (&mut self.machine, self.held.index);
         let mut apply = || {
@@ -260,6 +312,20 @@ impl Applier {
         }
         let answer = apply()?.ok_or(SessionError::AnswerGone);
         Ok(Execution { id: *id, answer })
+    }
+
+    fn split(&mut self, Entry { id, payload }: &Entry) -> Result<Bytes, FatalError> {
+        let context = Context {
+            machine: &mut *self.machine,
+            is_held: id.index <= self.held.index,
+            members_at: self.members_at,
+            sessions: &self.sessions,
+        };
+        let answer = self.splits.execute(*id, payload.bytes().clone(), context)?;
+        if self.pending_split().is_some_and(|(begun, _)| begun == *id) {
+            self.announce_split()?;
+        }
+        Ok(answer)
     }
 
     /// Answers a read, now or once `index` is applied.
@@ -291,21 +357,35 @@ impl Applier {
     }
 }
 
-/// The version of the prologue.
+/// The version of the prologue of a group that was never asked to split. Version 0.1 reads it.
 const VERSION: u8 = 1;
 
-/// The data of a snapshot: the client sessions, then the state machine's bytes.
-pub(crate) fn framed(
+/// The version of the prologue in which the splits follow the sessions.
+const VERSION_WITH_SPLITS: u8 = 2;
+
+/// The data of the snapshot of a state that has no sessions.
+pub(crate) fn framed_alone(source: Box<dyn SnapshotSource>) -> impl SnapshotSource + use<> {
+    framed(source, &SessionTable::default(), &Splits::default())
+}
+
+/// The data of a snapshot: the client sessions, the splits, then the state machine's bytes.
+fn framed(
     source: Box<dyn SnapshotSource>,
     sessions: &SessionTable,
+    splits: &Splits,
 ) -> impl SnapshotSource + use<> {
-    let mut prologue = vec![VERSION];
+    let splits = splits.encode();
+    let mut prologue = vec![if splits.is_empty() { VERSION } else { VERSION_WITH_SPLITS }];
     if *sessions == SessionTable::default() {
         prologue.push(0);
     } else {
         let sessions = sessions.encode();
         put_varint(&mut prologue, sessions.len() as u64);
         prologue.extend_from_slice(&sessions);
+    }
+    if !splits.is_empty() {
+        put_varint(&mut prologue, splits.len() as u64);
+        prologue.extend_from_slice(&splits);
     }
     Framed { prologue: Some(prologue.into()), source }
 }
@@ -325,24 +405,30 @@ impl SnapshotSource for Framed {
     }
 }
 
-/// Takes the prologue off: the client sessions, and the bytes of the state machine.
+/// Takes the prologue off: the client sessions, the splits, and the bytes of the state machine.
 fn open(
     source: &mut dyn SnapshotSource,
-) -> Result<(SessionTable, SnapshotCursor<'_>), SnapshotError> {
+) -> Result<(SessionTable, Splits, SnapshotCursor<'_>), SnapshotError> {
     let mut cursor = SnapshotCursor::new(source);
     let version = cursor.read(1)?[0];
-    if version != VERSION {
-        let text =
-            format!("a prologue of version {VERSION}, not {version}: a later program wrote it");
-        return Err(SnapshotError::malformed(text));
+    if version != VERSION && version != VERSION_WITH_SPLITS {
+        return Err(SnapshotError::malformed(format!(
+            "a prologue of version {VERSION} or {VERSION_WITH_SPLITS}, not {version}: a later \
+             program wrote it"
+        )));
     }
-    let sessions = cursor.read_varint()?;
-    if sessions == 0 {
-        return Ok((SessionTable::default(), cursor));
+    let sessions = match cursor.read_varint()? {
+        0 => SessionTable::default(),
+        len => SessionTable::decode(cursor.read(len)?)
+            .map_err(|error| SnapshotError::malformed(format!("client sessions: {error}")))?,
+    };
+    if version == VERSION {
+        return Ok((sessions, Splits::default(), cursor));
     }
-    let sessions = SessionTable::decode(cursor.read(sessions)?);
-    let malformed = |error| SnapshotError::malformed(format!("client sessions: {error}"));
-    Ok((sessions.map_err(malformed)?, cursor))
+    let len = cursor.read_varint()?;
+    let splits = Splits::decode(cursor.read(len)?);
+    let malformed = |error| SnapshotError::malformed(format!("splits: {error}"));
+    Ok((sessions, splits.map_err(malformed)?, cursor))
 }
 
 /// The snapshot source of a state machine that is ahead of the log. It always fails.

@@ -13,10 +13,10 @@ use core::fmt;
 use crc_fast::{CrcAlgorithm, Digest};
 use raft_core::{
     Base, EntryId, FatalError, GroupId, HardState, HistoryId, Identity, Index, Membership, Persist,
-    SessionTable, SnapshotError, SnapshotMeta, StateMachine, Term,
+    SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Term,
 };
 
-use crate::applier::framed;
+use crate::applier::framed_alone;
 use crate::{Applier, SnapshotManager, Storage, StorageError};
 
 /// The id of the entry that stands for the initial state: the first entry of the first term.
@@ -88,10 +88,18 @@ pub fn bootstrap_group(
 ) -> Result<(SnapshotMeta, Persist), BootstrapError> {
     let membership = &membership.clone().restored_from(checksum(machine)?, FIRST);
     let state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
-    let mut source = framed(state, &SessionTable::default());
-    let snapshot = manager
-        .build_of(group, FIRST, membership, &mut source)
-        .map_err(BootstrapError::Snapshot)?;
+    let mut source = framed_alone(state);
+    first_write(manager, group, membership, &mut source).map_err(BootstrapError::Snapshot)
+}
+
+/// Writes the first snapshot of a group. Returns it, and the write with which the log begins.
+pub(crate) fn first_write(
+    manager: &SnapshotManager,
+    group: GroupId,
+    membership: &Membership,
+    data: &mut dyn SnapshotSource,
+) -> Result<(SnapshotMeta, Persist), SnapshotError> {
+    let snapshot = manager.build_of(group, FIRST, membership, data)?;
     let state = HardState { term: FIRST.term, commit: FIRST.index, ..HardState::default() };
     let base = Some(Base::Installed(snapshot.clone()));
     Ok((snapshot, Persist::unnumbered(state, base, Vec::new())))

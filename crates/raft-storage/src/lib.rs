@@ -79,7 +79,7 @@ mod seal;
 mod snapshot;
 mod storage;
 
-pub use self::applier::{Answer, Applier, Query};
+pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
 pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
 pub use self::error::{Corruption, RuleError, StorageError};
 pub use self::file::{Alignment, FileOptions, FileStorage, RecoveryReport, TornTail};

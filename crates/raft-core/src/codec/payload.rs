@@ -1,7 +1,7 @@
 //! The body of an entry, equal on the wire and on the disk.
 //!
 //! ```text
-//! tag     u8       bits 0..3 kind (0 no-op, 1 command, 2 membership), 4 origin, 5 session
+//! tag     u8       bits 0..3 kind (0 no-op, 1 command, 2 membership), 4 origin, 5 session, 6 split
 //! origin  if bit 4: node varint, boot u64, ticket varint
 //! session if bit 5: client varint, serial varint, answered varint
 //! bytes   to the end
@@ -17,6 +17,7 @@ pub const PAYLOAD_HEADER_MAX: usize = 1 + 10 + 8 + 10 + 30;
 
 const HAS_ORIGIN: u8 = 1 << 4;
 const HAS_SESSION: u8 = 1 << 5;
+const IS_SPLIT: u8 = 1 << 6;
 
 /// The header of a payload and its length, without an allocation.
 pub(crate) fn payload_header(payload: &Payload) -> ([u8; PAYLOAD_HEADER_MAX], usize) {
@@ -42,6 +43,9 @@ fn tag(payload: &Payload) -> u8 {
     }
     if payload.session().is_some() {
         tag |= HAS_SESSION;
+    }
+    if payload.is_split() {
+        tag |= IS_SPLIT;
     }
     tag
 }
@@ -84,7 +88,8 @@ pub fn decode_payload(body: Bytes, checksum: Checksum) -> Result<Payload, CodecE
         2 => PayloadKind::Membership,
         other => return Err(CodecError::Invalid("payload kind", u64::from(other))),
     };
-    if tag & !(0x0f | HAS_ORIGIN | HAS_SESSION) != 0 {
+    let is_split = tag & !HAS_ORIGIN == IS_SPLIT | 1;
+    if tag & !(0x0f | HAS_ORIGIN | HAS_SESSION) != 0 && !is_split {
         return Err(CodecError::Invalid("payload tag", u64::from(tag)));
     }
     let mut origin = None;
@@ -103,5 +108,7 @@ pub fn decode_payload(body: Bytes, checksum: Checksum) -> Result<Payload, CodecE
             answered: reader.varint("session answered")?,
         });
     }
-    Ok(Payload::from_parts(kind, origin, session, reader.into_rest(), checksum))
+    let mut payload = Payload::from_parts(kind, origin, session, reader.into_rest(), checksum);
+    payload.is_split = is_split;
+    Ok(payload)
 }

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{SessionError, SessionLimits, SessionTag};
 use crate::codec::{CodecError, Reader, put_varint};
-use crate::{EntryId, Index, Term};
+use crate::{EntryId, HistoryId, Index, Term};
 
 /// The sessions of all clients, as of one entry of the log.
 ///
@@ -41,7 +41,16 @@ pub struct SessionTable {
     done: BTreeMap<Index, (Index, u64)>,
     kept: BTreeSet<Index>,
     kept_bytes: u64,
+    /// The number of entries before this log, if its group was split from another. The table adds
+    /// it to each index, so that inherited commands count as older.
+    inherited: u64,
+    /// Added to the index that opens a session, if the group was split from another. So a session
+    /// that one of the two opens later is unknown to the other, instead of being a foreign one.
+    client_offset: u64,
 }
+
+/// An index can be added to offsets up to this one.
+const OFFSET_MAX: u128 = (1 << 62) - 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Session {
@@ -60,8 +69,8 @@ struct Executed {
 /// The result of a command of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execution {
-    /// The entry by which it took effect: that of the first attempt. For a new session, the entry
-    /// whose index is the client.
+    /// The entry by which it took effect: that of the first attempt, or the first entry if that was
+    /// before the group was split off. For a new session, its index is the client.
     pub id: EntryId,
     /// The answer of the first attempt, or why there is none.
     pub answer: Result<Bytes, SessionError>,
@@ -83,9 +92,11 @@ impl SessionTable {
         apply: impl FnOnce() -> Result<Option<Bytes>, E>,
     ) -> Result<Execution, E> {
         let refused = |error| Ok(Execution { id, answer: Err(error) });
+        let at = Index::new(id.index.get() + self.inherited);
         if tag.client == Index::ZERO {
-            self.open(id.index, command);
-            return Ok(Execution { id, answer: Ok(Bytes::new()) });
+            let client = Index::new(id.index.get() + self.client_offset);
+            self.open(client, at, command);
+            return Ok(Execution { id: EntryId::new(id.term, client), answer: Ok(Bytes::new()) });
         }
         if !self.sessions.contains_key(&tag.client) {
             mark!("session-expired");
@@ -95,7 +106,7 @@ impl SessionTable {
             self.close(tag.client);
             return Ok(Execution { id, answer: Ok(Bytes::new()) });
         }
-        self.renew(id.index, tag);
+        self.renew(at, tag);
         let session = &self.sessions[&tag.client];
         if tag.serial <= session.answered {
             mark!("session-given-up");
@@ -104,11 +115,23 @@ impl SessionTable {
         if let Some(Executed { id, answer }) = session.executed.get(&tag.serial) {
             mark!("session-repeats");
             let answer = answer.clone().ok_or(SessionError::AnswerGone);
-            return Ok(Execution { id: *id, answer });
+            let id = match id.index.get().saturating_sub(self.inherited) {
+                0 => EntryId::new(Term::new(1), Index::new(1)),
+                index => EntryId::new(id.term, Index::new(index)),
+            };
+            return Ok(Execution { id, answer });
         }
         let answer = apply()?;
-        self.keep(tag, Executed { id, answer: answer.clone() });
+        self.keep(tag, Executed { id: EntryId::new(id.term, at), answer: answer.clone() });
         Ok(Execution { id, answer: answer.ok_or(SessionError::AnswerGone) })
+    }
+
+    /// The table with which a group begins that is split off at this index: a command that took
+    /// effect before is recognised there, too. The lower half of `history` has to be random.
+    #[must_use]
+    pub fn for_new_group(&self, index: Index, history: HistoryId) -> Self {
+        let random = u64::try_from(history.get() & OFFSET_MAX).expect("it has 62 bits");
+        Self { inherited: self.inherited + index.get(), client_offset: random, ..self.clone() }
     }
 
     /// Number of open sessions.
@@ -121,11 +144,11 @@ impl SessionTable {
         self.sessions.is_empty()
     }
 
-    fn open(&mut self, client: Index, limits: &[u8]) {
+    fn open(&mut self, client: Index, at: Index, limits: &[u8]) {
         // With undecodable limits the session is opened under those in force.
         self.limits = SessionLimits::decode(limits).unwrap_or(self.limits);
-        self.sessions.insert(client, Session { heard: client, ..Session::default() });
-        self.heard.insert(client, client);
+        self.sessions.insert(client, Session { heard: at, ..Session::default() });
+        self.heard.insert(at, client);
         while self.sessions.len() as u64 > self.limits.sessions_max.max(1) {
             let silent = self.heard.first_key_value().map(|(_, client)| *client);
             self.close(silent.expect("every session was heard once"));
@@ -216,6 +239,10 @@ impl SessionTable {
                 }
             }
         }
+        if self.inherited > 0 {
+            put_varint(&mut out, self.inherited);
+            put_varint(&mut out, self.client_offset);
+        }
         out.freeze()
     }
 
@@ -230,6 +257,14 @@ impl SessionTable {
         let mut table = Self { limits, ..Self::default() };
         for _ in 0..reader.count("sessions", 4)? {
             table.take_session(&mut reader)?;
+        }
+        if reader.remaining() > 0 {
+            table.inherited = reader.varint("inherited entries")?;
+            table.client_offset = reader.varint("offset of clients")?;
+            let larger = table.inherited.max(table.client_offset);
+            if table.inherited == 0 || u128::from(larger) > OFFSET_MAX {
+                return Err(CodecError::Invalid("offset of sessions", larger));
+            }
         }
         reader.finish()?;
         Ok(table)

@@ -20,6 +20,7 @@ use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
 
 use crate::clock::Clock;
 use crate::driver::pool::Pool;
+use crate::driver::registry::Registry;
 use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs, SnapshotAccess};
 use crate::lock::Mutex;
 use crate::shared::group_state::Shared;
@@ -61,6 +62,8 @@ pub(crate) struct ApplySettings {
     pub(crate) pool: Pool,
     /// The limit of the core for entries that wait to be applied.
     pub(crate) backlog_bytes_max: u64,
+    /// Gets the groups that are split off.
+    pub(crate) registry: Arc<Registry>,
 }
 
 /// The jobs of a group that run on a thread of the pool, and the worker that does them.
@@ -83,7 +86,7 @@ impl Application {
         shared: Arc<Shared>,
         clock: Clock,
         SnapshotAccess { manager, jobs: snapshots }: SnapshotAccess,
-        ApplySettings { pool, backlog_bytes_max }: ApplySettings,
+        ApplySettings { pool, backlog_bytes_max, registry }: ApplySettings,
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
         let worker = Worker {
@@ -93,6 +96,7 @@ impl Application {
             clock,
             manager: Arc::clone(&manager),
             snapshots,
+            registry,
             fresh_at: BTreeMap::new(),
             entry_nanos: 1000,
             unreported_bytes: 0,
@@ -175,6 +179,7 @@ struct Worker {
     clock: Clock,
     manager: Arc<SnapshotManager>,
     snapshots: Jobs,
+    registry: Arc<Registry>,
     /// For each pending bounded read, the time at which its index was up to date.
     fresh_at: BTreeMap<Ticket, Time>,
     /// Moving average of the time to apply an entry; the last batch has a weight of one quarter.
@@ -272,13 +277,16 @@ impl Worker {
                     turn,
                 }));
             }
-            Job::Inspect(Inspect(inspect)) => inspect(self.applier.applied()),
+            Job::Inspect(Inspect(inspect)) => inspect(&mut self.applier),
             Job::Read { index, ticket, query, fresh_at } => {
                 self.fresh_at.extend(fresh_at.map(|at| (ticket, at)));
                 let answer = self.applier.read(index, ticket, query);
                 self.answer(answer.into_iter().collect());
             }
             Job::Stop(_) => {}
+        }
+        for new in self.applier.take_new_groups() {
+            self.registry.announce(self.group.id, new);
         }
         Ok(())
     }

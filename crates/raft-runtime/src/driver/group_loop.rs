@@ -25,6 +25,7 @@ use raft_core::{
     RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
+use raft_storage::FIRST;
 use raft_storage::Query;
 use tokio::sync::watch;
 use tracing::Instrument as _;
@@ -269,6 +270,8 @@ impl GroupLoop {
             Input::Compact => self.node.compact(now),
             Input::Moved { is_large } => self.demand_progress(now, is_large),
             Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
+            Input::ElectFirstLeader if self.node.state().current_term() > FIRST.term => {}
+            Input::ElectFirstLeader => self.node.campaign(now),
             Input::Status(answer) => {
                 // The caller may have dropped its future.
                 let _ = answer.send(self.node.status());

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft_core::{Body, GroupId};
 use raft_net::{InboundHandler, Transport, TransportEvent};
+use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
 
 use crate::driver::peers::{Members, Peers};
@@ -33,6 +34,8 @@ pub(crate) struct Registry {
     pub(crate) peers: Mutex<Peers>,
     /// Gets the groups that do not run here although a leader replicates to this node.
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
+    /// Gets the groups that are split off, each with the old group.
+    pub(crate) new_groups: OnceLock<mpsc::UnboundedSender<(GroupId, NewGroup)>>,
     /// The first error of the disk or of a thread that all groups share.
     failure: watch::Sender<Option<Halted>>,
 }
@@ -92,6 +95,12 @@ impl Registry {
     #[cfg(feature = "serde")]
     pub(crate) fn typed(&self, id: GroupId) -> Option<Typed> {
         self.all.read().get(&id)?.typed.clone()
+    }
+
+    /// Passes a group that is split from `old` to the host.
+    pub(crate) fn announce(&self, old: GroupId, new: NewGroup) {
+        // The receiver is gone when the node has stopped.
+        drop(self.new_groups.get().map(|host| host.send((old, new))));
     }
 
     /// The handles of all groups.

@@ -12,6 +12,7 @@ use raft_core::{
     EntryId, GroupId, Index, NodeId, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket,
     Time, Trouble,
 };
+use raft_storage::Applier;
 use raft_storage::Query;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -177,10 +178,18 @@ impl Raft {
         look: impl FnOnce(EntryId) -> T + Send + 'static,
     ) -> Result<T, ReadError> {
         self.barrier(consistency).await?;
+        self.with_applier(move |applier| look(applier.applied())).await
+    }
+
+    /// Calls `look` between two entries, however far this node has applied its log.
+    pub(crate) async fn with_applier<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&mut Applier) -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
         let (answer, seen) = oneshot::channel();
-        let inspect = move |applied| {
+        let inspect = move |applier: &mut Applier| {
             // The caller may have dropped its future.
-            let _ = answer.send(look(applied));
+            let _ = answer.send(look(applier));
         };
         self.node.inputs.push(Input::Inspect(Inspect(Box::new(inspect))));
         match timeout_at(self.deadline(), seen).await {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use raft_core::{GroupId, NodeId, RaftConfig, Status};
 use raft_storage::Storage;
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::driver::executor::Executor;
@@ -22,6 +22,7 @@ use crate::error::{Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::host::managed::Program;
 use crate::host::monitoring::Totals;
+use crate::host::new_group::Splits;
 use crate::host::steps::request_handler;
 use crate::lock::Mutex;
 use crate::node::builder::{Builder, GroupSettings, Host};
@@ -98,6 +99,7 @@ pub(super) struct Inner {
     pub(super) idle: Mutex<BTreeMap<GroupId, Idle>>,
     /// Held while groups are created or deleted, so that these do not interleave.
     pub(super) changing: Mutex<()>,
+    pub(super) splits: Mutex<Splits>,
     pub(super) totals: Mutex<Totals>,
     pub(super) is_stopping: AtomicBool,
     stop: watch::Sender<bool>,
@@ -175,6 +177,7 @@ impl GroupHost {
             program: OnceLock::new(),
             idle: Mutex::new(stored.into_iter().map(|id| (id, Idle::NotStarted)).collect()),
             changing: Mutex::default(),
+            splits: Mutex::default(),
             totals: Mutex::default(),
             is_stopping: AtomicBool::new(false),
             stop,
@@ -182,6 +185,9 @@ impl GroupHost {
         });
         inner.resources.transport.handle_requests(request_handler(&inner));
         let host = Self { inner: Arc::clone(&inner) };
+        let (sender, new_groups) = mpsc::unbounded_channel();
+        host.registry().new_groups.get_or_init(|| sender);
+        inner.runtime.spawn(host.clone().serve_new_groups(new_groups));
         spawn_host(move || {
             executor.run(async move {
                 // This thread holds the sender, so the groups keep running without any handle.

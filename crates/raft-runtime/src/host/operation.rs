@@ -17,7 +17,7 @@ use crate::host::create::checked_nodes;
 use crate::host::group_host::GroupHost;
 use crate::host::plan::{Place, Places, Plan, Planner, Task, unsettled};
 use crate::host::recovery::{highest, resume, stop_all};
-use crate::host::requests::{Request, Step, decode_failures};
+use crate::host::requests::{Cut, Request, Step, decode_failures};
 use crate::host::survey::{Introductions, Survey};
 use crate::node::open::random_u64;
 
@@ -77,7 +77,7 @@ impl fmt::Display for Progress {
 ///
 /// It can be called on any node that has a group or is given one that has. It has no time limit: it
 /// ends when it is done, and waits for nodes that do not answer. Dropping it stops it; calling it
-/// again, on any node, continues it. Run one operation at a time.
+/// again, on any node, continues it. Run one operation at a time, apart from splits.
 #[must_use = "an operation does nothing until it is awaited"]
 pub struct Operation {
     host: GroupHost,
@@ -96,6 +96,7 @@ enum Goal {
     Rebalance(BTreeMap<GroupId, u32>),
     Recover,
     Restore(GroupId, Backup),
+    Split(Cut),
 }
 
 enum Backup {
@@ -135,6 +136,21 @@ impl GroupHost {
     pub fn rebalance(&self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
         let nodes = nodes.into_iter().map(Into::into).collect();
         self.operation(Goal::Rebalance(BTreeMap::new()), Some(nodes))
+    }
+
+    /// Splits a group: the part of its state that `at` describes becomes the group `new`, which has
+    /// the same members. [`State::split_group`](crate::State::split_group) or
+    /// [`Splittable`](crate::Splittable) says what the part is. Both groups keep the client
+    /// sessions, so a command that is repeated in either of them takes effect once.
+    ///
+    /// The part is not served until a majority has written it to its disks. This operation does not
+    /// wait for other members, and may run beside others. Once the split has begun, the members
+    /// finish it by themselves. Repeating a split that is done changes nothing.
+    ///
+    /// It fails with [`OperationError::Invalid`] if the state refuses, or if `new` is or was the id
+    /// of another group on a node that answers.
+    pub fn split(&self, group: GroupId, new: GroupId, at: impl Into<Bytes>) -> Operation {
+        self.operation(Goal::Split(Cut { old: group, new, at: at.into() }), None)
     }
 
     /// Continues each group that has lost the disks of a majority from its most up-to-date replica.
@@ -258,7 +274,7 @@ impl Operation {
         let mut places = nodes.map(checked_nodes).transpose()?.unwrap_or_default();
         places.retain(|node, _| !self.lost.contains(node));
         let me = self.host.id();
-        let needs_program = matches!(self.goal, Goal::Recover | Goal::Restore(..));
+        let needs_program = matches!(self.goal, Goal::Recover | Goal::Restore(..) | Goal::Split(_));
         let fault = match self.goal {
             _ if self.lost.contains(&me) => format!("{me} is named as lost: call another node"),
             _ if needs_program && self.host.inner.program.get().is_none() => {
@@ -275,7 +291,8 @@ impl Operation {
             | Goal::Drain(_)
             | Goal::Rebalance(_)
             | Goal::Recover
-            | Goal::Restore(..) => return Ok(places),
+            | Goal::Restore(..)
+            | Goal::Split(_) => return Ok(places),
         };
         Err(OperationError::Invalid(fault))
     }
@@ -283,6 +300,10 @@ impl Operation {
     /// The nodes whose answer is missing. Any of them may have a group that no other node shows.
     fn silent(&self, survey: &Survey, places: &Places) -> Result<Vec<NodeId>, OperationError> {
         let mut needed = survey.members();
+        // A split needs only a majority of its group.
+        if matches!(&self.goal, Goal::Split(cut) if survey.groups.contains_key(&cut.old)) {
+            needed.clear();
+        }
         needed.extend(places.keys().chain([&self.host.id()]));
         if let Goal::Drain(node) = &self.goal {
             needed.remove(node);
@@ -314,6 +335,8 @@ impl Operation {
                 if plan.is_empty() { planner.spread_leaders(is_left_alone) } else { plan }
             }
             Goal::Recover => planner.recover(),
+            Goal::Split(_) if !silent.is_empty() => return Ok(Plan::new()),
+            Goal::Split(cut) => return self.host.plan_split(cut, survey).await,
             Goal::Restore(id, backup) => {
                 let group = survey.groups.get(id).cloned().unwrap_or_default();
                 let task = match backup {
@@ -410,6 +433,7 @@ impl Goal {
             Self::Rebalance(_) => "rebalance",
             Self::Recover => "recover",
             Self::Restore(..) => "restore",
+            Self::Split(_) => "split",
         }
     }
 }

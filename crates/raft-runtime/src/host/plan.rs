@@ -247,8 +247,12 @@ fn shift(loads: &mut Loads, from: NodeId, to: NodeId) {
 
 /// Why a group takes no change now, if it does not.
 pub(super) fn unsettled(group: &Group) -> Option<Task> {
-    let reason = if group.leader.is_none() { "it has no leader" } else { "its members change" };
-    (!group.is_settled).then(|| Task::Waits(reason.to_owned()))
+    let reason = || match (group.leader, group.splits_to) {
+        (None, _) => "it has no leader".to_owned(),
+        (_, Some(new)) => format!("it splits, and group {new} has not begun"),
+        (_, None) => "its members change".to_owned(),
+    };
+    (!group.is_settled).then(|| Task::Waits(reason()))
 }
 
 /// Why a learner has not been promoted.

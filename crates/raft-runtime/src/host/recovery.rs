@@ -14,9 +14,10 @@ use bytes::Bytes;
 use raft_core::{
     EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Promotion, Restored,
 };
-use raft_storage::{Applier, Storage, begin_history};
+use raft_storage::{Applier, FIRST, Storage, begin_history};
 
 use crate::error::StartError;
+use crate::handle::raft::Consistency;
 use crate::host::create::write;
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::managed::guarded;
@@ -28,17 +29,23 @@ use crate::node::open::{random_u64, read_log, restore_state};
 /// Entries of this many bytes are held in memory at once.
 const REPLAY_BYTES: u64 = 1 << 20;
 
+const NO_PROGRAM: StartError = StartError::Missing("function that makes state machines");
+
 /// The members of a new history, and when each of them is promoted.
 pub(super) type Members = BTreeMap<NodeId, (Bytes, Promotion)>;
 
 impl Planner<'_> {
     /// Continues each group from a survivor that has lost the disks of a majority.
     pub(super) fn recover(&self) -> Plan {
+        let groups = &self.survey.groups;
+        let sources: BTreeMap<_, _> =
+            groups.iter().filter_map(|(id, it)| Some((it.splits_to?, (*id, it)))).collect();
         let task = |(id, group): (&GroupId, &Group)| {
             let history = group.membership.history();
+            let is_unborn = sources.contains_key(id) && group.leader.is_none();
             let has_data = |node| {
                 let is_own = |it: &Replica| {
-                    it.history().is_none_or(|it| Some(it) == history.map(History::id))
+                    it.history().map_or(!is_unborn, |it| Some(it) == history.map(History::id))
                 };
                 !self.is_wiped(group, node) && group.replicas.get(&node).is_some_and(is_own)
             };
@@ -56,7 +63,33 @@ impl Planner<'_> {
             };
             Some((*id, task?))
         };
-        self.survey.groups.iter().filter_map(task).collect()
+        let mut plan: Plan = groups.iter().filter_map(task).collect();
+        for (new, (old, source)) in &sources {
+            plan.entry(*old).or_insert_with(|| Task::Waits(format!("it splits to group {new}")));
+            plan.extend(self.begin_split(*new, *old, source).map(|task| (*new, task)));
+        }
+        plan
+    }
+
+    /// The task of a new group that has no leader, as long as members of the old group may still
+    /// write it, or if none of them has.
+    fn begin_split(&self, new: GroupId, old: GroupId, source: &Group) -> Option<Task> {
+        let group = self.survey.groups.get(&new).cloned().unwrap_or_default();
+        if group.leader.is_some() {
+            return None;
+        }
+        // Members that write the group after it has begun another history could elect a leader.
+        let may_write = |(node, it): &(&NodeId, &Replica)| {
+            let is_behind = it.is_starting || it.runs && it.last != EntryId::ZERO;
+            is_behind && it.splits_to != Some(new) && source.membership.is_voter(**node)
+        };
+        if let Some((node, _)) = source.replicas.iter().find(may_write) {
+            return Some(Task::Waits(format!("{node} has not applied the split of group {old}")));
+        }
+        if group.replicas.values().any(|it| it.is_unread || it.last != EntryId::ZERO) {
+            return None;
+        }
+        stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))
     }
 
     /// Deletes the replicas of the old history that end below an index, and waits for the promotion
@@ -136,6 +169,31 @@ impl GroupHost {
             }
             Some(_) | None => return Err(StartError::AlreadyRunning { group: id }),
         };
+        self.begin_history(id, self.successors(&old), above, move |it| it.replay(id))
+            .await
+            .map(drop)
+    }
+
+    /// Begins a group with the part that a split has set aside, because no member has written it.
+    pub(super) async fn begin_from(&self, old: GroupId, id: GroupId) -> Result<(), String> {
+        let group = self.raft(old).ok_or_else(|| format!("group {old} does not run here"))?;
+        group.barrier(Consistency::Linearizable).await.map_err(|it| it.to_string())?;
+        let new = group.with_applier(Applier::new_group).await.map_err(|it| it.to_string())?;
+        let new = new.map_err(|it| it.to_string())?.filter(|it| it.split.new == id);
+        let new = new.ok_or("the split has ended")?;
+        let state = move |host: &Self| {
+            let recover = host.configured(id).recover.ok_or(NO_PROGRAM)?;
+            let opened = &host.inner.resources.opened;
+            let written = new.write(&opened.manager);
+            let (snapshot, _) = written.map_err(|it| StartError::Snapshot(it.to_string()))?;
+            restore_state(recover, opened, id, Some(&snapshot))
+        };
+        let members = self.successors(&group.membership().await);
+        self.begin_history(id, members, FIRST, state).await.map(drop).map_err(|it| it.to_string())
+    }
+
+    /// The members of a history that this node begins in the place of this membership.
+    fn successors(&self, old: &Membership) -> Members {
         let member = |(node, member): (&NodeId, &Member)| {
             let promotion = match old.promotion(*node) {
                 _ if old.voters().contains(node) => Promotion::Automatic,
@@ -146,15 +204,14 @@ impl GroupHost {
             };
             Some((*node, (member.address.clone(), promotion)))
         };
-        let members = old.members().iter().filter_map(member).collect();
-        self.begin_history(id, members, above, move |host| host.replay(id)).await.map(drop)
+        old.members().iter().filter_map(member).collect()
     }
 
     /// The state after all entries of the log of a group.
     fn replay(&self, id: GroupId) -> Result<Applier, StartError> {
         let group = self.configured(id);
         let (state, compare_types) = (group.recover, group.compare_types);
-        let state = state.ok_or(StartError::Missing("function that makes state machines"))?;
+        let state = state.ok_or(NO_PROGRAM)?;
         let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??.restored;
         let opened = &self.inner.resources.opened;
         let mut applier = restore_state(state, opened, id, log.snapshot.as_ref())?;

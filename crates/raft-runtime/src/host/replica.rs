@@ -77,13 +77,17 @@ impl GroupBuilder {
         let mut settings = host.inner.settings.clone();
         settings.config = settings.config.with_group(none);
         settings.application_version = settings.application_version.max(application_version);
-        let recovered = recover(&resources.opened, log, state, &settings.config)?;
+        let mut recovered = recover(&resources.opened, log, state, &settings.config)?;
+        let new_groups = recovered.applier.take_new_groups();
         resources.registry.update_peer_list(&*resources.transport, id, recovered.node.peer_list());
         let (raft, group, ended) = resources.group(queue, recovered, &settings);
         let typed = make_typed.map(|make| make(raft.clone()));
         resources.registry.started(id, &raft.node, typed.clone());
         host.inner.idle.lock().remove(&id);
         resources.events.record(id, &Event::Started);
+        for new in new_groups {
+            resources.registry.announce(id, new);
+        }
         if host.inner.is_stopping.load(Ordering::SeqCst) {
             // The shutdown may have looked for running groups already.
             raft.node.inputs.push(Input::Stop);

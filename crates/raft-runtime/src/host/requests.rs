@@ -21,6 +21,45 @@ pub(super) enum Request {
     List(GroupId),
     Create(Create),
     Steps(Vec<(GroupId, Step)>),
+    /// Asks whether the id of the new group is free, and keeps it for this split for a while.
+    Claim(Cut),
+    /// Asks the leader of the old group to begin a split.
+    Split(Cut),
+}
+
+/// A split, as its caller describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cut {
+    pub(super) old: GroupId,
+    pub(super) new: GroupId,
+    pub(super) at: Bytes,
+}
+
+/// The response to [`Request::Claim`] and [`Request::Split`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Yes,
+    Later(String),
+    Never(String),
+}
+
+impl Verdict {
+    pub(super) fn encode(&self) -> Bytes {
+        let (kind, reason) = match self {
+            Self::Yes => (0, ""),
+            Self::Later(reason) => (1, reason.as_str()),
+            Self::Never(reason) => (2, reason.as_str()),
+        };
+        [&[kind], reason.as_bytes()].concat().into()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (kind, reason) = bytes.split_first()?;
+        let reason = String::from_utf8_lossy(reason).into_owned();
+        [Self::Yes, Self::Later(reason.clone()), Self::Never(reason)]
+            .into_iter()
+            .nth((*kind).into())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +90,8 @@ pub(super) enum Step {
         kept: HistoryId,
         below: Index,
     },
+    /// Begin the group alone with the part that this group has set aside for it.
+    BeginFrom(GroupId),
 }
 
 /// A replica, as its node describes it.
@@ -69,6 +110,8 @@ pub(super) struct Replica {
     pub(super) term: Term,
     pub(super) last: EntryId,
     pub(super) membership: Membership,
+    /// The new group of a split that has not ended, once this node has written it or never will.
+    pub(super) splits_to: Option<GroupId>,
 }
 
 /// The response to [`Request::List`].
@@ -107,6 +150,12 @@ impl Request {
                     step.put(&mut out);
                 }
             }
+            Self::Claim(cut) | Self::Split(cut) => {
+                out.put_u8(if matches!(self, Self::Claim(_)) { 4 } else { 5 });
+                put_varint(&mut out, cut.old.get());
+                put_varint(&mut out, cut.new.get());
+                put_bytes(&mut out, &cut.at);
+            }
         }
         out.freeze()
     }
@@ -122,6 +171,11 @@ impl Request {
             }
             (FOR_HOST, 3) => {
                 rest(reader, |it| Ok((take_group(it)?, Step::take(it)?))).map(Self::Steps)
+            }
+            (FOR_HOST, kind @ (4 | 5)) => {
+                let (old, new) = (take_group(&mut reader)?, take_group(&mut reader)?);
+                let cut = Cut { old, new, at: reader.bytes("place of the split")? };
+                Ok(if kind == 4 { Self::Claim(cut) } else { Self::Split(cut) })
             }
             (_, kind) => Err(CodecError::Invalid("kind", kind.into())),
         }
@@ -151,6 +205,10 @@ impl Step {
                 out.put_u128_le(kept.get());
                 put_varint(out, below.get());
             }
+            Self::BeginFrom(old) => {
+                out.put_u8(6);
+                put_varint(out, old.get());
+            }
         }
     }
 
@@ -165,6 +223,7 @@ impl Step {
                 kept: HistoryId::new(reader.u128("history")?),
                 below: Index::new(reader.varint("index")?),
             },
+            6 => Self::BeginFrom(take_group(reader)?),
             kind => return Err(CodecError::Invalid("step", kind.into())),
         })
     }
@@ -190,12 +249,22 @@ impl Page {
                 break;
             }
             put_varint(&mut out, group.get());
-            let flags =
-                [it.runs, it.is_starting, it.leads, it.is_settled, it.is_suspended, it.is_unread];
+            let flags = [
+                it.runs,
+                it.is_starting,
+                it.leads,
+                it.is_settled,
+                it.is_suspended,
+                it.is_unread,
+                it.splits_to.is_some(),
+            ];
             out.put_u8(flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)));
             put_varint(&mut out, it.term.get());
             put_id(&mut out, it.last);
             put_bytes(&mut out, &encode_membership(&it.membership));
+            if let Some(new) = it.splits_to {
+                put_varint(&mut out, new.get());
+            }
         }
         out.freeze()
     }
@@ -210,6 +279,7 @@ impl Page {
                 [1, 2, 4, 8, 16, 32].map(|bit| flags & bit != 0);
             let (term, last) = (Term::new(reader.varint("term")?), take_id(reader)?);
             let membership = decode_membership(reader.bytes("membership")?)?;
+            let splits_to = (flags & 64 != 0).then(|| take_group(reader)).transpose()?;
             Ok((
                 group,
                 Replica {
@@ -222,6 +292,7 @@ impl Page {
                     term,
                     last,
                     membership,
+                    splits_to,
                 },
             ))
         })?;
@@ -304,10 +375,14 @@ mod tests {
             Step::Start,
             Step::Survive { last: id, above: id },
             Step::Discard { kept: HistoryId::new(u128::MAX - 1), below: id.index },
+            Step::BeginFrom(GroupId::new(7)),
         ];
         let groups = vec![GroupId::ZERO, GroupId::new(u64::MAX)];
+        let cut = Cut { old: groups[0], new: groups[1], at: "m".into() };
         for request in [
             Request::List(GroupId::new(300)),
+            Request::Claim(cut.clone()),
+            Request::Split(cut),
             Request::Create(Create {
                 groups,
                 members: [(node, "a".into())].into(),
@@ -325,7 +400,8 @@ mod tests {
 
     #[test]
     fn a_page_says_whether_more_replicas_follow() {
-        let replica = Replica { leads: true, ..Replica::default() };
+        let replica =
+            Replica { leads: true, splits_to: Some(GroupId::new(9)), ..Replica::default() };
         let page = |count| {
             let replicas = (0..count).map(|id| (GroupId::new(id), replica.clone()));
             Page::decode(Page::encode(Incarnation::new(7), replicas)).unwrap()

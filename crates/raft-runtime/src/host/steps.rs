@@ -64,19 +64,30 @@ impl GroupHost {
         }
         match request {
             Request::List(from) => {
+                // The splits are read first, so that the list has each new group that they imply.
+                let pending = self.inner.splits.lock().pending();
                 let groups = self.list().into_iter().filter(|group| group.id >= from);
                 let disk = self.inner.resources.opened.identity.peer.incarnation;
-                Page::encode(disk, groups.map(|group| (group.id, self.describe(group))))
+                Page::encode(
+                    disk,
+                    groups.map(|it| (it.id, self.describe(pending.get(&it.id).copied(), it))),
+                )
             }
             Request::Create(request) => {
-                let result = self.serve_create(request).await.map_err(|error| error.to_string());
+                let claimed = self.inner.splits.lock().claimed(&request.groups);
+                let result = match claimed {
+                    Some(id) => Err(format!("a split is about to create the group {id}")),
+                    None => self.serve_create(request).await.map_err(|error| error.to_string()),
+                };
                 if self.is_serving() { encode_groups(&result) } else { Bytes::new() }
             }
+            Request::Claim(cut) => self.serve_claim(&cut).await.encode(),
+            Request::Split(cut) => self.serve_split(cut).await.encode(),
             Request::Steps(steps) => encode_failures(&self.take_steps(steps).await),
         }
     }
 
-    fn describe(&self, group: GroupInfo) -> Replica {
+    fn describe(&self, splits_to: Option<GroupId>, group: GroupInfo) -> Replica {
         Replica {
             runs: group.state.runs(),
             is_starting: matches!(group.state, GroupState::Starting | GroupState::NotStarted),
@@ -87,6 +98,7 @@ impl GroupHost {
             term: group.term.unwrap_or_default(),
             last: group.last,
             membership: group.membership,
+            splits_to,
         }
     }
 
@@ -119,6 +131,7 @@ impl GroupHost {
             Step::Survive { last, above } => {
                 self.survive(id, last, above).await.map_err(|it| it.to_string())
             }
+            Step::BeginFrom(old) => self.begin_from(old, id).await,
             Step::Discard { kept, below } => self.discard(id, kept, below).await,
         }
     }

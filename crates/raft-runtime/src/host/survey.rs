@@ -25,8 +25,10 @@ pub(super) struct Group {
     /// The membership of the leader, or else the newest one, in the latest history.
     pub(super) membership: Membership,
     pub(super) leader: Option<NodeId>,
-    /// Whether the leader has committed this membership, and it is not joint.
+    /// Whether the leader has committed this membership, it is not joint, and no split is pending.
     pub(super) is_settled: bool,
+    /// The new group of a split that has not ended, as the leader says, or else any replica.
+    pub(super) splits_to: Option<GroupId>,
     pub(super) replicas: BTreeMap<NodeId, Replica>,
 }
 
@@ -44,10 +46,14 @@ impl Group {
         let term = newest.id().term;
         let leaders = own().filter(|(_, it)| it.leads && it.term >= term);
         let leader = leaders.max_by_key(|(_, replica)| replica.term);
+        let any = || own().find_map(|(_, it)| it.splits_to);
+        let splits_to = leader.map_or_else(any, |(_, it)| it.splits_to);
         Self {
+            splits_to,
             membership: leader.map_or(newest, |(_, it)| it.membership.clone()),
             leader: leader.map(|(node, _)| *node),
-            is_settled: leader.is_some_and(|(_, it)| it.is_settled && !it.membership.is_joint()),
+            is_settled: leader.is_some_and(|(_, it)| it.is_settled && !it.membership.is_joint())
+                && splits_to.is_none(),
             replicas,
         }
     }
@@ -61,6 +67,11 @@ impl Group {
 impl Survey {
     pub(super) fn answers(&self, node: NodeId) -> bool {
         self.disks.contains_key(&node)
+    }
+
+    /// The group whose pending split creates this one.
+    pub(super) fn source_of(&self, new: GroupId) -> Option<(GroupId, &Group)> {
+        self.groups.iter().find(|(_, it)| it.splits_to == Some(new)).map(|(id, it)| (*id, it))
     }
 
     /// The members of all groups.

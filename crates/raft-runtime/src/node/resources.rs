@@ -138,7 +138,11 @@ impl Resources {
             Arc::clone(&shared),
             *clock,
             SnapshotAccess { manager: Arc::clone(manager), jobs: self.snapshots.jobs.clone() },
-            ApplySettings { pool: self.pool.clone(), backlog_bytes_max },
+            ApplySettings {
+                pool: self.pool.clone(),
+                backlog_bytes_max,
+                registry: Arc::clone(&self.registry),
+            },
         );
         let group_loop = GroupLoop {
             group: id,

@@ -4,11 +4,11 @@ use std::any::Any;
 use std::sync::Arc;
 
 use raft_core::{
-    Applied, Captured, ChangeRequest, EntryId, FatalError, Fetched, Loaded, NodeId, Payload,
-    Persisted, ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
+    Applied, Captured, ChangeRequest, FatalError, Fetched, Loaded, NodeId, Payload, Persisted,
+    ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
 };
 use raft_net::TransportEvent;
-use raft_storage::{Query, StorageError};
+use raft_storage::{Applier, Query, StorageError};
 use tokio::sync::oneshot;
 
 use crate::error::TransferError;
@@ -50,6 +50,8 @@ pub(crate) enum Input {
         is_large: bool,
     },
     Inspect(Inspect),
+    /// Asks the node to campaign now, if the group has not had an election yet.
+    ElectFirstLeader,
     Status(oneshot::Sender<Status>),
     /// The disk got full (`false`), or has enough space again (`true`).
     DiskRoom(bool),
@@ -81,8 +83,8 @@ pub(crate) type TransferAnswer = oneshot::Sender<Result<NodeId, TransferError>>;
 /// Receives the result of a snapshot.
 pub(crate) type SnapshotAnswer = oneshot::Sender<Result<SnapshotMeta, SnapshotError>>;
 
-/// Runs on the apply thread, with the id of the last applied entry.
-pub(crate) struct Inspect(pub(crate) Box<dyn FnOnce(EntryId) + Send>);
+/// Runs on the apply thread, between two entries.
+pub(crate) struct Inspect(pub(crate) Box<dyn FnOnce(&mut Applier) + Send>);
 
 impl std::fmt::Debug for Inspect {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -11,7 +11,8 @@ use std::sync::{Arc, RwLockReadGuard};
 
 use bytes::Bytes;
 use raft_core::{
-    Checksum, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine, StateMachineCodec,
+    Checksum, EntryId, FatalError, GroupId, Index, SnapshotError, SnapshotSource, Splittable,
+    StateMachine, StateMachineCodec, Term,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,6 +74,17 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Applies a command and returns its answer. Return errors of the application as part of the
     /// answer.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
+
+    /// Takes out the part that `at` describes, and returns it as the first state of the group
+    /// `new`; see [`GroupHost::split`](crate::GroupHost::split). It must be deterministic, too.
+    /// Afterwards each of the two states has to refuse commands for keys that it does not have.
+    ///
+    /// # Errors
+    ///
+    /// A reason for the caller, if the state cannot be split there. It must be unchanged then.
+    fn split_group(&mut self, _new: GroupId, _at: &[u8]) -> Result<Self, String> {
+        Err("its state cannot split: implement `State::split_group`".to_owned())
+    }
 }
 
 /// Implements [`StateMachine`] for a [`State`], for the simulator and for use with
@@ -82,12 +94,17 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
 #[derive(Clone, Debug, Default)]
 pub struct TypedStateMachine<S> {
     state: Arc<StateLock<S>>,
+    /// The part that a split has set aside. Only the clone that applies entries has it.
+    part: Option<Arc<Part<S>>>,
 }
+
+/// The term and index of the entry that began a split, and the first state of the new group.
+type Part<S> = (u64, u64, S);
 
 impl<S: State> TypedStateMachine<S> {
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
-        Self { state: Arc::new(StateLock::new(state)) }
+        Self { state: Arc::new(StateLock::new(state)), part: None }
     }
 
     /// Calls `look` with the current state.
@@ -137,21 +154,61 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        Ok(Box::new(Frozen(Some(self.whole().clone()))))
+        let (state, part) = (self.whole().clone(), self.part.clone());
+        Ok(Box::new(Frozen(Some(move || with_part(&state, part.as_deref())))))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         let bytes = snapshot.read_all()?;
-        let state = decode(&bytes).ok_or_else(|| {
-            SnapshotError::malformed("expected the state as this program writes it")
-        })?;
+        let malformed = || SnapshotError::malformed("expected the state as this program writes it");
+        let (state, rest) = postcard::take_from_bytes(&bytes).map_err(|_| malformed())?;
+        self.part = match rest.strip_prefix(PART) {
+            None if rest.is_empty() => None,
+            part => Some(Arc::new(part.and_then(decode).ok_or_else(malformed)?)),
+        };
         self.state.replace(state);
         Ok(())
     }
 
     fn digest(&self) -> Option<u64> {
-        Some(Checksum::of(&self.query(&[])).get().into())
+        Some(Checksum::of(&with_part(&*self.whole(), self.part.as_deref())).get().into())
     }
+
+    fn splittable(&mut self) -> Option<&mut dyn Splittable> {
+        Some(self)
+    }
+}
+
+impl<S: State> Splittable for TypedStateMachine<S> {
+    fn begin_split(
+        &mut self,
+        id: EntryId,
+        new: GroupId,
+        at: &[u8],
+    ) -> Result<Result<(), String>, FatalError> {
+        let part = self.state.change(|state| state.split_group(new, at));
+        Ok(part.map(|part| self.part = Some(Arc::new((id.term.get(), id.index.get(), part)))))
+    }
+
+    fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError> {
+        let is_meant = |it: &Arc<Part<S>>| EntryId::new(Term::new(it.0), Index::new(it.1)) == id;
+        let part = self.part.clone().filter(is_meant);
+        Ok(part.map(|part| Box::new(Frozen(Some(move || encode(&part.2)))) as _))
+    }
+
+    fn end_split(&mut self) -> Result<(), FatalError> {
+        self.part = None;
+        Ok(())
+    }
+}
+
+/// Precedes the part in a snapshot, so that a field which was removed from the state is not taken
+/// for one.
+const PART: &[u8] = b"\xffpart";
+
+/// The bytes of a snapshot.
+fn with_part<S: State>(state: &S, part: Option<&Part<S>>) -> Bytes {
+    part.map_or_else(|| encode(state), |part| [&encode(state), PART, &encode(part)].concat().into())
 }
 
 impl<S: State> StateMachineCodec for TypedStateMachine<S> {
@@ -180,12 +237,12 @@ impl<S: State> StateMachineCodec for TypedStateMachine<S> {
     }
 }
 
-/// A cloned state, encoded when the snapshot is read.
-struct Frozen<S>(Option<S>);
+/// Encodes a cloned state when the snapshot is read.
+struct Frozen<F>(Option<F>);
 
-impl<S: State> SnapshotSource for Frozen<S> {
+impl<F: FnOnce() -> Bytes + Send> SnapshotSource for Frozen<F> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        Ok(self.0.take().map(|state| encode(&state)))
+        Ok(self.0.take().map(|encode| encode()))
     }
 }
 

@@ -163,3 +163,27 @@ fn a_table_that_was_cut_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_group_that_is_split_off_knows_the_earlier_sessions_and_none_of_the_later() {
+    let at = |index| EntryId::new(Term::new(3), Index::new(index));
+    let run = |table: &mut SessionTable, index, client, serial, answer: &'static str| {
+        let tag = SessionTag { client, serial, answered: 0 };
+        table.execute(at(index), tag, b"", || Ok::<_, ()>(Some(answer.into()))).unwrap()
+    };
+    let mut old = SessionTable::default();
+    let early = run(&mut old, 2, Index::ZERO, 0, "").id.index;
+    run(&mut old, 3, early, 1, "first");
+    let new = old.for_new_group(Index::new(4), HistoryId::new(u128::MAX - 99));
+    let mut new = SessionTable::decode(new.encode()).unwrap();
+    let late = run(&mut old, 5, Index::ZERO, 0, "").id.index;
+
+    let repeated = run(&mut new, 2, early, 1, "second");
+    assert_eq!((repeated.id.index.get(), repeated.answer), (1, Ok("first".into())));
+    assert_eq!(run(&mut new, 3, early, 2, "next").id, at(3));
+    assert_eq!(run(&mut new, 4, early, 2, "again").id, at(3));
+    let own = run(&mut new, 5, Index::ZERO, 0, "").id.index;
+    assert_eq!(run(&mut new, 6, late, 1, "foreign").answer, Err(SessionError::Expired));
+    assert_eq!(run(&mut new, 7, own, 1, "own").answer, Ok("own".into()));
+    assert_eq!(SessionTable::decode(new.encode()).unwrap(), new);
+}

@@ -1,0 +1,195 @@
+//! Finishes the splits that groups of this node have begun: writes and starts the new group, and
+//! ends the split once a quorum has it. Each member does this by itself, also after a restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raft_core::{EntryId, GroupId};
+use raft_storage::{Applier, NewGroup, Split, SplitStep};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use crate::driver::snapshot_thread::GroupQueue;
+use crate::error::{ReadError, StartError};
+use crate::handle::raft::Raft;
+use crate::host::create::write;
+use crate::host::group_host::{GroupHost, Idle};
+use crate::host::managed::guarded;
+use crate::host::survey::Introductions;
+use crate::shared::input::Input;
+
+/// The splits that a node takes part in.
+#[derive(Default)]
+pub(super) struct Splits {
+    /// For each old group, the entry that began its split and the new group.
+    pending: BTreeMap<GroupId, (EntryId, GroupId)>,
+    /// The ids that are kept for a split, each with the old group and the end of the claim.
+    claims: BTreeMap<GroupId, (GroupId, Instant)>,
+}
+
+impl Splits {
+    /// The new group for each old one.
+    pub(super) fn pending(&self) -> BTreeMap<GroupId, GroupId> {
+        self.pending.iter().map(|(old, (_, new))| (*old, *new)).collect()
+    }
+
+    /// Keeps an id for a split, unless the split of another group has it.
+    pub(super) fn claim(&mut self, old: GroupId, new: GroupId, until: Instant) -> bool {
+        let is_free = self.claimant(new).is_none_or(|other| other == old);
+        self.claims.extend(is_free.then_some((new, (old, until))));
+        is_free
+    }
+
+    /// The first of these ids that is kept for a split.
+    pub(super) fn claimed(&mut self, ids: &[GroupId]) -> Option<GroupId> {
+        ids.iter().copied().find(|id| self.claimant(*id).is_some())
+    }
+
+    fn claimant(&mut self, id: GroupId) -> Option<GroupId> {
+        self.claims.retain(|_, (_, until)| Instant::now() < *until);
+        let pending = self.pending.iter().find(|(_, (_, new))| *new == id).map(|(old, _)| *old);
+        pending.or_else(|| self.claims.get(&id).map(|(old, _)| *old))
+    }
+}
+
+/// The pause between two looks at the new group doubles from this one on.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+impl GroupHost {
+    pub(super) async fn serve_new_groups(
+        self,
+        mut new_groups: mpsc::UnboundedReceiver<(GroupId, NewGroup)>,
+    ) {
+        let mut stopped = self.inner.stopped.clone();
+        // The runtime may be that of the transport, which outlives the host.
+        while let Some((old, new)) =
+            tokio::select! { new = new_groups.recv() => new, _ = stopped.changed() => None }
+        {
+            self.inner.runtime.spawn(self.clone().finish_split(old, new));
+        }
+    }
+
+    async fn finish_split(self, old: GroupId, new: NewGroup) {
+        let (id, split) = (new.id, new.split.clone());
+        let group = self.raft(old);
+        let mut unwritten = Some(new);
+        while let Some(new) = unwritten.take()
+            && let Err(error) = self.write_new_group(old, new).await
+            && let Some(group) = group.as_ref().filter(|_| self.is_serving())
+        {
+            tracing::error!(group = %old, new = %split.new, %error, "cannot write the new group");
+            sleep(self.inner.settings.config.election_timeout_max).await;
+            while unwritten.is_none() && is_pending(group, id).await {
+                let new = group.with_applier(Applier::new_group).await.ok().and_then(Result::ok);
+                unwritten = new.flatten().filter(|it| it.id == id);
+            }
+        }
+        let Some(group) = group else { return };
+        self.end_split(&group, id, &split).await;
+        let mut splits = self.inner.splits.lock();
+        splits.pending.retain(|group, (begun, _)| (*group, *begun) != (old, id));
+        splits.claims.remove(&split.new);
+    }
+
+    /// Writes and starts the new group, if this node has to.
+    async fn write_new_group(&self, old: GroupId, new: NewGroup) -> Result<(), StartError> {
+        let id = new.split.new;
+        let queue = {
+            let idle = self.inner.idle.lock();
+            // Messages of a leader are dropped from now on, so they start no empty replica.
+            (!idle.contains_key(&id)).then(|| self.reserve(id).ok()).flatten()
+        };
+        let Some(queue) = queue else { return Ok(()) };
+        self.unblocked(move |host| match guarded(|| host.write_first_state(new)) {
+            Ok(true) => {
+                tracing::info!(group = %old, new = %id, "a group was split off");
+                host.start_new_group(queue);
+                Ok(())
+            }
+            written => {
+                host.registry().remove(id);
+                written.map(drop)
+            }
+        })
+        .await
+    }
+
+    fn write_first_state(&self, new: NewGroup) -> Result<bool, StartError> {
+        let (id, opened) = (new.split.new, &self.inner.resources.opened);
+        let stored = self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)?;
+        if !new.split.is_due(opened.identity.peer, &stored) {
+            return Ok(false);
+        }
+        let written = new.write(&opened.manager);
+        let (_, first) = written.map_err(|error| StartError::Snapshot(error.to_string()))?;
+        self.with_storage(move |storage| write(storage, &[(id, first)]))?.map(|()| true)
+    }
+
+    fn start_new_group(&self, queue: GroupQueue) {
+        if self.inner.program.get().is_some() {
+            // A group that cannot start is listed as stopped, with the reason.
+            drop(self.start_reserved(queue));
+        } else {
+            self.inner.idle.lock().insert(queue.id, Idle::NotStarted);
+            self.registry().remove(queue.id);
+        }
+    }
+
+    /// Returns when the split has ended, or the old group has stopped on this node.
+    async fn end_split(&self, group: &Raft, id: EntryId, split: &Split) {
+        let settings = &self.inner.settings;
+        let (mut pause, mut survey_at) = (PAUSE_MIN, Instant::now());
+        survey_at += settings.config.election_timeout_max;
+        while self.is_serving() && is_pending(group, id).await {
+            self.inner.splits.lock().pending.insert(group.group(), (id, split.new));
+            let (leads, new) = (group.leader() == Some(self.id()), self.raft(split.new));
+            let mut may_end = new.as_ref().is_some_and(|new| {
+                let status = new.node.shared.status.borrow();
+                split.may_end(&status.membership, status.commit_index)
+            });
+            if leads && !may_end {
+                // The part is not served meanwhile, so the group does not wait for a timeout.
+                new.inspect(|new| _ = new.node.inputs.push(Input::ElectFirstLeader));
+                if Instant::now() >= survey_at {
+                    may_end = self.has_begun_elsewhere(group.group(), split).await;
+                    survey_at = Instant::now() + settings.operation_timeout;
+                }
+            }
+            if leads && may_end {
+                // The next round repeats a proposal that fails.
+                drop(group.submit(SplitStep::End(id).payload(), Instant::now(), false).await);
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(settings.config.heartbeat_interval);
+        }
+    }
+
+    /// The new group may have left this node, or never have been on it.
+    async fn has_begun_elsewhere(&self, old: GroupId, split: &Split) -> bool {
+        let mut nodes = Introductions::new(self);
+        for (node, member) in split.membership.members() {
+            nodes.add(*node, &member.address, false);
+        }
+        let survey = nodes.survey(&BTreeSet::new()).await;
+        let replicas =
+            survey.groups.get(&split.new).into_iter().flat_map(|it| it.replicas.values());
+        let mut settled = replicas.filter(|it| it.is_settled).map(|it| &it.membership);
+        let has_begun = settled.any(|it| split.may_end(it, it.id().index));
+        if !has_begun {
+            tracing::warn!(
+                group = %old,
+                new = %split.new,
+                "the new group of a split has not begun, so its part is not served; start a \
+                 majority of its members, or call `recover` if they are gone"
+            );
+        }
+        has_begun
+    }
+}
+
+/// Whether the group runs, and has not ended the split that this entry began.
+async fn is_pending(group: &Raft, id: EntryId) -> bool {
+    let is_same = move |it: &mut Applier| it.pending_split().is_some_and(|(begun, _)| begun == id);
+    // A state machine that is too slow to answer is asked again.
+    group.with_applier(is_same).await.unwrap_or_else(|error| error != ReadError::Stopped)
+}

@@ -1,0 +1,335 @@
+//! Splitting a group: a part of its state becomes a new group on the same members.
+//!
+//! 1. An entry begins the split. The state machine stops serving the part, but keeps it, and the
+//!    client sessions are copied. Snapshots have both, so a quorum of the old group holds them.
+//! 2. Each member writes the part as the first snapshot of the new group. A member that misses
+//!    this gets the group from its leader.
+//! 3. When the new group has committed an entry, a quorum of it holds the part. A second entry then
+//!    ends the split, and the state machine drops the part.
+//!
+//! So the part is served by at most one group at any time, and no crash can lose it.
+
+use core::fmt;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
+use raft_core::{
+    EntryId, FatalError, GroupId, HistoryId, Index, Membership, Payload, Peer, Persist, Restored,
+    SessionTable, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Term,
+};
+
+use super::framed;
+use crate::bootstrap::first_write;
+use crate::{FIRST, SnapshotManager};
+
+/// A request to split a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Split {
+    /// The group that begins with the part.
+    pub new: GroupId,
+    /// Tells the state machine where to split.
+    pub at: Bytes,
+    /// The history of the new group. Its lower half has to be random.
+    pub history: HistoryId,
+    /// The members of the old group. The request is refused if they have changed since.
+    pub membership: Membership,
+    /// [`Applier::last_split`](crate::Applier::last_split) before the request. It is refused if
+    /// that has changed, so it takes effect only once.
+    pub after: Index,
+}
+
+/// Why an entry has not begun a split.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SplitRefusal {
+    /// The members have changed or another split came first, so the request has to be made anew.
+    Outdated,
+    /// The state machine does not split there, for this reason.
+    State(String),
+}
+
+impl SplitRefusal {
+    /// Reads the answer to [`Split::begin`]; `None` if the split has begun.
+    pub fn of(answer: &[u8]) -> Option<Self> {
+        Some(match answer.split_first()? {
+            (0, _) => Self::Outdated,
+            (_, reason) => Self::State(String::from_utf8_lossy(reason).into_owned()),
+        })
+    }
+
+    fn encode(&self) -> Bytes {
+        match self {
+            Self::Outdated => Bytes::from_static(&[0]),
+            Self::State(reason) => [&[1], reason.as_bytes()].concat().into(),
+        }
+    }
+}
+
+/// The content of an entry for which [`Payload::is_split`] holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SplitStep {
+    /// Sets a part of the state aside.
+    Begin(Box<Split>),
+    /// Drops the part that this entry has set aside.
+    End(EntryId),
+}
+
+impl SplitStep {
+    /// The payload to propose.
+    pub fn payload(&self) -> Payload {
+        let mut out = BytesMut::new();
+        match self {
+            Self::Begin(split) => {
+                out.put_u8(0);
+                split.put(&mut out);
+            }
+            Self::End(id) => {
+                out.put_u8(1);
+                put_id(&mut out, *id);
+            }
+        }
+        Payload::split(out)
+    }
+
+    /// Reads the bytes of a payload.
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if they are not exactly one step.
+    pub fn decode(bytes: Bytes) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(bytes);
+        let step = match reader.byte("step of a split")? {
+            0 => Self::Begin(Box::new(Split::take(&mut reader)?)),
+            1 => Self::End(take_id(&mut reader)?),
+            other => return Err(CodecError::Invalid("step of a split", other.into())),
+        };
+        reader.finish().map(|()| step)
+    }
+}
+
+impl Split {
+    /// The payload that begins this split.
+    pub fn begin(self) -> Payload {
+        SplitStep::Begin(Box::new(self)).payload()
+    }
+
+    /// The membership with which the new group begins.
+    pub fn first_membership(&self) -> Membership {
+        let old = &self.membership;
+        let (members, voters) = (old.members().clone(), old.voters().clone());
+        Membership::from_parts(FIRST, members, voters, old.outgoing().clone())
+            .and_then(|it| it.with_plans(old.promotions().clone(), old.departures().clone()))
+            .expect("the parts are those of a membership")
+            .restored_from(self.history, FIRST)
+    }
+
+    /// Whether this disk has to write the new group, given what it has `stored` under its id.
+    ///
+    /// The old log is replayed after restarts and by later members. But a replica that begins with
+    /// the part may vote at once, so it must never have voted or acknowledged entries before. That
+    /// is known only of the recorded disk, which remembers even the groups that it has left.
+    pub fn is_due(&self, disk: Peer, stored: &Restored) -> bool {
+        let member = self.membership.members().get(&disk.node);
+        member.is_some_and(|it| it.incarnation == Some(disk.incarnation)) && stored.is_blank()
+    }
+
+    /// Whether the split may end, given the membership of a replica of the new group and an index
+    /// that it knows to be committed. A history that begins later is one that an operator has put
+    /// in its place.
+    pub fn may_end(&self, membership: &Membership, committed: Index) -> bool {
+        membership.history().is_some_and(|history| {
+            let since = history.since().index;
+            (history.id() == self.history || since > FIRST.index) && committed > since
+        })
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.new.get());
+        out.put_u128_le(self.history.get());
+        put_varint(out, self.after.get());
+        put_bytes(out, &encode_membership(&self.membership));
+        put_bytes(out, &self.at);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, CodecError> {
+        Ok(Self {
+            new: GroupId::new(reader.varint("new group")?),
+            history: HistoryId::new(reader.u128("history")?),
+            after: Index::new(reader.varint("last split")?),
+            membership: decode_membership(reader.bytes("membership")?)?,
+            // The copy lets go of the buffer that the entry arrived in.
+            at: Bytes::copy_from_slice(&reader.bytes("place of the split")?),
+        })
+    }
+}
+
+/// The group that a split begins, with its first state.
+pub struct NewGroup {
+    /// The entry of the old group that began the split.
+    pub id: EntryId,
+    /// The request.
+    pub split: Split,
+    /// The data of the first snapshot: the sessions, and the part.
+    pub data: Box<dyn SnapshotSource>,
+}
+
+impl NewGroup {
+    /// Writes the first snapshot. Returns it, and the write with which the log begins.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] of the state machine or the disk.
+    pub fn write(
+        mut self,
+        manager: &SnapshotManager,
+    ) -> Result<(SnapshotMeta, Persist), SnapshotError> {
+        first_write(manager, self.split.new, &self.split.first_membership(), &mut *self.data)
+    }
+}
+
+impl fmt::Debug for NewGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewGroup").field("split", &self.split).finish_non_exhaustive()
+    }
+}
+
+/// What a group remembers of its splits. It is part of each snapshot.
+#[derive(Debug, Default)]
+pub(super) struct Splits {
+    /// The last request that was up to date, whatever its answer was.
+    pub(super) last: Index,
+    pub(super) pending: Option<Box<Pending>>,
+}
+
+/// A split that has begun and not ended.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) id: EntryId,
+    pub(super) split: Split,
+    sessions: SessionTable,
+}
+
+/// What an entry of a split works on.
+pub(super) struct Context<'a> {
+    pub(super) machine: &'a mut dyn StateMachine,
+    /// Whether the state machine has applied the entry before this process began.
+    pub(super) is_held: bool,
+    /// The entry that brought the present membership.
+    pub(super) members_at: EntryId,
+    pub(super) sessions: &'a SessionTable,
+}
+
+impl Splits {
+    /// Executes an entry, and returns its answer.
+    pub(super) fn execute(
+        &mut self,
+        id: EntryId,
+        step: Bytes,
+        context: Context<'_>,
+    ) -> Result<Bytes, FatalError> {
+        let step = SplitStep::decode(step).map_err(|error| {
+            FatalError::new(format!("entry {id}: {error}; a later version may have written it"))
+        })?;
+        match step {
+            SplitStep::Begin(split) => {
+                Ok(self.begin(id, *split, context)?.err().map(|it| it.encode()).unwrap_or_default())
+            }
+            SplitStep::End(begun) => {
+                let has_ended = self.pending.take_if(|it| it.id == begun).is_some();
+                if has_ended
+                    && !context.is_held
+                    && let Some(machine) = context.machine.splittable()
+                {
+                    machine.end_split()?;
+                }
+                Ok(Bytes::new())
+            }
+        }
+    }
+
+    fn begin(
+        &mut self,
+        id: EntryId,
+        split: Split,
+        context: Context<'_>,
+    ) -> Result<Result<(), SplitRefusal>, FatalError> {
+        if split.after != self.last || split.membership.id() != context.members_at {
+            return Ok(Err(SplitRefusal::Outdated));
+        }
+        self.last = id.index;
+        if self.pending.is_some() {
+            return Ok(Err(SplitRefusal::Outdated));
+        }
+        let Some(machine) = context.machine.splittable() else {
+            let reason = "its state machine cannot split: implement `Splittable`";
+            return Ok(Err(SplitRefusal::State(reason.to_owned())));
+        };
+        if context.is_held {
+            // The state machine has refused the split or ended it, unless it has the part.
+            if machine.part(id)?.is_none() {
+                return Ok(Err(SplitRefusal::Outdated));
+            }
+        } else if let Err(reason) = machine.begin_split(id, split.new, &split.at)? {
+            return Ok(Err(SplitRefusal::State(reason)));
+        }
+        let sessions = context.sessions.for_new_group(id.index, split.history);
+        self.pending = Some(Box::new(Pending { id, split, sessions }));
+        Ok(Ok(()))
+    }
+
+    /// The new group of the pending split, unless the state machine is ahead and has ended it.
+    pub(super) fn new_group(
+        &self,
+        machine: &mut dyn StateMachine,
+    ) -> Result<Option<NewGroup>, FatalError> {
+        let Some((pending, machine)) = self.pending.as_ref().zip(machine.splittable()) else {
+            return Ok(None);
+        };
+        Ok(machine.part(pending.id)?.map(|part| NewGroup {
+            id: pending.id,
+            split: pending.split.clone(),
+            data: Box::new(framed(part, &pending.sessions, &Self::default())),
+        }))
+    }
+
+    /// Empty for a group that was never asked to split.
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        if self.last > Index::ZERO {
+            put_varint(&mut out, self.last.get());
+        }
+        if let Some(pending) = &self.pending {
+            put_id(&mut out, pending.id);
+            pending.split.put(&mut out);
+            out.put_slice(&pending.sessions.encode());
+        }
+        out.freeze()
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(bytes);
+        let last = Index::new(reader.varint("last split")?);
+        if reader.remaining() == 0 {
+            return Ok(Self { last, pending: None });
+        }
+        let (id, split) = (take_id(&mut reader)?, Split::take(&mut reader)?);
+        let sessions = SessionTable::decode(reader.into_rest())?;
+        Ok(Self { last, pending: Some(Box::new(Pending { id, split, sessions })) })
+    }
+}
+
+fn put_id(out: &mut BytesMut, id: EntryId) {
+    put_varint(out, id.term.get());
+    put_varint(out, id.index.get());
+}
+
+fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
+    Ok(EntryId::new(Term::new(reader.varint("term")?), Index::new(reader.varint("index")?)))
+}
+
+fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    put_varint(out, bytes.len() as u64);
+    out.put_slice(bytes);
+}
+
+#[cfg(test)]
+mod tests;
