@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raft_core::StateMachine;
 
 use crate::checked_state_machine::{Invariant, StateMachineChecks};
@@ -19,6 +20,7 @@ use crate::oracle::Failure;
 use crate::report::Report;
 use crate::runner::{self, Summary};
 use crate::simulation::regions::NODES;
+use crate::simulation::splits::Splitting;
 use crate::simulation::{HistoryChecker, Search, Setup, Simulation};
 use crate::trace::{Trace, TraceEvent, What};
 use crate::workload::Workload;
@@ -91,6 +93,7 @@ pub struct Plan<M> {
     fixed: Fixed,
     events: u64,
     groups: Option<usize>,
+    splitting: Option<Splitting>,
 }
 
 impl<M> fmt::Debug for Plan<M> {
@@ -130,6 +133,7 @@ impl<M: StateMachine> Plan<M> {
             fixed: Fixed::default(),
             events: EVENTS,
             groups: None,
+            splitting: None,
         }
     }
 
@@ -165,6 +169,23 @@ impl<M: StateMachine> Plan<M> {
     #[must_use]
     pub fn groups(mut self, groups: u64) -> Self {
         self.groups = Some(usize::try_from(groups).unwrap_or(usize::MAX).clamp(1, GROUPS_MAX));
+        self
+    }
+
+    /// Splits groups up to twice in each run, while replicas move and all faults go on. There is
+    /// one group at first, unless [`groups`](Self::groups) says otherwise.
+    ///
+    /// `at` draws the place of a split. Clients send every key to every group, and `is_elsewhere`
+    /// says whether an answer means that another group has the key. Exactly one of the two groups
+    /// has to serve each command, with the answer that the group would have given without the
+    /// split. Models see only what was served, and need not know of splits.
+    #[must_use]
+    pub fn splits(
+        mut self,
+        at: impl Fn(&Choices) -> Bytes + Send + Sync + 'static,
+        is_elsewhere: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.splitting = Some(Splitting { at: Arc::new(at), is_elsewhere: Arc::new(is_elsewhere) });
         self
     }
 
@@ -216,6 +237,7 @@ impl<M: StateMachine> Plan<M> {
             fixed: self.fixed.clone(),
             events: self.events,
             groups: self.groups,
+            splitting: self.splitting.clone(),
         }
     }
 }

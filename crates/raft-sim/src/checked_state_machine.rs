@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{
-    EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine,
+    EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotMeta, SnapshotSource, Splittable,
+    StateMachine,
 };
 use raft_storage::Applier;
 
@@ -26,12 +27,18 @@ pub(crate) struct Invariant<M> {
 
 /// A model that applies the committed commands of one group in their order.
 pub(crate) trait ModelRunner<M>: Send {
-    /// Applies a command that `state_machine` has just applied.
+    /// Applies a command that `state_machine` has just applied. Without one, only the answer is
+    /// compared.
     ///
     /// # Errors
     ///
     /// What the model expected instead of the answer or the state.
-    fn follow(&mut self, command: &[u8], answer: &[u8], state_machine: &M) -> Result<(), String>;
+    fn follow(
+        &mut self,
+        command: &[u8],
+        answer: &[u8],
+        state_machine: Option<&M>,
+    ) -> Result<(), String>;
 }
 
 /// Creates the model for one group.
@@ -94,8 +101,15 @@ pub(crate) trait StateMachines: Send + Sync {
     /// How their bytes appear in reports.
     fn texts(&self) -> &Texts;
 
-    /// Creates the checker for one group.
-    fn state_machine_checker(&self) -> Box<dyn StateMachineChecker>;
+    /// Creates the checker for one group. The typed model cannot follow a group that splits.
+    fn state_machine_checker(&self, has_splits: bool) -> Box<dyn StateMachineChecker>;
+
+    /// Compares the answers to these commands with those of the typed model, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// What the model expected instead.
+    fn check_answers(&self, served: &[(Bytes, Bytes)]) -> Result<(), String>;
 }
 
 /// Checks the state machines of one group.
@@ -128,11 +142,16 @@ impl<M: StateMachine> StateMachines for Arc<StateMachineChecks<M>> {
         &self.texts
     }
 
-    fn state_machine_checker(&self) -> Box<dyn StateMachineChecker> {
+    fn check_answers(&self, served: &[(Bytes, Bytes)]) -> Result<(), String> {
+        let Some(mut model) = self.follow.as_ref().map(|follow| follow()) else { return Ok(()) };
+        served.iter().try_for_each(|(command, answer)| model.follow(command, answer, None))
+    }
+
+    fn state_machine_checker(&self, has_splits: bool) -> Box<dyn StateMachineChecker> {
         let findings = Findings {
             violations: Vec::new(),
             journal: None,
-            model_runner: self.follow.as_ref().map(|follow| follow()),
+            model_runner: self.follow.as_ref().filter(|_| !has_splits).map(|follow| follow()),
             followed: Index::ZERO,
         };
         Box::new(GroupChecker {
@@ -271,7 +290,7 @@ impl<M: StateMachine> CheckedStateMachine<M> {
             findings.model_runner.as_mut().filter(|_| id.index > findings.followed)
         {
             findings.followed = id.index;
-            if let Err(text) = model_runner.follow(command, answer, &self.state_machine) {
+            if let Err(text) = model_runner.follow(command, answer, Some(&self.state_machine)) {
                 findings.violations.push(("model", format!("entry {id}: {text}{}", restored())));
             }
         }
@@ -320,5 +339,9 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
 
     fn digest(&self) -> Option<u64> {
         self.state_machine.digest()
+    }
+
+    fn splittable(&mut self) -> Option<&mut dyn Splittable> {
+        self.state_machine.splittable()
     }
 }

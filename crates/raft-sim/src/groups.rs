@@ -1,14 +1,11 @@
-//! `run_groups`: runs a seed with several groups on the same machines.
+//! `run_groups` and `run_splits`: run a seed with several groups on the same machines.
 
 use std::fmt;
 use std::ops::AddAssign;
 
-use raft_core::InMemoryStateMachine;
-
 use crate::choice::{Choices, mix};
-use crate::model::MapModel;
+use crate::shards::Shard;
 use crate::simulation::Simulation;
-use crate::workload::Registers;
 use crate::{Plan, runner};
 
 /// The counters of a run with many groups.
@@ -25,6 +22,10 @@ pub struct GroupsRun {
     pub crashes: u64,
     /// How often a node left a group.
     pub departures: u64,
+    /// Splits that have begun.
+    pub splits: u64,
+    /// Splits that have ended.
+    pub splits_ended: u64,
 }
 
 impl AddAssign for GroupsRun {
@@ -34,17 +35,23 @@ impl AddAssign for GroupsRun {
         self.committed += other.committed;
         self.crashes += other.crashes;
         self.departures += other.departures;
+        self.splits += other.splits;
+        self.splits_ended += other.splits_ended;
     }
 }
 
 impl fmt::Display for GroupsRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { groups, events, committed, crashes, departures } = self;
+        let Self { groups, events, committed, crashes, departures, splits, splits_ended } = self;
         write!(
             f,
             "{groups} groups, {events} events, {committed} entries, {crashes} crashes, \
              {departures} departures"
-        )
+        )?;
+        if *splits > 0 {
+            write!(f, ", {splits} splits of which {splits_ended} have ended")?;
+        }
+        Ok(())
     }
 }
 
@@ -55,17 +62,31 @@ impl fmt::Display for GroupsRun {
 ///
 /// What was broken, with the group and the node.
 pub fn run_groups(seed: u64) -> Result<GroupsRun, String> {
-    let groups = 2 + mix(seed) % 3;
-    let plan = Plan::new(InMemoryStateMachine::new, Registers::default());
-    let plan = plan.model(MapModel).groups(groups).events(EVENTS);
-    let mut simulation = Simulation::new(Choices::random(seed), plan.setup());
+    run(seed, Shard::plan(false).groups(2 + mix(seed) % 3))
+}
+
+/// Runs a seed with one group, from which up to two are split, under all faults and checks.
+///
+/// # Errors
+///
+/// As [`run_groups`].
+pub fn run_splits(seed: u64) -> Result<GroupsRun, String> {
+    run(seed, Shard::plan(true))
+}
+
+fn run(seed: u64, plan: Plan<Shard>) -> Result<GroupsRun, String> {
+    let mut simulation = Simulation::new(Choices::random(seed), plan.events(EVENTS).setup());
     let run = runner::run(&mut simulation);
     if let Some(failure) = run.failure {
         return Err(failure.to_string());
     }
     let (events, committed) = (run.events, run.committed as u64);
+    let (splits, splits_ended) = simulation.splits();
+    let first = simulation.groups().filter(|group| group.descent.is_none()).count();
     Ok(GroupsRun {
-        groups,
+        groups: first as u64 + splits,
+        splits,
+        splits_ended,
         events,
         committed,
         crashes: simulation.crashes,

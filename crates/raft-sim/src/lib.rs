@@ -106,6 +106,7 @@
 //! | `choice.rs`, `workload.rs` | the stream of random choices; the requests of clients |
 //! | `simulation.rs`, `simulation/` | one run: machines, network, clients, operator, liveness |
 //! | `simulation/driver.rs` | passes events to a node and takes its outputs, as a host does |
+//! | `simulation/splits.rs`, `shards.rs` | splits of groups; the state machine of `raft-sim` |
 //! | `disk.rs`, `disk/` | the simulated disk |
 //! | `faults/` | the parameters of a seed, the injection of faults, the limits on damage |
 //! | `coverage.rs` | counts faults by the phase they hit |
@@ -151,6 +152,8 @@ mod oracle;
 pub mod report;
 mod runner;
 mod script;
+#[doc(hidden)]
+pub mod shards;
 pub mod shrink;
 mod simulation;
 mod texts;
@@ -166,7 +169,7 @@ pub use self::check::{Config, EVENTS, Plan, check, find_failure, play, replay, r
 pub use self::choice::{Choices, Site};
 pub use self::faults::damage_rules::Class;
 pub use self::faults::parameters::{Fixed, Swarm};
-pub use self::groups::{GroupsRun, run_groups};
+pub use self::groups::{GroupsRun, run_groups, run_splits};
 pub use self::oracle::Failure;
 pub use self::runner::Summary;
 pub use self::script::{Script, ScriptError};

@@ -26,9 +26,8 @@ mod traces;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use raft_core::InMemoryStateMachine;
-use raft_sim::model::MapModel;
-use raft_sim::{Config, EVENTS, Plan, Registers};
+use raft_sim::shards::Shard;
+use raft_sim::{Config, EVENTS, Plan};
 
 /// Runs the code of a server (protocol, log on disk, codecs) in simulated clusters.
 ///
@@ -73,18 +72,17 @@ struct PlanArgs {
     /// four in the others.
     #[arg(long, conflicts_with = "regions", value_parser = clap::value_parser!(u64).range(1..=64))]
     groups: Option<u64>,
+    /// Splits the groups up to twice. There is one at first, unless --groups says otherwise.
+    #[arg(long, conflicts_with = "regions")]
+    splits: bool,
     /// Number of events with faults, before a core of nodes is healed and has to come to rest.
     #[arg(long, default_value_t = EVENTS, value_parser = clap::value_parser!(u64).range(1..))]
     events: u64,
 }
 
 impl PlanArgs {
-    /// The plan: registers that clients write and read, checked for linearizability by both
-    /// checkers.
-    fn plan(&self) -> Plan<InMemoryStateMachine> {
-        let plan = Plan::new(InMemoryStateMachine::new, Registers::default())
-            .model(MapModel)
-            .events(self.events);
+    fn plan(&self) -> Plan<Shard> {
+        let plan = Shard::plan(self.splits).events(self.events);
         let plan = match self.groups {
             Some(groups) => plan.groups(groups),
             None => plan,
@@ -102,7 +100,8 @@ impl PlanArgs {
         let events = (self.events != EVENTS).then(|| format!(" --events {}", self.events));
         let regions = self.regions.then(|| " --regions".to_owned());
         let groups = self.groups.map(|groups| format!(" --groups {groups}"));
-        nodes.into_iter().chain(groups).chain(regions).chain(events).collect()
+        let splits = self.splits.then(|| " --splits".to_owned());
+        nodes.into_iter().chain(groups).chain(splits).chain(regions).chain(events).collect()
     }
 }
 

@@ -26,6 +26,11 @@ impl Mutant {
         !is_storage || ["D1", "D17c", "D23a", "D24", "D26"].contains(&self.id)
     }
 
+    /// Whether only runs in which groups split can find the bug.
+    pub fn needs_splits(&self) -> bool {
+        self.id.starts_with("G10")
+    }
+
     const fn unseen(self, why: &'static str) -> Self {
         Self { unseen: Some(why), ..self }
     }
@@ -169,6 +174,15 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("G1", "DUR", "A group that was deleted is there again after a restart."),
     mutant("G2", "ES", "A node that left a group forgets how it voted there."),
     mutant("G4", "DUR", "The receipt of a write goes to another group."),
+    mutant("G10a", "EO", "A group that is split off begins without the sessions."),
+    mutant("G10b", "DUR", "A snapshot lacks the split that is under way."),
+    mutant("G10c", "DUR", "A split ends when one member has written the new group."),
+    mutant("G10d", "EO DUR", "A request to split that arrives twice takes effect twice."),
+    mutant("G10e", "ES DUR", "A replayed split writes the new group on a disk that has left it."),
+    mutant("G10f", "ES DUR", "A disk that has replaced that of a member writes the new group."),
+    mutant("G10g", "DUR", "A late end of one split ends the next."),
+    mutant("G10h", "CFG", "A split begins a group with members that have changed since."),
+    mutant("G11", "REC DUR", "Entries are copied to the end of the log without a record of it."),
     mutant("I1a", "ES LC", "A replica that catches up votes and campaigns by an old membership."),
     mutant("I1b", "CFG", "A replica that catches up takes an old membership for its removal."),
     mutant("I2a", "ID DUR", "An empty initial member founds the group without asking the others."),

@@ -32,7 +32,7 @@ use self::members::{Added, LostDisk, is_majority, is_quorum};
 pub(crate) use self::reads::BoundedRead;
 use self::reads::ReadStart;
 use self::rounds::Rounds;
-use self::sessions::Sessions;
+pub(crate) use self::sessions::Sessions;
 use crate::linearizability::LogCommand;
 use crate::simulation::network::machine_of;
 
@@ -97,6 +97,8 @@ pub(crate) struct Oracle {
     /// history to compare with, and only the checks of `histories.rs` and of single disks remain.
     pub(crate) is_forked: bool,
     histories: Histories,
+    /// The sessions that the group begins with, if it was split from another.
+    first_sessions: Option<Sessions>,
     leaders: BTreeMap<Term, NodeId>,
     /// The durable votes, by voter, term and disk.
     votes: BTreeMap<(NodeId, Term, Option<Incarnation>), NodeId>,
@@ -143,6 +145,7 @@ impl Oracle {
             images: vec![Image::default(); nodes],
             is_forked: false,
             histories: Histories::default(),
+            first_sessions: None,
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
             written: Vec::new(),
@@ -188,7 +191,7 @@ impl Oracle {
         limits: Option<SessionLimits>,
         operation: impl Fn(Ticket) -> Option<usize>,
     ) -> Vec<LogCommand> {
-        let mut sessions = Sessions::new(limits);
+        let mut sessions = self.first_sessions(limits);
         let commands = self.canonical.iter().map(|Committed { id, payload, ticket, .. }| {
             let is_fresh = sessions.is_fresh(id.index, payload);
             let command = command(payload).filter(|_| is_fresh);
@@ -655,5 +658,5 @@ impl Oracle {
 }
 
 fn command(payload: &Payload) -> Option<Bytes> {
-    (payload.kind() == PayloadKind::Command).then(|| payload.bytes().clone())
+    (payload.kind() == PayloadKind::Command && !payload.is_split()).then(|| payload.bytes().clone())
 }

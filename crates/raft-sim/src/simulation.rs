@@ -23,11 +23,13 @@ mod queue;
 pub(crate) mod regions;
 mod sessions;
 mod snapshots;
+mod split_checks;
+pub(crate) mod splits;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{Body, Message, NodeId, RaftNode, Role, RoleName};
+use raft_core::{Body, Founding, Message, NodeId, RaftNode, Role, RoleName};
 
 use crate::checked_state_machine::StateMachines;
 use crate::choice::{Choices, Site, mix};
@@ -48,6 +50,7 @@ use self::group::Group;
 use self::machine::{DiskWork, Machine, Stage};
 use self::network::{Network, Packet, machine_of};
 use self::queue::Queue;
+use self::splits::{Descent, NEW_GROUPS, Splitting};
 
 /// Everything that defines a simulation, except its random choices.
 #[derive(Clone)]
@@ -60,6 +63,7 @@ pub(crate) struct Setup {
     pub(crate) events: u64,
     /// The number of groups; `None`: the seed decides.
     pub(crate) groups: Option<usize>,
+    pub(crate) splitting: Option<Splitting>,
 }
 
 /// The state of one run.
@@ -123,6 +127,12 @@ impl Simulation {
     pub(crate) fn new(choices: Choices, setup: Setup) -> Self {
         let mut parameters = Parameters::draw(&choices, &setup.fixed);
         parameters.groups = setup.groups.unwrap_or(parameters.groups);
+        if setup.splitting.is_some() {
+            // Version 0.1 cannot split.
+            parameters.founding = parameters.founding.or(Some(Founding::Majority));
+            (parameters.upgrades, parameters.records_disks) = (false, true);
+            parameters.groups = setup.groups.unwrap_or(1) + NEW_GROUPS;
+        }
         let parameters =
             if setup.fixed.is_regional { parameters.without_disturbance() } else { parameters };
         let nodes = usize::try_from(parameters.machines).expect("a simulation has few nodes");
@@ -140,8 +150,14 @@ impl Simulation {
             }
         }
         simulation.draw_regions();
-        simulation.each_group(Self::start_operator);
-        simulation.each_group(Self::start_clients);
+        simulation.each_group(|it| {
+            if it.has_begun() { it.start_operator() } else { it.schedule_split() }
+        });
+        simulation.each_group(|it| {
+            if it.has_begun() {
+                it.start_clients()
+            }
+        });
         simulation.arm_damage();
         simulation.schedule_habit();
         if !simulation.parameters.faults.is_empty() {
@@ -169,7 +185,13 @@ impl Simulation {
             let oracle = parameters.oracle();
             let timeouts = [parameters.election_ns, latest_ns].map(Duration::from_nanos);
             let rules = ElectionRules::new(nodes, timeouts, parameters.pre_vote);
-            Group::new(position, oracle, rules, setup.state_machines.state_machine_checker())
+            let has_splits = setup.splitting.is_some();
+            let checker = setup.state_machines.state_machine_checker(has_splits);
+            let is_new = has_splits && position + NEW_GROUPS >= parameters.groups;
+            Group {
+                descent: is_new.then(Descent::default),
+                ..Group::new(position, oracle, rules, checker)
+            }
         };
         Self {
             now: 0,
@@ -325,6 +347,11 @@ impl Simulation {
             Event::DrawFault => self.draw_fault(),
             Event::Habit => self.act_carelessly(),
             Event::Operate => self.operate(),
+            Event::Split => self.continue_split(),
+            Event::Forget { machine, life, ticket } => {
+                self.forget((machine, life), ticket);
+                Ok(())
+            }
             Event::Exchange(exchange) => self.continue_exchange(exchange),
             Event::Repair(repair) => {
                 self.repair(repair);

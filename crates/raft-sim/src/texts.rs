@@ -42,6 +42,7 @@ impl Texts {
             query: |_| "state".to_owned(),
             state: |bytes| debug(bytes, M::decode_state(bytes)),
             payload: |payload| match payload.kind() {
+                PayloadKind::Command if payload.is_split() => format!("{payload:?}"),
                 PayloadKind::Command => debug(payload.bytes(), M::decode_command(payload.bytes())),
                 PayloadKind::NoOp | PayloadKind::Membership => format!("{payload:?}"),
             },

@@ -106,6 +106,20 @@ where
         }));
         self
     }
+
+    /// As [`splits`](Self::splits), with answers in types. A typed model is compared with the
+    /// answers then, but not with states: [`TypedModel::allows`] is not called.
+    #[must_use]
+    pub fn typed_splits<A: Into<Bytes>>(
+        self,
+        at: impl Fn(&Choices) -> A + Send + Sync + 'static,
+        is_elsewhere: impl Fn(&M::Answer) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.splits(
+            move |choices| at(choices).into(),
+            move |answer| M::decode_answer(answer).is_some_and(|answer| is_elsewhere(&answer)),
+        )
+    }
 }
 
 /// Adapts a typed workload to one of bytes.
@@ -149,7 +163,12 @@ where
     M: StateMachineCodec<Command: Debug, Answer: Debug + PartialEq, State: Debug>,
     T: TypedModel<M>,
 {
-    fn follow(&mut self, command: &[u8], answer: &[u8], state_machine: &M) -> Result<(), String> {
+    fn follow(
+        &mut self,
+        command: &[u8],
+        answer: &[u8],
+        state_machine: Option<&M>,
+    ) -> Result<(), String> {
         let answered = (Texts::typed::<M>().answer)(answer);
         let command = M::decode_command(command)
             .ok_or_else(|| format!("a command was applied that cannot be decoded: {command:?}"))?;
@@ -159,6 +178,7 @@ where
                 "{command:?} was answered {answered}, the model answers {expected:?}"
             ));
         }
+        let Some(state_machine) = state_machine else { return Ok(()) };
         if state_machine.look_at_state(|state| self.model.allows(&self.state, state)) {
             return Ok(());
         }

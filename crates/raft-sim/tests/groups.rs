@@ -1,6 +1,6 @@
 //! Many groups on the same machines.
 
-use raft_sim::{GroupsRun, run_groups};
+use raft_sim::{GroupsRun, run_groups, run_splits};
 
 /// Groups that share disks and crashes agree, each for itself, and all of them work again when the
 /// faults end.
@@ -16,4 +16,14 @@ fn groups_on_the_same_disks_do_no_harm_to_each_other() {
     let least = sum.committed.min(sum.crashes).min(sum.departures);
     assert!(least >= 60, "the runs are too quiet: {sum}");
     assert_eq!(run_groups(7), run_groups(7), "the same seed gives the same run");
+}
+
+#[test]
+fn groups_split_under_all_faults_and_lose_neither_keys_nor_sessions() {
+    let mut sum = GroupsRun::default();
+    for seed in 0..40 {
+        sum += run_splits(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+    }
+    assert!(sum.splits_ended >= 20 && sum.crashes >= 20, "the runs are too quiet: {sum}");
+    assert_eq!(run_splits(7), run_splits(7), "the same seed gives the same run");
 }

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::Args;
-use raft_sim::{GroupsRun, run_groups};
+use raft_sim::{GroupsRun, run_groups, run_splits};
 
 use crate::{Seeds, mutants};
 
@@ -14,6 +14,9 @@ use crate::{Seeds, mutants};
 pub(crate) struct Groups {
     #[command(flatten)]
     seeds: Seeds,
+    /// Begins with one group and splits it, instead of beginning with two to four.
+    #[arg(long)]
+    splits: bool,
     /// Switches on this known bug: then seeds have to fail.
     #[arg(long, value_name = "ID")]
     mutant: Option<String>,
@@ -34,7 +37,7 @@ impl Groups {
                         if seed >= config.start + config.seeds {
                             return;
                         }
-                        let run = run_groups(seed);
+                        let run = if self.splits { run_splits(seed) } else { run_groups(seed) };
                         let (sum, failures) = &mut *all.lock().expect("adding does not panic");
                         match run {
                             Ok(run) => *sum += run,

@@ -7,7 +7,8 @@ use clap::Args;
 #[cfg(raft_mutants)]
 use raft_core::mutants::select;
 use raft_sim::mutants::{Mutant, REGISTRY};
-use raft_sim::{Config, Summary, find_failure};
+use raft_sim::shards::Shard;
+use raft_sim::{Config, Plan, Summary, find_failure};
 use serde_json::{Value, json};
 
 use crate::progress::{Progress, now};
@@ -93,8 +94,13 @@ impl Mutants {
         });
         let searches: Vec<MutantSearch> = wanted.map(|mutant| self.search(*mutant)).collect();
         let longest = searches.iter().map(|search| search.summary.seeds).max().unwrap_or(0);
-        let control = self.control(longest.max(self.control));
+        let has_splits = searches.iter().all(|search| search.mutant.needs_splits());
+        let control = self.control(longest.max(self.control), has_splits);
         self.print_results(&searches, &control)
+    }
+
+    fn plan(&self, has_splits: bool) -> Plan<Shard> {
+        PlanArgs { splits: self.plan_args.splits || has_splits, ..self.plan_args.clone() }.plan()
     }
 
     /// Runs seeds until one fails, or the time is up.
@@ -105,7 +111,7 @@ impl Mutants {
         let cores = u32::try_from(config.threads).unwrap_or(1);
         let limit = Duration::from_secs(self.seconds) / cores;
         let began = now();
-        let plan = self.plan_args.plan();
+        let plan = self.plan(mutant.needs_splits());
         let summary = find_failure(&config, &plan, &|_| began.elapsed() < limit);
         let core_seconds = began.elapsed().as_secs_f64() * f64::from(cores);
         let found = match summary.failures.first() {
@@ -118,11 +124,11 @@ impl Mutants {
     }
 
     /// Runs the seeds without a bug, to show that the failures come from the bugs.
-    fn control(&self, seeds: u64) -> Summary {
+    fn control(&self, seeds: u64, has_splits: bool) -> Summary {
         select(None);
         let config = Config { start: self.start, seeds, ..Config::default() };
         let progress = Progress::new(seeds);
-        find_failure(&config, &self.plan_args.plan(), &|summary| {
+        find_failure(&config, &self.plan(has_splits), &|summary| {
             progress.print(summary);
             true
         })

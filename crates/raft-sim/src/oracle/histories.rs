@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::{
     AppendEntriesResponse, AppendResult, Body, Checksum, EntryId, History, Incarnation, Index,
-    Message, NodeId, Payload, RaftState, Role, SnapshotId, SnapshotMeta, Term,
+    Membership, Message, NodeId, Payload, RaftState, Role, SnapshotId, SnapshotMeta, Term,
 };
 
 use super::members::LostDisk;
@@ -83,11 +83,16 @@ impl Oracle {
             .snapshots
             .insert(backup.id, Prefix { terms: vec![id.term], hashes: vec![hash] });
         if self.canonical.is_empty() {
-            let payload = Payload::no_op();
-            self.canonical.push(Committed { id, known_in: id.term, payload, ticket: None });
-            self.terms.push(id.term);
-            self.memberships = vec![backup.membership.clone()];
+            self.begins_with(backup.membership.clone());
         }
+    }
+
+    /// Notes that the first entry stands for a state, and is committed.
+    pub(super) fn begins_with(&mut self, membership: Membership) {
+        let (id, payload) = (raft_storage::FIRST, Payload::no_op());
+        self.canonical.push(Committed { id, known_in: id.term, payload, ticket: None });
+        self.terms.push(id.term);
+        self.memberships = vec![membership];
     }
 
     /// Whether a leader has committed an entry. That of a backup does not count.
@@ -251,7 +256,7 @@ impl Oracle {
     /// at some time since it had its first entry.
     pub(crate) fn check_removal(&self, node: NodeId, born_at: Index) -> Check {
         let first = self.membership_at(born_at).id().index;
-        let lists = |membership: &raft_core::Membership| membership.members().contains_key(&node);
+        let lists = |membership: &Membership| membership.members().contains_key(&node);
         let listed = self.memberships.iter().skip_while(|membership| !lists(membership));
         let mut since_birth = listed.filter(|membership| membership.id().index >= first);
         // Only a replica that has followed a leader since it was added again becomes a voter, so it

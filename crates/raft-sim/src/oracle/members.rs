@@ -128,7 +128,7 @@ impl Oracle {
     /// The committed membership at an index.
     pub(crate) fn membership_at(&self, index: Index) -> &Membership {
         let brought = |membership: &&Membership| membership.id().index <= index;
-        self.memberships.iter().rev().find(brought).expect("a group begins with one")
+        self.memberships.iter().rev().find(brought).unwrap_or(&self.memberships[0])
     }
 
     /// Every membership that is in force or may yet be: the newest that is committed, and what any

@@ -117,6 +117,8 @@ impl Simulation {
             | Event::DrawFault
             | Event::Habit
             | Event::Operate
+            | Event::Split
+            | Event::Forget { .. }
             | Event::Exchange(_)
             | Event::Repair(_)
             | Event::CheckLiveness => None,

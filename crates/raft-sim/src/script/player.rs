@@ -69,6 +69,7 @@ impl Simulation {
             fixed: Fixed::default(),
             events: 0,
             groups: Some(1),
+            splitting: None,
         };
         let parameters = settings.parameters.clone();
         let mut simulation = Self::powered_off(Choices::replay(&[]), setup, parameters, None);

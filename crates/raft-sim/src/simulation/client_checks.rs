@@ -1,5 +1,7 @@
 //! The checks at the end of a run: the answers that clients received must be linearizable.
 
+use raft_core::StateMachine as _;
+
 use super::Simulation;
 use crate::history::History;
 use crate::linearizability::{Verdict, windows, witness_with};
@@ -46,30 +48,24 @@ impl Simulation {
         if self.group.oracle.is_forked {
             return Ok(());
         }
-        let log = self
-            .group
-            .oracle
-            .log(self.parameters.sessions, |ticket| self.group.attempts.get(&ticket).copied());
-        let mut state_machine = self.setup.state_machines.plain();
+        let (log, mut state_machine) = self.replay()?;
         let texts = self.setup.state_machines.texts();
-        witness_with(texts, &self.group.history, &log, &mut *state_machine)
+        witness_with(texts, &self.group.history, &log, &mut state_machine)
             .map_err(|text| Failure::new("linearizability", text))?;
         self.check_old_reads()?;
-        match &self.setup.history_checker {
-            Some(history_checker) => {
-                let checked = history_checker.check(&self.group.history, texts);
-                checked.map_err(|text| Failure::new("linearizability (search)", text))
-            }
-            None => Ok(()),
+        if self.setup.splitting.is_some() {
+            self.check_served()?;
         }
+        let Some(history_checker) = &self.setup.history_checker else { return Ok(()) };
+        let checked = self.joint_history().map_or(Ok(()), |it| history_checker.check(&it, texts));
+        checked.map_err(|text| Failure::new("linearizability (search)", text))
     }
 
     /// Checks that each bounded read returned the state at the index that it claims.
     fn check_old_reads(&self) -> Check {
         let mut reads: Vec<_> = self.group.old_reads.iter().collect();
         reads.sort_by_key(|read| read.index);
-        let mut state_machine = self.setup.state_machines.plain();
-        let log = self.group.oracle.log(self.parameters.sessions, |_| None);
+        let (log, mut state_machine) = self.replay()?;
         let mut entries = log.iter().peekable();
         for read in reads {
             while let Some(entry) = entries.next_if(|entry| entry.id.index <= read.index) {

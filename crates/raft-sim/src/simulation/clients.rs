@@ -28,7 +28,7 @@ const MILLIS: u64 = 1_000_000;
 const SECONDS: u64 = 1_000_000_000;
 
 /// A client of the cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Client {
     /// The machine that the client currently sends to.
     machine: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Client {
 }
 
 /// The operation of a client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Current {
     number: usize,
     pub(super) kind: Kind,
@@ -84,6 +84,43 @@ impl Simulation {
             let at = self.random_time(self.parameters.think_ns);
             self.wake(client, at);
         }
+    }
+
+    /// Copies of the clients for a group that is split off. They keep their sessions, and the
+    /// commands that they may repeat.
+    pub(super) fn twins(&self) -> Vec<Client> {
+        let mut twins = self.group.clients.clone();
+        twins.truncate(self.group.probe.as_ref().map_or(usize::MAX, |probe| probe.client));
+        for twin in &mut twins {
+            twin.current.take_if(|current| current.tag.is_none());
+        }
+        twins
+    }
+
+    pub(super) fn start_twins(&mut self, twins: Vec<Client>) {
+        self.group.clients = twins;
+        for client in 0..self.group.clients.len() {
+            let twin = &mut self.group.clients[client];
+            let (id, node) = (u32::try_from(client).unwrap_or(0), self.machines[twin.machine].id);
+            if let Some(current) = &mut twin.current {
+                let input = current.input.clone();
+                let operation = self.group.history.invoke(self.step, id, node, Kind::Write, input);
+                (current.number, current.ticket, current.may_have_applied) =
+                    (operation, None, true);
+                self.push(
+                    self.now + self.parameters.patience_ns,
+                    Event::GiveUp { client, operation },
+                );
+            }
+            self.try_again(client);
+        }
+    }
+
+    /// The client that waits for this operation, if any.
+    pub(super) fn client_of(&self, operation: Option<usize>) -> Option<usize> {
+        let waits =
+            |it: &Client| it.current.as_ref().is_some_and(|it| Some(it.number) == operation);
+        self.group.clients.iter().position(waits)
     }
 
     /// Schedules the next action of a client, in place of any that was scheduled before.
@@ -341,6 +378,8 @@ impl Simulation {
             // separately.
             let query = current.input;
             self.group.old_reads.push(OldRead { node, index, query, answer: bytes });
+        } else if current.kind == Kind::Write && self.check_inherited(client, index, &bytes)? {
+            self.group.history.end(current.number, End::NotApplied { returned });
         } else {
             self.group
                 .history
@@ -448,7 +487,7 @@ impl Simulation {
     }
 
     /// Tells the node to forget the ticket of an abandoned attempt.
-    fn forget(&mut self, (machine, life): (usize, u64), ticket: Ticket) {
+    pub(super) fn forget(&mut self, (machine, life): (usize, u64), ticket: Ticket) {
         let Some(target) = self.machines.get_mut(machine).filter(|it| it.life == life) else {
             return;
         };

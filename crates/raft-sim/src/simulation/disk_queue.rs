@@ -75,6 +75,10 @@ impl Simulation {
         if let Some(position) = host.deletions.pop_front() {
             self.focus(position);
             self.delete_on_disk(machine);
+        } else if let Some((position, new)) = host.new_groups.pop_front() {
+            self.focus(position);
+            let work = self.write_new_group(machine, new);
+            self.finish_later(machine, work);
         } else {
             let (turn, replicas) = (host.turn, &self.machines[machine].replicas);
             let has_job = |position: &usize| {
@@ -191,7 +195,14 @@ impl Simulation {
             }
             DiskWork::Deleted { result: Ok(()), summary } => {
                 self.group.oracle.check_write(id, &summary)?;
-                self.replica_deleted(machine)?;
+                self.restart_replica(machine)?;
+            }
+            DiskWork::Created { result: Ok(()), summary } => {
+                self.new_group_written(machine, summary.as_ref())?;
+            }
+            DiskWork::Created { result: Err(error), summary } => {
+                self.machines[machine].under_way.extend(summary);
+                return self.halt(machine, &error);
             }
             DiskWork::Wrote { result: Err(error), writes, .. } => {
                 for (position, summary) in writes {

@@ -367,6 +367,7 @@ impl Simulation {
             self.group.oracle.check_digest(id, last, digest)?;
         }
         self.record(|| What::Applied { node: id, upto: last });
+        self.take_new_groups(machine)?;
         for answer in answers {
             self.answer(machine, &answer)?;
         }

@@ -28,6 +28,8 @@ pub(crate) enum Event {
     DrawFault,
     Habit,
     Operate,
+    Split,
+    Forget { machine: usize, life: u64, ticket: Ticket },
     Exchange(Exchange),
     Repair(Repair),
     CheckLiveness,
@@ -57,6 +59,8 @@ impl Event {
             | Self::DrawFault
             | Self::Habit
             | Self::Operate
+            | Self::Split
+            | Self::Forget { .. }
             | Self::Exchange(_)
             | Self::Repair(_)
             | Self::CheckLiveness => None,

@@ -14,6 +14,7 @@ use super::Simulation;
 use super::clients::{Client, OldRead, Probe};
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
+use super::splits::Descent;
 use crate::checked_state_machine::StateMachineChecker;
 use crate::history::History;
 use crate::oracle::{Check, ElectionRules, Oracle};
@@ -24,6 +25,8 @@ use crate::trace::Trace;
 pub(crate) struct Group {
     /// Its position among the groups of the simulation.
     pub(crate) position: usize,
+    /// Set if a split is to create the group.
+    pub(crate) descent: Option<Descent>,
     pub(crate) oracle: Oracle,
     pub(crate) election_rules: ElectionRules,
     pub(crate) state_machine_checker: Box<dyn StateMachineChecker>,
@@ -56,6 +59,7 @@ impl Group {
     ) -> Self {
         Self {
             position,
+            descent: None,
             oracle,
             election_rules,
             state_machine_checker,

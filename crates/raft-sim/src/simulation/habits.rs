@@ -228,6 +228,9 @@ impl Simulation {
         initialized.map_err(|error| failed(error.to_string()))?;
         let snapshots = storage.snapshots().map_err(|error| failed(error.to_string()))?;
         self.try_each_group(|simulation| {
+            if simulation.group.descent.is_some() {
+                return Ok(());
+            }
             let id = simulation.group.id();
             let written = bootstrap_group(&snapshots, id, &membership, &*state_machine);
             let (snapshot, write) = written.map_err(|error| failed(error.to_string()))?;

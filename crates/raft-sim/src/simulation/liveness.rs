@@ -12,6 +12,7 @@ use raft_core::{
 use super::Simulation;
 use super::clients::{Client, Probe};
 use super::event::Event;
+use super::machine::Machine;
 use super::network::machine_of;
 use crate::choice::Site;
 use crate::disk::Crash;
@@ -34,6 +35,8 @@ pub(crate) struct Liveness {
     bystanders: Vec<usize>,
     /// Whether no group can work, so that all machines were started again.
     is_started_over: bool,
+    /// Whether the core is chosen later, because a split may still make the group work.
+    awaits_split: bool,
 }
 
 /// What a group needs in order to work.
@@ -132,6 +135,7 @@ impl Simulation {
             let (since, deadline, is_started_over) =
                 (simulation.now, simulation.now + bound, core.is_empty());
             simulation.group.liveness = Some(Liveness {
+                awaits_split: own.is_empty() && simulation.group.descent.is_some(),
                 core: own,
                 since,
                 deadline,
@@ -147,7 +151,8 @@ impl Simulation {
     /// What the group in focus needs in order to work; `None` if too few of its disks count.
     fn needs(&self) -> Option<Needs> {
         let (oracle, possible) = (&self.group.oracle, self.possible());
-        let is_new = !oracle.has_been_led() && self.parameters.founding.is_some();
+        let is_split_off = self.group.descent.is_some();
+        let is_new = !oracle.has_been_led() && self.parameters.founding.is_some() && !is_split_off;
         let counts = |disk: &&Disk<'_>| {
             let (machine, image) = (machine_of(disk.node), &oracle.images[machine_of(disk.node)]);
             let is_member = possible.iter().any(|it| it.members().contains_key(&disk.node));
@@ -163,7 +168,9 @@ impl Simulation {
             // The oracle sees a deletion only when the disk has finished it.
             let host = self.machines[machine].host();
             let is_deleted = host.is_some_and(|host| host.is_deleting(self.group.position));
-            let is_recovering = is_deleted || oracle.is_recovering(disk.node);
+            // A member that has missed the split does not know the group until a leader tells it.
+            let has_missed = is_split_off && image.log.is_empty();
+            let is_recovering = is_deleted || has_missed || oracle.is_recovering(disk.node);
             is_member && possible.iter().all(is_counted) && !is_recovering
         };
         let disks = self.disks_of(&self.group);
@@ -348,6 +355,9 @@ impl Simulation {
         if self.group.oracle.is_forked {
             return self.check_after_fork(since, deadline);
         }
+        if liveness.awaits_split {
+            return self.check_after_split(deadline);
+        }
         if liveness.core.is_empty() {
             return self.check_without_core(since, liveness.is_started_over);
         }
@@ -360,6 +370,45 @@ impl Simulation {
             return self.fail_liveness(&unmet);
         }
         self.push(self.now + self.parameters.election_ns / 2, Event::CheckLiveness);
+        Ok(())
+    }
+
+    /// Chooses the core of a group that could not work when the faults ended, once the group that
+    /// it is split from has come to rest. By then, each member there must have written it.
+    fn check_after_split(&mut self, deadline: u64) -> Check {
+        let old = self.group.descent.as_ref().and_then(|descent| descent.old);
+        let old = self.groups().find(|group| Some(group.position) == old);
+        let core = old.and_then(|old| old.liveness.as_ref()).map_or(&[][..], |it| &it.core);
+        let unwritten =
+            core.iter().find(|machine| old.is_some_and(|it| self.owes_first_state(it, **machine)));
+        let is_due = old.is_none_or(|old| old.is_finished);
+        if let Some(machine) = unwritten.filter(|_| is_due && self.now > deadline) {
+            let node = self.machines[*machine].id;
+            return Err(Failure::on_node(
+                "liveness",
+                node,
+                format!("{node} does not write the group"),
+            ));
+        }
+        let is_writing = |it: &Machine| it.host().is_some() && it.process().is_none();
+        let waits =
+            unwritten.is_some() || self.machines.iter().any(is_writing) && self.now <= deadline;
+        if is_due && !waits {
+            let (needs, now) = (self.needs(), self.now);
+            self.group.is_finished = !self.has_begun();
+            let liveness = self.group.liveness.as_mut().expect("it was checked by the caller");
+            let is_able = |it: &usize| needs.as_ref().is_some_and(|needs| needs.able.contains(it));
+            let (core, others): (Vec<_>, _) =
+                liveness.bystanders.iter().copied().partition(is_able);
+            if needs.as_ref().is_some_and(|needs| needs.is_met_by(&core)) {
+                (liveness.core, liveness.bystanders) = (core, others);
+            }
+            liveness.deadline += now - std::mem::replace(&mut liveness.since, now);
+            liveness.awaits_split = false;
+        }
+        if !self.group.is_finished {
+            self.push(self.now + self.parameters.election_ns, Event::CheckLiveness);
+        }
         Ok(())
     }
 

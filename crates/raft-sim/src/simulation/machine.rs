@@ -9,7 +9,9 @@ use raft_core::{
     Apply, Capture, Captured, Chunk, Entry, Fetch, Fetched, Incarnation, Index, Load, NodeId,
     Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Ticket, Time,
 };
-use raft_storage::{Applier, FileStorage, Receiver, SnapshotManager, StorageError, Written};
+use raft_storage::{
+    Applier, FileStorage, NewGroup, Receiver, SnapshotManager, StorageError, Written,
+};
 
 use super::clock::NodeClock;
 use super::event::{ChunkRequest, Event};
@@ -116,6 +118,8 @@ pub(crate) struct Host {
     pub(crate) disk_work: Option<(usize, DiskWork)>,
     /// The groups whose replicas have stopped and wait to be deleted.
     pub(crate) deletions: VecDeque<usize>,
+    /// The groups whose replicas have stopped and wait for their first state.
+    pub(crate) new_groups: VecDeque<(usize, NewGroup)>,
     /// The group that the disk served last.
     pub(crate) turn: usize,
 }
@@ -215,6 +219,11 @@ pub(crate) enum DiskWork {
         result: Result<(), String>,
         summary: WriteSummary,
     },
+    /// The first state of a group that is split off was written, if there is a summary.
+    Created {
+        result: Result<(), String>,
+        summary: Option<WriteSummary>,
+    },
     Loaded {
         load: Load,
         result: Result<Vec<Entry>, StorageError>,
@@ -296,6 +305,9 @@ impl Machine {
             }
             Some((group, DiskWork::Deleted { summary, .. })) if *group == self.focus => {
                 vec![summary]
+            }
+            Some((group, DiskWork::Created { summary, .. })) if *group == self.focus => {
+                summary.iter().collect()
             }
             Some(_) | None => Vec::new(),
         }

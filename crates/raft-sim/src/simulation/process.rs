@@ -111,8 +111,14 @@ impl Simulation {
                 self.recover_state_machine(node, &snapshots, restored.snapshot.as_ref())?;
             groups.push((restored, applier));
         }
-        let host =
-            Host { storage, snapshots, disk_work: None, deletions: VecDeque::new(), turn: 0 };
+        let host = Host {
+            storage,
+            snapshots,
+            disk_work: None,
+            deletions: VecDeque::new(),
+            new_groups: VecDeque::new(),
+            turn: 0,
+        };
         Ok(Recovering { host, groups })
     }
 
@@ -146,7 +152,7 @@ impl Simulation {
 
     /// Draws 64 random bits. A counter is mixed in, so that the results differ even if all choices
     /// are zero.
-    fn entropy(&mut self) -> u64 {
+    pub(super) fn entropy(&mut self) -> u64 {
         self.tickets += 1;
         let chosen = self.choices.choose(Site::Entropy, u64::MAX);
         crate::choice::mix(chosen ^ (self.tickets << 32))
@@ -224,6 +230,7 @@ impl Simulation {
             self.push(at, Event::SendKept { to: Some(node) });
         }
         self.damage_after_start(machine)?;
+        self.try_each_group(|simulation| simulation.take_new_groups(machine))?;
         self.try_each_group(|simulation| match simulation.machines[machine].process() {
             Some(process) => simulation.touched_at(machine, process.touched_at),
             None => simulation.touched(machine),
@@ -234,6 +241,8 @@ impl Simulation {
     fn start_replica(&mut self, machine: usize, restored: Restored, applier: Applier) -> Check {
         let target = &mut self.machines[machine];
         let under_way = std::mem::take(&mut target.under_way);
+        // No node is configured to found a group that a split creates.
+        target.joins |= self.group.descent.is_some();
         let (node, joins, incarnation) =
             (target.id, target.joins, target.incarnation.unwrap_or_default());
         let snapshots = Arc::clone(&target.host().expect("its process runs").snapshots);
@@ -296,17 +305,18 @@ impl Simulation {
         self.begin_disk_work(machine);
     }
 
-    /// Starts an empty replica, now that the deletion of the old one is durable.
-    pub(super) fn replica_deleted(&mut self, machine: usize) -> Check {
+    /// Starts a replica again, now that its deletion or its first state is durable.
+    pub(super) fn restart_replica(&mut self, machine: usize) -> Check {
         let (node, id) = (self.machines[machine].id, self.group.id());
         let host = self.machines[machine].host_mut().expect("its process runs");
         let (restored, snapshots) = (host.storage.restore(id), Arc::clone(&host.snapshots));
-        let failed = |error: String| {
+        let restored = restored.map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} cannot return: {error}"))
-        };
-        let restored = restored.map_err(|error| failed(error.to_string()))?;
-        let applier = self.recover_state_machine(node, &snapshots, None);
-        self.start_replica(machine, restored, applier.map_err(|error| failed(error.to_string()))?)
+        })?;
+        match self.recover_state_machine(node, &snapshots, restored.snapshot.as_ref()) {
+            Ok(applier) => self.start_replica(machine, restored, applier),
+            Err(error) => self.cannot_start(machine, &error),
+        }
     }
 
     fn config(&mut self, machine: usize, joins: bool) -> RaftConfig {
@@ -371,7 +381,7 @@ impl Simulation {
         });
     }
 
-    fn stop_replica(&mut self, machine: usize) {
+    pub(super) fn stop_replica(&mut self, machine: usize) {
         let target = &mut self.machines[machine];
         target.is_transferring = false;
         let (id, Some(process)) = (target.id, target.process.take()) else { return };

@@ -233,6 +233,7 @@ impl Simulation {
         if let Some(digest) = digest {
             self.group.oracle.check_restored_state(node, covered, digest)?;
         }
+        self.take_new_groups(machine)?;
         for answer in answers {
             self.answer(machine, &answer)?;
         }
