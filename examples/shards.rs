@@ -1,5 +1,5 @@
-//! A key-value store in 64 shards, which begins on three processes and grows to five. Each shard is
-//! a Raft group with three replicas. In one terminal for each node, 1 to 3 at first:
+//! A key-value store that begins as one shard on three processes, splits, and grows to five. Each
+//! shard is a Raft group with three replicas. In one terminal for each node, 1 to 3 at first:
 //!
 //! ```sh
 //! cargo run --example shards 1 127.0.0.1:720{1,2,3,4,5}
@@ -7,70 +7,109 @@
 //!
 //! Then type, on any node:
 //!
-//! * `create` once, to create the shards on the first three nodes;
-//! * `put KEY VALUE` and `get KEY`, on a node that has the shard;
+//! * `create` once, to create the first shard on the first three nodes;
+//! * `put KEY VALUE`, `get KEY` and `split KEY`, on a node that has the shard of the key;
+//! * `load`, to write the keys 0 to 999 from now on;
 //! * `rebalance` when all nodes run, `drain NODE` before one goes, `readmit NODE` after it has lost
 //!   its directory.
 #![expect(clippy::print_stdout, reason = "an example shows what it did")]
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
 
-use raft_runtime::{Consistency, FileStorage, GroupHost, GroupId, NodeId, RaftConfig, State};
+use raft_runtime::Consistency::{Linearizable, Stale};
+use raft_runtime::{FileStorage, GroupHost, GroupId, NodeId, RaftConfig, Replicated, State};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
-const SHARDS: u64 = 64;
+type Failure = Box<dyn Error + Send + Sync>;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Shard(BTreeMap<String, String>);
+const ELSEWHERE: &str = "the key has just gone to another shard: try again";
 
-impl State for Shard {
-    type Command = (String, String);
-    type Answer = Option<String>;
+/// The keys from `start` on, and below `end`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Shard {
+    start: String,
+    end: Option<String>,
+    values: BTreeMap<String, String>,
+}
 
-    fn apply(&mut self, (key, value): (String, String)) -> Option<String> {
-        self.0.insert(key, value)
+impl Shard {
+    fn has(&self, key: &str) -> bool {
+        self.start.as_str() <= key && self.end.as_deref().is_none_or(|end| key < end)
     }
 }
 
-/// The group that has a key. Every process and every later version has to find the same one.
-fn group_of(key: &str) -> GroupId {
-    let hash = key.bytes().fold(0, |hash: u64, byte| hash.wrapping_mul(31) + u64::from(byte));
-    GroupId::new(1 + hash % SHARDS)
+impl State for Shard {
+    type Command = (String, String);
+    /// The value before; `None` if another shard has the key.
+    type Answer = Option<String>;
+
+    fn apply(&mut self, (key, value): (String, String)) -> Option<String> {
+        self.has(&key).then(|| self.values.insert(key, value).unwrap_or_default())
+    }
+
+    fn split_group(&mut self, _new: GroupId, at: &[u8]) -> Result<Self, String> {
+        let start = String::from_utf8_lossy(at).into_owned();
+        if !self.has(&start) || start == self.start {
+            return Err(format!("{start} is not inside of the shard"));
+        }
+        let (end, values) = (self.end.replace(start.clone()), self.values.split_off(&start));
+        Ok(Self { start, end, values })
+    }
 }
 
-async fn run(
-    host: &GroupHost,
-    nodes: Vec<(u64, String)>,
-    line: &str,
-) -> Result<(), Box<dyn Error>> {
-    let shard =
-        |key| host.replicated::<Shard>(group_of(key)).ok_or("ask a node that has the shard");
+/// The shard of this node that had the key last. Only the shard itself knows whether it still has.
+async fn shard_of(host: &GroupHost, key: &str) -> Result<Replicated<Shard>, Failure> {
+    for shard in host.list().iter().filter_map(|group| host.replicated::<Shard>(group.id)) {
+        if shard.read(Stale, |shard| shard.has(key)).await == Ok(true) {
+            return Ok(shard);
+        }
+    }
+    Err("ask a node that has the shard".into())
+}
+
+async fn put(host: &GroupHost, key: &str, value: &str) -> Result<String, Failure> {
+    Ok(shard_of(host, key).await?.propose((key.into(), value.into())).await?.ok_or(ELSEWHERE)?)
+}
+
+async fn load(host: GroupHost) {
+    for number in 0_u64.. {
+        // Other nodes write the keys that this one lacks.
+        _ = put(&host, &(number % 1000).to_string(), &number.to_string()).await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+async fn run(host: &GroupHost, nodes: Vec<(u64, String)>, line: &str) -> Result<String, Failure> {
     let node = |id: &str| id.parse().ok().and_then(NodeId::new).ok_or("that is no node");
-    let operation = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
-        ["create"] => {
-            let shards = (1..=SHARDS).map(GroupId::new);
-            return Ok(host.create_groups(shards, nodes.into_iter().take(3)).await?);
-        }
-        ["put", key, value] => {
-            println!("was {:?}", shard(key)?.propose((key.into(), value.into())).await?);
-            return Ok(());
-        }
+    let report = |operation: raft_runtime::Operation| operation.on_progress(|it| println!("{it}"));
+    match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+        ["put", key, value] => return Ok(format!("was {:?}", put(host, key, value).await?)),
         ["get", key] => {
-            let value = |shard: &Shard| shard.0.get(key).cloned();
-            println!("{:?}", shard(key)?.read(Consistency::Linearizable, value).await?);
-            return Ok(());
+            let value = |shard: &Shard| shard.has(key).then(|| shard.values.get(key).cloned());
+            let value = shard_of(host, key).await?.read(Linearizable, value).await?;
+            return Ok(format!("{:?}", value.ok_or(ELSEWHERE)?));
         }
-        ["rebalance"] => host.rebalance(nodes),
-        ["drain", id] => host.drain(node(id)?, nodes),
-        ["readmit", id] => host.readmit_node(node(id)?),
-        _ => return Err("expected create, put, get, rebalance, drain or readmit".into()),
-    };
-    Ok(operation.on_progress(|progress| println!("{progress}")).await?)
+        ["create"] => host.create_groups([GroupId::new(1)], nodes.into_iter().take(3)).await?,
+        ["load"] => drop(tokio::spawn(load(host.clone()))),
+        ["split", key] => {
+            // A random id needs no agreement on which ids are free.
+            let new = GroupId::new(RandomState::new().hash_one(key));
+            let old = shard_of(host, key).await?.raft().group();
+            report(host.split(old, new, key.to_owned())).await?;
+        }
+        ["rebalance"] => report(host.rebalance(nodes)).await?,
+        ["drain", id] => report(host.drain(node(id)?, nodes)).await?,
+        ["readmit", id] => report(host.readmit_node(node(id)?)).await?,
+        _ => return Err("expected create, put, get, split, load, rebalance, drain, readmit".into()),
+    }
+    Ok(format!("ok; {} shards run here", host.counts().running))
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Failure> {
     let mut words = std::env::args().skip(1);
     let id: u64 = words.next().ok_or("which of the addresses is this node's?")?.parse()?;
     let nodes: Vec<(u64, String)> = (1..).zip(words).collect();
@@ -82,11 +121,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .await?;
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        match run(&host, nodes.clone(), &line).await {
-            Ok(()) => println!("ok; {} shards run here", host.counts().running),
-            Err(error) => println!("{error}"),
-        }
+        println!("{}", run(&host, nodes.clone(), &line).await.unwrap_or_else(|it| it.to_string()));
     }
     host.shutdown().await;
     Ok(())
 }
+
+#[cfg(test)]
+mod shards_in_the_simulator;

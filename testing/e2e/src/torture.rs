@@ -25,7 +25,7 @@ use std::{fs, io};
 use tokio::time::Instant;
 
 use self::history::History;
-pub use self::library::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX};
+pub use self::library::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX, SPLITS};
 use self::stage::Stage;
 
 /// What a run does.

@@ -1,4 +1,5 @@
-//! A host of many groups for `torture`: each group is a register that remembers all its values.
+//! A host of many groups for `torture`: each group has a register that remembers all its values.
+//! Some begin with a second one, which a split takes to the group of its number.
 //!
 //! It takes the flags of `raftd`, so that the tools of the tests can run it. Hosts are named by
 //! their position among the initial members. A command is the path of an HTTP request, such as
@@ -7,16 +8,18 @@
 //! With `--initial-cluster-state=auto` the host runs its groups by itself; otherwise this program
 //! starts each of them.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raft_runtime::{
     Consistency, FileOptions, FileStorage, Founding, GroupHost, GroupId, Halted, NodeId, Outcome,
-    RaftConfig, SnapshotPolicy, State,
+    RaftConfig, Replicated, SnapshotPolicy, State,
 };
 use raft_server::config::Config;
-use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX};
+use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX, SPLITS};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,16 +27,30 @@ use tokio::time::{MissedTickBehavior, interval};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Register(Vec<u64>);
+#[derive(Clone, Serialize, Deserialize)]
+struct Registers(BTreeMap<u64, Vec<u64>>);
 
-impl State for Register {
-    type Command = u64;
-    type Answer = u64;
+impl State for Registers {
+    /// A register and a value.
+    type Command = (u64, u64);
+    /// The number of its values; `None` if another group has it.
+    type Answer = Option<u64>;
 
-    fn apply(&mut self, value: u64) -> u64 {
-        self.0.push(value);
-        self.0.len() as u64
+    fn apply(&mut self, (register, value): (u64, u64)) -> Option<u64> {
+        let values = self.0.get_mut(&register)?;
+        values.push(value);
+        Some(values.len() as u64)
+    }
+
+    fn split_group(&mut self, new: GroupId, _at: &[u8]) -> Result<Self, String> {
+        Ok(Self([self.0.remove_entry(&new.get()).ok_or("it lacks the register")?].into()))
+    }
+}
+
+impl Registers {
+    fn of(group: GroupId) -> Self {
+        let second = (group.get() < SPLITS as u64).then(|| group.get() + MANY_GROUPS as u64);
+        Self([group.get()].into_iter().chain(second).map(|it| (it, Vec::new())).collect())
     }
 }
 
@@ -41,6 +58,7 @@ struct Node {
     host: GroupHost,
     /// The id and the address of each host.
     hosts: Vec<(NodeId, String)>,
+    requests: AtomicUsize,
 }
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,14 +88,11 @@ async fn main() -> Result<(), Failure> {
         config.snapshots.pinned_bytes_max = SEGMENTS_MAX * SEGMENT_BYTES;
         let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
         let storage = FileStorage::open_with_options(&flags.data_dir, options)?;
-        GroupHost::builder(config)
-            .storage(storage)
-            .replicate_groups(|_| Register::default())
-            .await?
+        GroupHost::builder(config).storage(storage).replicate_groups(Registers::of).await?
     } else {
         GroupHost::builder(config).storage(FileStorage::open(&flags.data_dir)?).start_host()?
     };
-    let node = Arc::new(Node { host, hosts });
+    let node = Arc::new(Node { host, hosts, requests: AtomicUsize::new(0) });
     for group in (0..GROUPS).filter(|_| !runs_groups) {
         tokio::spawn(Arc::clone(&node).run_group(group));
     }
@@ -103,7 +118,7 @@ impl Node {
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             pace.tick().await;
-            match self.host.group(id).replicate(Register::default()) {
+            match self.host.group(id).replicate(Registers::of(id)) {
                 Ok(register) => {
                     let stopped = register.raft().stopped().await;
                     tracing::info!("group {id} has stopped: {stopped:?}");
@@ -139,8 +154,12 @@ impl Node {
             ("rebalance", []) => self.host.rebalance(all).await?,
             ("readmit", [wiped]) => self.host.readmit_node(host(wiped)?.0).await?,
             ("drain", [old]) => self.host.drain(host(old)?.0, all).await?,
+            ("split", [old]) => {
+                let [old, new] = [*old, old + MANY_GROUPS as u64].map(GroupId::new);
+                self.host.split(old, new, "").await?;
+            }
             ("counts", []) => return Ok(self.counts()),
-            (_, [group, numbers @ ..]) => return self.answer_for(*group, command, numbers).await,
+            (_, [register, numbers @ ..]) => return self.route(*register, command, numbers).await,
             // Any other path is the probe of readiness.
             (_, []) => {}
         }
@@ -155,14 +174,28 @@ impl Node {
         vec![votes as u64, any.map_or(0, |group| group.metrics().storage().segments)]
     }
 
+    /// Asks both groups that may have a register, and each of them first in turn. So the judge sees
+    /// it if both serve the register.
+    async fn route(&self, id: u64, command: &str, numbers: &[u64]) -> Result<Vec<u64>, Failure> {
+        let mut groups = [id, id % MANY_GROUPS as u64].map(GroupId::new);
+        groups.rotate_left(self.requests.fetch_add(1, Ordering::Relaxed) % 2);
+        for group in groups.into_iter().filter_map(|group| self.host.replicated(group)) {
+            let group = group.with_timeout(TIMEOUT);
+            if let Some(answer) = self.answer_for(&group, id, command, numbers).await? {
+                return Ok(answer);
+            }
+        }
+        Err(format!("{NOT_APPLIED}no group of this host has the register").into())
+    }
+
+    /// `None` if the group lacks the register.
     async fn answer_for(
         &self,
-        group: u64,
+        register: &Replicated<Registers>,
+        id: u64,
         command: &str,
         numbers: &[u64],
-    ) -> Result<Vec<u64>, Failure> {
-        let register = self.host.replicated::<Register>(GroupId::new(group));
-        let register = register.ok_or("the group does not run")?.with_timeout(TIMEOUT);
+    ) -> Result<Option<Vec<u64>>, Failure> {
         let (raft, fresh) = (register.raft(), Consistency::Linearizable);
         if !raft.status().borrow().membership.members().contains_key(&raft.id()) {
             return Err("this host is no member".into());
@@ -170,34 +203,39 @@ impl Node {
         let host = |at: &u64| usize::try_from(*at).map(|at| self.hosts[at].clone());
         match (command, numbers) {
             ("write", [value]) => {
-                return register.propose(*value).await.map(|count| vec![count]).map_err(|error| {
-                    let claim =
-                        if error.outcome() == Outcome::NotApplied { NOT_APPLIED } else { "" };
-                    format!("{claim}{error}").into()
-                });
+                return register.propose((id, *value)).await.map(|it| Some(vec![it?])).map_err(
+                    |error| {
+                        let claim =
+                            if error.outcome() == Outcome::NotApplied { NOT_APPLIED } else { "" };
+                        format!("{claim}{error}").into()
+                    },
+                );
             }
             ("read", []) => {
-                let last = |it: &Register| {
-                    [it.0.len() as u64].iter().chain(it.0.last()).copied().collect()
+                let last = |it: &Registers| {
+                    let values = it.0.get(&id)?;
+                    Some([values.len() as u64].iter().chain(values.last()).copied().collect())
                 };
                 return Ok(register.read(fresh, last).await?);
             }
-            ("values", []) => return Ok(register.read(fresh, |it| it.0.clone()).await?),
+            ("values", []) => return Ok(register.read(fresh, |it| it.0.get(&id).cloned()).await?),
             ("members", []) => {
-                register.read(fresh, |_| ()).await?;
+                if !register.read(fresh, |it| it.0.contains_key(&id)).await? {
+                    return Ok(None);
+                }
                 let membership = raft.membership().await;
                 let hosts = (0..).zip(&self.hosts);
                 let members =
                     hosts.filter(|(_, (node, _))| membership.members().contains_key(node));
-                return Ok(members.map(|(at, _)| at).collect());
+                return Ok(Some(members.map(|(at, _)| at).collect()));
             }
             ("add", [new]) => _ = raft.add_member(host(new)?.0, host(new)?.1).await?,
             ("replace", [old, new]) => {
                 raft.replace_member(host(old)?.0, host(new)?.0, host(new)?.1).await?;
             }
-            ("leave", []) => self.host.remove(GroupId::new(group)).await?,
+            ("leave", []) => self.host.remove(raft.group()).await?,
             _ => return Err(format!("{command}: no such command").into()),
         }
-        Ok(Vec::new())
+        Ok(Some(Vec::new()))
     }
 }

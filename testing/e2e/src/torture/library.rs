@@ -1,6 +1,6 @@
 //! The run of the library: hosts of many groups, whose replicas move, leave and return.
 //!
-//! Each group is a register that remembers all its values (`bin/torture_host.rs`). To the judge it
+//! Each group has a register that remembers all its values (`bin/torture_host.rs`). To the judge it
 //! is a store with one key, and its values in their order are the log.
 
 mod operator;
@@ -26,6 +26,9 @@ pub const GROUPS: usize = 12;
 /// The number of groups for operations. Each begins on the first three of the five hosts.
 pub const MANY_GROUPS: usize = 1000;
 
+/// So many of these groups begin with a second register, which is split off.
+pub const SPLITS: usize = 100;
+
 /// The limit of the log of such a host, in segments.
 pub const SEGMENTS_MAX: u64 = 16;
 
@@ -50,7 +53,7 @@ pub(super) async fn run(stage: Arc<Stage>) {
     let ports = (0..stage.size).map(|host| cluster.ports().client(host)).collect();
     drop(cluster);
     let has_operator = matches!(stage.plan.workload, Workload::Operations(_));
-    let groups = if has_operator { MANY_GROUPS } else { GROUPS };
+    let groups = if has_operator { MANY_GROUPS + SPLITS } else { GROUPS };
     stage.journal.record().histories = vec![History::default(); groups];
     let hosts = Arc::new(Hosts { stage: Arc::clone(&stage), ports, groups });
     if has_operator {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{interval, timeout};
 
-use super::{Hosts, MANY_GROUPS, SEGMENTS_MAX};
+use super::{Hosts, SEGMENTS_MAX, SPLITS};
 use crate::torture::stage::linger;
 use crate::{eventually, http};
 
@@ -14,11 +14,12 @@ use crate::{eventually, http};
 const OPERATION_TIME_MAX: Duration = Duration::from_mins(10);
 
 impl Hosts {
-    /// Spreads the groups over all hosts, wipes and readmits one, and drains another; again and
-    /// again until the faults end.
+    /// Splits groups while they move. Then spreads them over all hosts, wipes and readmits one, and
+    /// drains another; again and again until the faults end.
     pub(super) async fn operate_hosts(self: Arc<Self>) {
         let (stage, mut random) = (&self.stage, self.stage.random(20));
         let all: Vec<usize> = (0..stage.size).collect();
+        tokio::join!(self.operation("/rebalance"), self.split(0), self.split(1));
         loop {
             let began = stage.journal.now();
             self.operation("/rebalance").await;
@@ -46,6 +47,15 @@ impl Hosts {
         }
     }
 
+    /// Splits every second group that has two registers.
+    async fn split(&self, first: usize) {
+        for group in (first..SPLITS).step_by(2) {
+            let began = self.stage.journal.now();
+            self.operation(&format!("/split/{group}")).await;
+            self.stage.journal.fault("split", &[], began);
+        }
+    }
+
     pub(super) async fn operation(&self, path: &str) {
         let (mut pace, mut last) = (interval(Duration::from_millis(200)), String::new());
         let done = timeout(self.stage.plan.duration + OPERATION_TIME_MAX, async {
@@ -63,7 +73,7 @@ impl Hosts {
 
     /// Checks that each host comes to vote in its share of the groups, within a tenth.
     async fn check_spread(&self, drained: Option<usize>) {
-        let share = (3 * MANY_GROUPS / (self.stage.size - usize::from(drained.is_some()))) as u64;
+        let share = (3 * self.groups / (self.stage.size - usize::from(drained.is_some()))) as u64;
         for host in 0..self.stage.size {
             let share = if drained == Some(host) { 0 } else { share };
             eventually(&format!("n{} votes in {share} groups", host + 1), || async {

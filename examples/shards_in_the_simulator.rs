@@ -1,0 +1,83 @@
+//! The state of `shards.rs` in the simulator, which splits and moves its groups under all faults.
+
+use std::collections::BTreeMap;
+
+use raft_runtime::{GroupId, State, TypedStateMachine};
+use raft_sim::{
+    Choices, Client, Config, Plan, Site, TypedModel, TypedRequest, TypedWorkload, check,
+    find_failure,
+};
+use serde::{Deserialize, Serialize};
+
+use super::Shard;
+
+const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// A state with the commands and answers of a shard.
+trait Store: State<Command = (String, String), Answer = Option<String>> + std::fmt::Debug {}
+impl<S: State<Command = (String, String), Answer = Option<String>> + std::fmt::Debug> Store for S {}
+
+/// Clients that write any key to any group.
+struct Puts;
+
+impl<S: Store> TypedWorkload<TypedStateMachine<S>> for Puts {
+    fn next(
+        &self,
+        choices: &Choices,
+        client: &Client<TypedStateMachine<S>>,
+    ) -> TypedRequest<S::Command> {
+        let key = *choices.pick(Site::Workload, &KEYS);
+        TypedRequest::Write((key.to_owned(), client.operation.to_string()))
+    }
+}
+
+/// The whole store as one map. It knows nothing of shards.
+struct Map;
+
+impl<S: Store> TypedModel<TypedStateMachine<S>> for Map {
+    type Model = BTreeMap<String, String>;
+
+    fn initial(&self) -> Self::Model {
+        BTreeMap::new()
+    }
+
+    fn apply(&self, map: &mut Self::Model, (key, value): &S::Command) -> S::Answer {
+        Some(map.insert(key.clone(), value.clone()).unwrap_or_default())
+    }
+}
+
+fn plan<S: Store + Default>() -> Plan<TypedStateMachine<S>> {
+    Plan::typed(|| TypedStateMachine::new(S::default()), Puts)
+        .typed_model(Map)
+        .typed_splits(|choices| *choices.pick(Site::Workload, &KEYS), Option::is_none)
+        .events(3_000)
+}
+
+#[test]
+fn each_key_is_in_one_shard_and_keeps_its_value() {
+    check(&Config::from_env_or(4), &plan::<Shard>());
+}
+
+/// A shard with a mistake: after a split, it goes on serving the keys that it has given away.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Greedy(Shard);
+
+impl State for Greedy {
+    type Command = (String, String);
+    type Answer = Option<String>;
+
+    fn apply(&mut self, command: Self::Command) -> Self::Answer {
+        self.0.apply(command)
+    }
+
+    fn split_group(&mut self, new: GroupId, at: &[u8]) -> Result<Self, String> {
+        self.0.clone().split_group(new, at).map(Self)
+    }
+}
+
+#[test]
+fn a_key_that_both_shards_serve_is_found() {
+    let summary = find_failure(&Config::from_env_or(50), &plan::<Greedy>(), &|_| true);
+    let (_, failure) = summary.failures.first().expect("a seed fails");
+    assert!(failure.to_string().contains("by the old group and Some("), "{failure}");
+}
