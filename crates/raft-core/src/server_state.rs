@@ -22,7 +22,7 @@ use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
     Base, Body, Entries, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId,
-    Notice, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
+    Notice, Payload, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
 };
 
 /// Figure 2's state on all servers.
@@ -241,8 +241,9 @@ impl ServerState {
     }
 
     /// Whether a leader may append this command, as far as its disk is concerned.
-    pub(crate) fn has_disk_space_for(&self, command: &[u8]) -> bool {
-        self.has_disk_space || self.uses_reserve.is_some_and(|uses_reserve| uses_reserve(command))
+    pub(crate) fn has_disk_space_for(&self, payload: &Payload) -> bool {
+        let uses_reserve = self.uses_reserve.filter(|_| !payload.is_split());
+        self.has_disk_space || uses_reserve.is_some_and(|it| it(payload.bytes()))
     }
 
     /// Whether this node leaves elections to the other voters. A lone voter has no others.

@@ -105,7 +105,8 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// `Some(self)` if the group of this state machine can be split.
+    /// `Some(self)` if the group of this state machine can be split. Otherwise the entry of a split
+    /// stops the node, as an unknown command should.
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         None
     }
@@ -116,6 +117,14 @@ pub trait StateMachine: Send + 'static {
 /// The part stays in the state, and in its snapshots, until the new group has it on a quorum. There
 /// is at most one part at a time. Like `apply`, these methods must be deterministic.
 pub trait Splittable {
+    /// Says whether [`begin_split`](Self::begin_split) would agree now. The leader asks before it
+    /// proposes a split, so that a request which a later version would accept stays out of the log.
+    ///
+    /// # Errors
+    ///
+    /// A reason for the caller.
+    fn check_split(&self, new: GroupId, at: &[u8]) -> Result<(), String>;
+
     /// Sets the part aside that `at` describes, as the command of entry `id`. From now on, commands
     /// and queries must not touch it: they should answer that it is in the group `new`. An inner
     /// error refuses the split with a reason for the caller, and must leave the state unchanged.
@@ -132,7 +141,8 @@ pub trait Splittable {
 
     /// The part as it was set aside, as a snapshot that the state machine of the new group can
     /// [`restore`](StateMachine::restore). `None` unless entry `id` has set the present part aside.
-    /// Cheap: the bytes are pulled later, on another thread, and maybe after the split has ended.
+    /// It is called after [`end_batch`](StateMachine::end_batch). Cheap: the bytes are pulled
+    /// later, on another thread, and maybe after the split has ended.
     ///
     /// # Errors
     ///

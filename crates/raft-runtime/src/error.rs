@@ -309,6 +309,13 @@ pub enum StartError {
         /// Why this node could not be removed from it; `None` if the group does not run here.
         error: Option<ChangeError>,
     },
+    /// The group holds the part of a split whose new group has not begun.
+    Splits {
+        /// The group.
+        group: GroupId,
+        /// The new group.
+        new: GroupId,
+    },
     /// This node has left the group, or waits to be added to it, and can only come back as a new
     /// member.
     HasLeft {
@@ -370,6 +377,11 @@ impl fmt::Display for StartError {
             Self::System(what) => write!(f, "operating system: {what}"),
             Self::AlreadyRunning { group } => write!(f, "group {group} runs already"),
             Self::Stopped => f.write_str("the node has stopped"),
+            Self::Splits { group, new } => write!(
+                f,
+                "group {group} holds the data of group {new}, which has not begun: start the \
+                 members of that, or call `recover`"
+            ),
             Self::StillMember { group, error } => {
                 write!(f, "this node is a member of group {group}, which may need its data: ")?;
                 match error {
@@ -418,6 +430,7 @@ impl std::error::Error for StartError {
             | Self::Types(_)
             | Self::System(_)
             | Self::AlreadyRunning { .. }
+            | Self::Splits { .. }
             | Self::HasLeft { .. }
             | Self::Stopped => None,
         }

@@ -99,6 +99,10 @@ impl StateMachine for Shard {
 }
 
 impl Splittable for Shard {
+    fn check_split(&self, _new: GroupId, _at: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     fn begin_split(
         &mut self,
         id: EntryId,

@@ -19,12 +19,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft_core::codec::put_varint;
 use raft_core::{
-    Applied, Apply, Capture, Checksum, Entry, EntryId, Execution, FatalError, Index, Payload,
-    PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor, SnapshotError, SnapshotMeta,
-    SnapshotSource, StateMachine, Ticket,
+    Applied, Apply, Capture, Checksum, Entry, EntryId, Execution, FatalError, GroupId, Index,
+    Payload, PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor, SnapshotError,
+    SnapshotMeta, SnapshotSource, StateMachine, Ticket,
 };
 
-use self::split::{Context, Splits};
+use self::split::{Context, NOT_SPLITTABLE, Splits};
 pub use self::split::{NewGroup, Split, SplitRefusal, SplitStep};
 use crate::seal::is_sealed;
 
@@ -154,6 +154,15 @@ impl Applier {
     /// The split that has begun and not ended, with its entry.
     pub fn pending_split(&self) -> Option<(EntryId, &Split)> {
         self.splits.pending.as_ref().map(|pending| (pending.id, &pending.split))
+    }
+
+    /// Says whether the state machine would split there now.
+    ///
+    /// # Errors
+    ///
+    /// Its reason.
+    pub fn check_split(&mut self, new: GroupId, at: &[u8]) -> Result<(), String> {
+        self.machine.splittable().ok_or(NOT_SPLITTABLE)?.check_split(new, at)
     }
 
     /// The value for [`Split::after`].
@@ -323,6 +332,8 @@ impl Applier {
         };
         let answer = self.splits.execute(*id, payload.bytes().clone(), context)?;
         if self.pending_split().is_some_and(|(begun, _)| begun == *id) {
+            // A state machine on disk reads the part from what it has written.
+            self.machine.end_batch(if id.index > self.held.index { *id } else { self.held })?;
             self.announce_split()?;
         }
         Ok(answer)

@@ -95,6 +95,18 @@ struct Published {
 /// The number of newest snapshots of a group that are always kept.
 const KEPT: usize = 2;
 
+/// Lets a group build its next snapshot when it is dropped, also by a panic of the state machine.
+struct Building<'a> {
+    manager: &'a SnapshotManager,
+    group: GroupId,
+}
+
+impl Drop for Building<'_> {
+    fn drop(&mut self) {
+        self.manager.names().building.remove(&self.group);
+    }
+}
+
 impl SnapshotManager {
     /// The snapshots in a directory on the disk of the operating system, which is created if it is
     /// not there.
@@ -331,6 +343,7 @@ impl SnapshotManager {
             let text = format!("another snapshot of group {group} is being built");
             return Err(SnapshotError::Io(text));
         }
+        let building = Building { manager: self, group };
         let data = self.directory.join(format!("{group}.data.building"));
         let built = self.write_data(source, &data).and_then(|(chunks, digest)| {
             let (membership, compression) = (membership.clone(), self.compression);
@@ -342,7 +355,7 @@ impl SnapshotManager {
             // Otherwise it occupies space until the next build or start.
             let _ = self.disk.remove(&data);
         }
-        self.names().building.remove(&group);
+        drop(building);
         let mut state = self.state();
         match &built {
             Ok(_) => state.stats.built += 1,

@@ -144,7 +144,7 @@ impl Leader {
         if let Some(to) = self.successor() {
             return Err(ProposeError::Transferring { to });
         }
-        if !state.has_disk_space_for(payload.bytes()) {
+        if !state.has_disk_space_for(&payload) {
             return Err(ProposeError::StorageFull);
         }
         let max = state.config.limits.uncommitted_bytes_max;
@@ -181,7 +181,7 @@ impl Leader {
             }
             if self.transfer.is_some() {
                 refused.push((origin.ticket, RefusedProposal::NotLeader));
-            } else if !state.has_disk_space_for(payload.bytes()) {
+            } else if !state.has_disk_space_for(&payload) {
                 refused.push((origin.ticket, RefusedProposal::StorageFull));
             } else if payload.bytes().len() as u64 > command_max {
                 refused.push((origin.ticket, RefusedProposal::TooLarge));

@@ -2,6 +2,7 @@
 //! ends the split once a quorum has it. Each member does this by itself, also after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_core::{EntryId, GroupId};
@@ -21,18 +22,22 @@ use crate::shared::input::Input;
 /// The splits that a node takes part in.
 #[derive(Default)]
 pub(super) struct Splits {
-    /// For each old group, the entry that began its split and the new group.
-    pending: BTreeMap<GroupId, (EntryId, GroupId)>,
+    /// The split of each old group that has not ended.
+    pub(super) pending: BTreeMap<GroupId, Pending>,
     /// The ids that are kept for a split, each with the old group and the end of the claim.
     claims: BTreeMap<GroupId, (GroupId, Instant)>,
 }
 
-impl Splits {
-    /// The new group for each old one.
-    pub(super) fn pending(&self) -> BTreeMap<GroupId, GroupId> {
-        self.pending.iter().map(|(old, (_, new))| (*old, *new)).collect()
-    }
+#[derive(Clone, Copy)]
+pub(super) struct Pending {
+    /// The entry that began the split.
+    id: EntryId,
+    pub(super) new: GroupId,
+    /// Whether this node has written the new group, or never will.
+    pub(super) has_written: bool,
+}
 
+impl Splits {
     /// Keeps an id for a split, unless the split of another group has it.
     pub(super) fn claim(&mut self, old: GroupId, new: GroupId, until: Instant) -> bool {
         let is_free = self.claimant(new).is_none_or(|other| other == old);
@@ -47,13 +52,17 @@ impl Splits {
 
     fn claimant(&mut self, id: GroupId) -> Option<GroupId> {
         self.claims.retain(|_, (_, until)| Instant::now() < *until);
-        let pending = self.pending.iter().find(|(_, (_, new))| *new == id).map(|(old, _)| *old);
+        let pending = self.pending.iter().find(|(_, it)| it.new == id).map(|(old, _)| *old);
         pending.or_else(|| self.claims.get(&id).map(|(old, _)| *old))
     }
 }
 
 /// The pause between two looks at the new group doubles from this one on.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// The shortest and the longest pause after a new group could not be written.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_mins(5);
 
 impl GroupHost {
     pub(super) async fn serve_new_groups(
@@ -70,25 +79,59 @@ impl GroupHost {
     }
 
     async fn finish_split(self, old: GroupId, new: NewGroup) {
-        let (id, split) = (new.id, new.split.clone());
-        let group = self.raft(old);
-        let mut unwritten = Some(new);
-        while let Some(new) = unwritten.take()
-            && let Err(error) = self.write_new_group(old, new).await
-            && let Some(group) = group.as_ref().filter(|_| self.is_serving())
-        {
-            tracing::error!(group = %old, new = %split.new, %error, "cannot write the new group");
-            sleep(self.inner.settings.config.election_timeout_max).await;
-            while unwritten.is_none() && is_pending(group, id).await {
-                let new = group.with_applier(Applier::new_group).await.ok().and_then(Result::ok);
-                unwritten = new.flatten().filter(|it| it.id == id);
+        let (id, split, group) = (new.id, new.split.clone(), self.raft(old));
+        let has_written = AtomicBool::new(false);
+        let write = async {
+            self.write_until_done(old, group.as_ref(), new).await;
+            has_written.store(true, Ordering::Relaxed);
+        };
+        let end = async {
+            if let Some(group) = &group {
+                self.end_split(group, id, &split, &has_written).await;
             }
-        }
-        let Some(group) = group else { return };
-        self.end_split(&group, id, &split).await;
+        };
+        tokio::join!(write, end);
         let mut splits = self.inner.splits.lock();
-        splits.pending.retain(|group, (begun, _)| (*group, *begun) != (old, id));
+        splits.pending.retain(|group, it| (*group, it.id) != (old, id));
         splits.claims.remove(&split.new);
+    }
+
+    /// The pauses grow, because each attempt may fill the disk that all groups share.
+    async fn write_until_done(&self, old: GroupId, group: Option<&Raft>, first: NewGroup) {
+        let (id, new, mut pause) = (first.id, first.split.new, RETRY_MIN);
+        let mut result = self.write_new_group(old, first).await.map_err(|it| it.to_string());
+        while let (Err(error), Some(group)) = (&result, group) {
+            tracing::error!(group = %old, %new, error, "cannot write the new group of a split");
+            let until = Instant::now() + pause;
+            while Instant::now() < until {
+                if !self.is_serving() || !is_pending(group, id).await {
+                    return;
+                }
+                sleep(self.inner.settings.config.heartbeat_interval).await;
+            }
+            pause = (2 * pause).min(RETRY_MAX);
+            result = match group.with_applier(Applier::new_group).await {
+                Ok(Ok(Some(again))) if again.id == id => {
+                    self.write_new_group(old, again).await.map_err(|it| it.to_string())
+                }
+                Ok(Ok(_)) => return,
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+        }
+    }
+
+    /// Waits, within the time limit of operations, until a group holds no part of a split.
+    pub(super) async fn await_end_of_split(&self, group: &Raft) -> Result<(), StartError> {
+        let pending = || self.inner.splits.lock().pending.get(&group.group()).map(|it| it.new);
+        let deadline = group.deadline();
+        while let Some(new) = pending() {
+            if Instant::now() >= deadline {
+                return Err(StartError::Splits { group: group.group(), new });
+            }
+            sleep(self.inner.settings.config.heartbeat_interval).await;
+        }
+        Ok(())
     }
 
     /// Writes and starts the new group, if this node has to.
@@ -136,12 +179,14 @@ impl GroupHost {
     }
 
     /// Returns when the split has ended, or the old group has stopped on this node.
-    async fn end_split(&self, group: &Raft, id: EntryId, split: &Split) {
+    async fn end_split(&self, group: &Raft, id: EntryId, split: &Split, has_written: &AtomicBool) {
         let settings = &self.inner.settings;
         let (mut pause, mut survey_at) = (PAUSE_MIN, Instant::now());
         survey_at += settings.config.election_timeout_max;
         while self.is_serving() && is_pending(group, id).await {
-            self.inner.splits.lock().pending.insert(group.group(), (id, split.new));
+            let has_written = has_written.load(Ordering::Relaxed);
+            let pending = Pending { id, new: split.new, has_written };
+            self.inner.splits.lock().pending.insert(group.group(), pending);
             let (leads, new) = (group.leader() == Some(self.id()), self.raft(split.new));
             let mut may_end = new.as_ref().is_some_and(|new| {
                 let status = new.node.shared.status.borrow();

@@ -339,6 +339,10 @@ impl Operation {
             Goal::Split(cut) => return self.host.plan_split(cut, survey).await,
             Goal::Restore(id, backup) => {
                 let group = survey.groups.get(id).cloned().unwrap_or_default();
+                if let (Backup::Unwritten(_), Some(new)) = (&backup, group.splits_to) {
+                    let error = StartError::Splits { group: *id, new };
+                    return Err(OperationError::Invalid(error.to_string()));
+                }
                 let task = match backup {
                     Backup::Written(history) => resume(&group)
                         .or_else(|| planner.rejoin(&group, *history, Index::new(u64::MAX)))
@@ -350,7 +354,9 @@ impl Operation {
                             let members = places.iter().map(|(node, it)| (*node, member(it)));
                             let (host, above) = (&self.host, highest(&group));
                             let written =
-                                host.begin_history(*id, members.collect(), above, |_| Ok(*state));
+                                host.begin_history(*id, members.collect(), above, None, |_| {
+                                    Ok(*state)
+                                });
                             let failed = |error: StartError| OperationError::Failed {
                                 node: host.id(),
                                 reason: format!("{error}; `recover` starts the old replicas again"),

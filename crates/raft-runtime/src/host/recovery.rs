@@ -23,6 +23,7 @@ use crate::host::group_host::{GroupHost, Idle};
 use crate::host::managed::guarded;
 use crate::host::plan::{Plan, Planner, Task, lag, unsettled};
 use crate::host::requests::{Replica, Step};
+use crate::host::split::is_split_from;
 use crate::host::survey::Group;
 use crate::node::open::{random_u64, read_log, restore_state};
 
@@ -59,7 +60,7 @@ impl Planner<'_> {
                     "it has not started on {node}; if it cannot, force_remove it"
                 )))
             } else {
-                stop_all(group).or_else(|| survive(group))
+                self.await_source(group).or_else(|| stop_all(group)).or_else(|| survive(group))
             };
             Some((*id, task?))
         };
@@ -69,6 +70,17 @@ impl Planner<'_> {
             plan.extend(self.begin_split(*new, *old, source).map(|task| (*new, task)));
         }
         plan
+    }
+
+    /// A group that was split off, and never led, waits until the old group has applied enough of
+    /// its log to say whether the split has ended.
+    fn await_source(&self, group: &Group) -> Option<Task> {
+        let history = group.membership.history().filter(|_| group.membership.id() == FIRST)?;
+        let is_current = |it: &Group| it.replicas.values().any(|it| it.leads && it.is_current);
+        let mut sources = self.survey.groups.iter();
+        let (old, _) =
+            sources.find(|(old, it)| is_split_from(history.id(), **old) && !is_current(it))?;
+        Some(Task::Waits(format!("group {old}, from which it was split, has to continue first")))
     }
 
     /// The task of a new group that has no leader, as long as members of the old group may still
@@ -81,10 +93,11 @@ impl Planner<'_> {
         // Members that write the group after it has begun another history could elect a leader.
         let may_write = |(node, it): &(&NodeId, &Replica)| {
             let is_behind = it.is_starting || it.runs && it.last != EntryId::ZERO;
-            is_behind && it.splits_to != Some(new) && source.membership.is_voter(**node)
+            let has_written = it.splits_to == Some(new) && it.has_written;
+            is_behind && !has_written && source.membership.is_voter(**node)
         };
         if let Some((node, _)) = source.replicas.iter().find(may_write) {
-            return Some(Task::Waits(format!("{node} has not applied the split of group {old}")));
+            return Some(Task::Waits(format!("{node} may still write it for group {old}")));
         }
         if group.replicas.values().any(|it| it.is_unread || it.last != EntryId::ZERO) {
             return None;
@@ -169,7 +182,8 @@ impl GroupHost {
             }
             Some(_) | None => return Err(StartError::AlreadyRunning { group: id }),
         };
-        self.begin_history(id, self.successors(&old), above, move |it| it.replay(id))
+        let before = old.history().map(History::id);
+        self.begin_history(id, self.successors(&old), above, before, move |it| it.replay(id))
             .await
             .map(drop)
     }
@@ -181,6 +195,7 @@ impl GroupHost {
         let new = group.with_applier(Applier::new_group).await.map_err(|it| it.to_string())?;
         let new = new.map_err(|it| it.to_string())?.filter(|it| it.split.new == id);
         let new = new.ok_or("the split has ended")?;
+        let before = Some(new.split.history);
         let state = move |host: &Self| {
             let recover = host.configured(id).recover.ok_or(NO_PROGRAM)?;
             let opened = &host.inner.resources.opened;
@@ -189,7 +204,10 @@ impl GroupHost {
             restore_state(recover, opened, id, Some(&snapshot))
         };
         let members = self.successors(&group.membership().await);
-        self.begin_history(id, members, FIRST, state).await.map(drop).map_err(|it| it.to_string())
+        self.begin_history(id, members, FIRST, before, state)
+            .await
+            .map(drop)
+            .map_err(|it| it.to_string())
     }
 
     /// The members of a history that this node begins in the place of this membership.
@@ -233,12 +251,17 @@ impl GroupHost {
         id: GroupId,
         members: Members,
         above: EntryId,
+        before: Option<HistoryId>,
         state: impl FnOnce(&Self) -> Result<Applier, StartError> + Send + 'static,
     ) -> Result<HistoryId, StartError> {
+        // The upper half stays, so that a split that is repeated still recognises its group.
+        let upper = before.map_or(u128::from(random_u64()?), |it| it.get() >> 64);
+        let history = HistoryId::new(upper << 64 | u128::from(random_u64()?));
         let queue = self.reserve(id)?;
         let work = move |host: &Self| {
-            let written = guarded(|| host.write_history(id, members, above, &state(host)?));
-            let history = written.inspect_err(|_| host.registry().remove(id))?;
+            let written =
+                guarded(|| host.write_history(id, history, members, above, &state(host)?));
+            written.inspect_err(|_| host.registry().remove(id))?;
             tracing::warn!(group = %id, %history, "the group begins another history on this node");
             host.start_reserved(queue).map(|_| history)
         };
@@ -248,10 +271,11 @@ impl GroupHost {
     fn write_history(
         &self,
         id: GroupId,
+        history: HistoryId,
         members: Members,
         above: EntryId,
         state: &Applier,
-    ) -> Result<HistoryId, StartError> {
+    ) -> Result<(), StartError> {
         let opened = &self.inner.resources.opened;
         let old: Restored =
             self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)?;
@@ -269,10 +293,8 @@ impl GroupHost {
             Membership::from_parts(first, members.collect(), [me.node].into(), [].into())
                 .and_then(|membership| membership.with_plans(promotions, BTreeMap::new()))
                 .ok_or(StartError::HasLeft { group: id })?;
-        let history = HistoryId::new(u128::from(random_u64()?) << 64 | u128::from(random_u64()?));
         let writes = begin_history(&opened.manager, id, history, membership, state);
         let writes = writes.map_err(|error| StartError::Snapshot(error.to_string()))?;
-        self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))??;
-        Ok(history)
+        self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))?
     }
 }

@@ -189,6 +189,7 @@ impl GroupHost {
         let ask = move |host: &Self| host.with_storage(move |storage| has_left(storage, id, me))?;
         if !self.unblocked(ask).await? {
             let group = self.raft(id).ok_or(StartError::StillMember { group: id, error: None })?;
+            self.await_end_of_split(&group).await?;
             match group.remove_member(me).await {
                 Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {}
                 // The other members have left at the same time.

@@ -41,6 +41,8 @@ pub(super) enum Verdict {
     Yes,
     Later(String),
     Never(String),
+    /// The node starts or stops, and counts as silent.
+    Absent,
 }
 
 impl Verdict {
@@ -49,6 +51,7 @@ impl Verdict {
             Self::Yes => (0, ""),
             Self::Later(reason) => (1, reason.as_str()),
             Self::Never(reason) => (2, reason.as_str()),
+            Self::Absent => (3, ""),
         };
         [&[kind], reason.as_bytes()].concat().into()
     }
@@ -56,7 +59,7 @@ impl Verdict {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (kind, reason) = bytes.split_first()?;
         let reason = String::from_utf8_lossy(reason).into_owned();
-        [Self::Yes, Self::Later(reason.clone()), Self::Never(reason)]
+        [Self::Yes, Self::Later(reason.clone()), Self::Never(reason), Self::Absent]
             .into_iter()
             .nth((*kind).into())
     }
@@ -110,8 +113,12 @@ pub(super) struct Replica {
     pub(super) term: Term,
     pub(super) last: EntryId,
     pub(super) membership: Membership,
-    /// The new group of a split that has not ended, once this node has written it or never will.
+    /// Whether it has applied its log up to its membership, which a leader repeats in each term.
+    pub(super) is_current: bool,
+    /// The new group of a split that has not ended.
     pub(super) splits_to: Option<GroupId>,
+    /// Whether this node has written that group, or never will.
+    pub(super) has_written: bool,
 }
 
 /// The response to [`Request::List`].
@@ -257,6 +264,7 @@ impl Page {
                 it.is_suspended,
                 it.is_unread,
                 it.splits_to.is_some(),
+                it.is_current,
             ];
             out.put_u8(flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)));
             put_varint(&mut out, it.term.get());
@@ -264,6 +272,7 @@ impl Page {
             put_bytes(&mut out, &encode_membership(&it.membership));
             if let Some(new) = it.splits_to {
                 put_varint(&mut out, new.get());
+                out.put_u8(it.has_written.into());
             }
         }
         out.freeze()
@@ -280,6 +289,7 @@ impl Page {
             let (term, last) = (Term::new(reader.varint("term")?), take_id(reader)?);
             let membership = decode_membership(reader.bytes("membership")?)?;
             let splits_to = (flags & 64 != 0).then(|| take_group(reader)).transpose()?;
+            let has_written = splits_to.is_some() && reader.byte("written")? == 1;
             Ok((
                 group,
                 Replica {
@@ -292,7 +302,9 @@ impl Page {
                     term,
                     last,
                     membership,
+                    is_current: flags & 128 != 0,
                     splits_to,
+                    has_written,
                 },
             ))
         })?;

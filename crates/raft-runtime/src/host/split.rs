@@ -4,7 +4,7 @@
 //! free id for one split for a while, so that two splits do not both find it free.
 
 use bytes::Bytes;
-use raft_core::{Checksum, HistoryId, Membership, NodeId};
+use raft_core::{Checksum, GroupId, HistoryId, Membership, NodeId};
 use raft_storage::{Split, SplitRefusal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -19,6 +19,14 @@ use crate::node::open::random_u64;
 
 /// The place of a split is sent to all nodes and kept in snapshots, so it has to be short.
 const AT_BYTES_MAX: usize = 64 << 10;
+
+const NO_HISTORY: &str = "it has to record its history and its disks first: upgrade all members, \
+    and remove the settings that allow a downgrade or let wiped disks vote";
+
+/// Whether a history may be that of a group which was split from this one.
+pub(super) fn is_split_from(history: HistoryId, old: GroupId) -> bool {
+    history.get() >> 96 == u128::from(Checksum::of(&old.get().to_le_bytes()).get())
+}
 
 impl Cut {
     /// The upper half of the history of the new group, by which a repeated call recognises it.
@@ -56,7 +64,11 @@ impl GroupHost {
         let source = survey.source_of(*new).map(|(id, _)| id);
         let task = match survey.groups.get(new) {
             _ if source.is_some_and(|id| id != *old) => return invalid(cut.taken()),
-            Some(it) if it.membership.is_empty() => {
+            Some(it)
+                if it.membership.is_empty()
+                    && (source.is_some()
+                        || it.replicas.values().any(|it| it.runs || it.is_starting)) =>
+            {
                 Some(Task::Waits(format!("group {new} starts")))
             }
             Some(it) if !cut.has_begun(&it.membership) => return invalid(cut.taken()),
@@ -80,7 +92,13 @@ impl GroupHost {
         survey: &Survey,
         leader: NodeId,
     ) -> Result<String, OperationError> {
-        let mut verdict = self.claim(cut, survey.disks.keys().copied()).await.err();
+        // Of two splits that claim one id, the first node decides which goes on.
+        let mut verdict = None;
+        for node in survey.disks.keys() {
+            if verdict.is_none() {
+                verdict = self.claim(cut, [*node].into_iter()).await.err();
+            }
+        }
         if verdict.is_none() {
             let limit = self.inner.settings.operation_timeout;
             let answer = self.ask(leader, &Request::Split(cut.clone()), limit).await;
@@ -90,7 +108,7 @@ impl GroupHost {
             Some(Verdict::Yes) => Ok(format!("group {} starts", cut.new)),
             Some(Verdict::Later(reason)) => Ok(reason),
             Some(Verdict::Never(reason)) => Err(OperationError::Invalid(reason)),
-            None => Ok(format!("{leader} does not answer")),
+            Some(Verdict::Absent) | None => Ok(format!("{leader} does not answer")),
         }
     }
 
@@ -106,12 +124,13 @@ impl GroupHost {
             asking.spawn(async move { Some((node, host.ask_for_claim(node, request).await?)) });
         }
         let agreed = |(node, answer): (NodeId, Bytes)| match Verdict::decode(&answer) {
-            Some(Verdict::Yes) => Ok(node),
-            Some(objection) => Err(objection),
+            Some(Verdict::Yes) => Some(Ok(node)),
+            Some(Verdict::Absent) => None,
+            Some(objection) => Some(Err(objection)),
             // Version 0.1 could not read the entry of the split.
-            None => Err(Verdict::Later(format!("{node} is stopping, or runs version 0.1"))),
+            None => Some(Err(Verdict::Later(format!("{node} starts, or runs version 0.1")))),
         };
-        asking.join_all().await.into_iter().flatten().map(agreed).collect()
+        asking.join_all().await.into_iter().flatten().filter_map(agreed).collect()
     }
 
     /// Unlike `ask`, this does not lead to `serve_split`, whose future would contain itself.
@@ -152,17 +171,26 @@ impl GroupHost {
     async fn propose_split(&self, group: &Raft, cut: Cut) -> Result<(), Verdict> {
         let later = |error: &dyn std::fmt::Display| Verdict::Later(error.to_string());
         group.barrier(Consistency::Linearizable).await.map_err(|it| later(&it))?;
-        let read = group.with_applier(|it| it.pending_split().is_none().then(|| it.last_split()));
-        let after = read.await.map_err(|it| later(&it))?.ok_or_else(|| later(&"it splits"))?;
+        let refused = |reason| Verdict::Never(format!("group {} was not split: {reason}", cut.old));
+        let (new, at) = (cut.new, cut.at.clone());
+        let read = group.with_applier(move |it| {
+            it.pending_split().is_none().then(|| (it.last_split(), it.check_split(new, &at)))
+        });
+        let (after, check) =
+            read.await.map_err(|it| later(&it))?.ok_or_else(|| later(&"it splits"))?;
         // If an earlier attempt has split the group before `after` was read, a quorum knows the id.
         let membership = group.membership().await;
         let agreed = self.claim(&cut, membership.members().keys().copied()).await?;
+        check.map_err(refused)?;
+        if membership.history().is_none() || self.inner.settings.config.allows_downgrade() {
+            return Err(refused(NO_HISTORY.to_owned()));
+        }
         if membership.is_joint() || !membership.has_quorum(|node| agreed.contains(&node)) {
             return Err(later(&"too few of its members answer, or they change"));
         }
         let random = random_u64().map_err(|it| later(&it))?;
         let history = HistoryId::new(cut.mark() << 64 | u128::from(random));
-        let split = Split { new: cut.new, at: cut.at, history, membership, after };
+        let split = Split { new: cut.new, at: cut.at.clone(), history, membership, after };
         let answer = match group.submit(split.begin(), Instant::now(), false).await {
             Err(error @ WriteError::TooLarge { .. }) => Err(Verdict::Never(error.to_string())),
             answer => answer.map_err(|it| later(&it)),
@@ -170,9 +198,7 @@ impl GroupHost {
         match SplitRefusal::of(&answer?.bytes) {
             None => Ok(()),
             Some(SplitRefusal::Outdated) => Err(later(&"its leader or its members have changed")),
-            Some(SplitRefusal::State(reason)) => {
-                Err(Verdict::Never(format!("group {} was not split: {reason}", cut.old)))
-            }
+            Some(SplitRefusal::State(reason)) => Err(refused(reason)),
         }
     }
 }

@@ -15,7 +15,10 @@ use crate::handle::change_codec::FOR_HOST;
 use crate::handle::membership::leader_requests;
 use crate::host::group_host::{GroupHost, Inner};
 use crate::host::monitoring::{GroupInfo, GroupState};
-use crate::host::requests::{Page, Replica, Request, Step, encode_failures, encode_groups};
+use crate::host::new_group::Pending;
+use crate::host::requests::{
+    Page, Replica, Request, Step, Verdict, encode_failures, encode_groups,
+};
 
 const SUSPENDED: &str = "`recover` or `restore_group` has stopped it; `recover` starts it again";
 
@@ -60,12 +63,13 @@ impl GroupHost {
     async fn serve(&self, request: Request) -> Bytes {
         // A host that starts or stops would give a wrong picture, so it answers as if it were down.
         if !self.is_serving() {
-            return Bytes::new();
+            let is_claim = matches!(request, Request::Claim(_));
+            return if is_claim { Verdict::Absent.encode() } else { Bytes::new() };
         }
         match request {
             Request::List(from) => {
                 // The splits are read first, so that the list has each new group that they imply.
-                let pending = self.inner.splits.lock().pending();
+                let pending = self.inner.splits.lock().pending.clone();
                 let groups = self.list().into_iter().filter(|group| group.id >= from);
                 let disk = self.inner.resources.opened.identity.peer.incarnation;
                 Page::encode(
@@ -76,7 +80,7 @@ impl GroupHost {
             Request::Create(request) => {
                 let claimed = self.inner.splits.lock().claimed(&request.groups);
                 let result = match claimed {
-                    Some(id) => Err(format!("a split is about to create the group {id}")),
+                    Some(id) => Err(format!("a split has claimed the id {id}: choose another")),
                     None => self.serve_create(request).await.map_err(|error| error.to_string()),
                 };
                 if self.is_serving() { encode_groups(&result) } else { Bytes::new() }
@@ -87,18 +91,20 @@ impl GroupHost {
         }
     }
 
-    fn describe(&self, splits_to: Option<GroupId>, group: GroupInfo) -> Replica {
+    fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
         Replica {
             runs: group.state.runs(),
             is_starting: matches!(group.state, GroupState::Starting | GroupState::NotStarted),
             leads: group.leader == Some(self.id()),
             is_settled: group.membership.id().index <= group.commit_index,
+            is_current: group.membership.id().index <= group.applied_index,
             is_suspended: group.state == GroupState::Stopped { reason: SUSPENDED.to_owned() },
             is_unread: group.term.is_none(),
             term: group.term.unwrap_or_default(),
             last: group.last,
             membership: group.membership,
-            splits_to,
+            splits_to: split.map(|it| it.new),
+            has_written: split.is_some_and(|it| it.has_written),
         }
     }
 

@@ -79,13 +79,17 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// `new`; see [`GroupHost::split`](crate::GroupHost::split). It must be deterministic, too.
     /// Afterwards each of the two states has to refuse commands for keys that it does not have.
     ///
+    /// Like a new command, a new way to split needs a higher [`VERSION`](Self::VERSION).
+    ///
     /// # Errors
     ///
     /// A reason for the caller, if the state cannot be split there. It must be unchanged then.
     fn split_group(&mut self, _new: GroupId, _at: &[u8]) -> Result<Self, String> {
-        Err("its state cannot split: implement `State::split_group`".to_owned())
+        Err(CANNOT_SPLIT.to_owned())
     }
 }
+
+const CANNOT_SPLIT: &str = "the state cannot split: implement `State::split_group`";
 
 /// Implements [`StateMachine`] for a [`State`], for the simulator and for use with
 /// [`Builder::state_machine`](crate::Builder::state_machine). Clones share the state.
@@ -180,6 +184,11 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
 }
 
 impl<S: State> Splittable for TypedStateMachine<S> {
+    fn check_split(&self, new: GroupId, at: &[u8]) -> Result<(), String> {
+        let mut state = self.whole().clone();
+        state.split_group(new, at).map(drop)
+    }
+
     fn begin_split(
         &mut self,
         id: EntryId,
@@ -187,6 +196,11 @@ impl<S: State> Splittable for TypedStateMachine<S> {
         at: &[u8],
     ) -> Result<Result<(), String>, FatalError> {
         let part = self.state.change(|state| state.split_group(new, at));
+        if part.as_ref().is_err_and(|reason| reason == CANNOT_SPLIT) {
+            return Err(FatalError::new(format!(
+                "entry {id} splits the group, and {CANNOT_SPLIT}"
+            )));
+        }
         Ok(part.map(|part| self.part = Some(Arc::new((id.term.get(), id.index.get(), part)))))
     }
 

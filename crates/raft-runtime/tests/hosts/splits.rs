@@ -146,6 +146,7 @@ async fn recover_begins_a_new_group_that_too_few_members_have_from_the_part_of_t
         in_time(cluster[2].recover()).await.unwrap();
         check_halves(&cluster, 3).await;
         assert_eq!(cluster.voted_in(2), [1, 9]);
+        in_time(cluster[1].split(OLD, NEW, "tail")).await.expect("the split is done");
         cluster.end().await;
     }
 }
@@ -195,5 +196,64 @@ async fn of_two_splits_to_the_same_id_one_is_refused_and_its_group_stays_whole()
     assert!(refusal(refused).contains("the id of another group"));
     assert_eq!(cluster.read(3, whole).await, "headtail");
     assert_eq!([cluster.read(3, 3 - whole).await, cluster.read(3, 9).await], ["head", "tail"]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_holds_the_part_of_a_split_is_not_replaced_by_a_backup() {
+    let cluster = stuck_in_the_middle(3).await;
+    let backup = TypedStateMachine::new(Word("head".into()));
+    let text = refusal(in_time(cluster[1].restore_group(OLD, nodes(&[1, 2, 3]), backup)).await);
+    assert!(text.contains("group 1 holds the data of group 9"), "{text}");
+    cluster.end().await;
+}
+
+/// The state of a program from before `split_group` was implemented.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename = "Word")]
+struct Whole(String);
+
+impl State for Whole {
+    type Command = String;
+    type Answer = ();
+    fn apply(&mut self, word: String) {
+        self.0 = word;
+    }
+}
+
+async fn downgrade(cluster: &mut Cluster, id: u64) {
+    cluster.stop(id).await;
+    let host = cluster.builder(id).replicate_groups(|_| Whole::default()).await.unwrap();
+    cluster.hosts.insert(id, host);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_that_an_earlier_program_has_refused_takes_no_effect_after_the_upgrade() {
+    let mut cluster = prepared(3, 1).await;
+    for id in 1..=3 {
+        downgrade(&mut cluster, id).await;
+    }
+    let text = refusal(in_time(cluster[1].split(OLD, NEW, "tail")).await);
+    assert!(text.contains("implement `State::split_group`"), "{text}");
+    restart_all(&mut cluster, &[1, 2, 3]).await;
+    assert_eq!(cluster.read(2, 1).await, "headtail");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_program_cannot_split_stops_the_group_and_continues_after_its_upgrade() {
+    let mut cluster = prepared(3, 1).await;
+    cluster.stop(3).await;
+    in_time(cluster[1].split(OLD, NEW, "tail")).await.unwrap();
+    cluster.start(3).await;
+    downgrade(&mut cluster, 3).await;
+    let reason = until(async || match cluster[3].list().into_iter().next()?.state {
+        GroupState::Stopped { reason } => Some(reason),
+        _ => None,
+    });
+    assert!(reason.await.contains("splits the group"));
+    cluster.stop(3).await;
+    cluster.start(3).await;
+    check_halves(&cluster, 3).await;
     cluster.end().await;
 }

@@ -22,6 +22,8 @@ use super::framed;
 use crate::bootstrap::first_write;
 use crate::{FIRST, SnapshotManager};
 
+pub(super) const NOT_SPLITTABLE: &str = "the state machine cannot split: implement `Splittable`";
+
 /// A request to split a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
@@ -126,7 +128,8 @@ impl Split {
     ///
     /// The old log is replayed after restarts and by later members. But a replica that begins with
     /// the part may vote at once, so it must never have voted or acknowledged entries before. That
-    /// is known only of the recorded disk, which remembers even the groups that it has left.
+    /// is known only of the recorded disk, which remembers even the groups that it has left. If
+    /// it went back to an older copy, the new group has to notice that, as any other group does.
     pub fn is_due(&self, disk: Peer, stored: &Restored) -> bool {
         let member = self.membership.members().get(&disk.node);
         member.is_some_and(|it| it.incarnation == Some(disk.incarnation)) && stored.is_blank()
@@ -259,10 +262,10 @@ impl Splits {
         if self.pending.is_some() {
             return Ok(Err(SplitRefusal::Outdated));
         }
-        let Some(machine) = context.machine.splittable() else {
-            let reason = "its state machine cannot split: implement `Splittable`";
-            return Ok(Err(SplitRefusal::State(reason.to_owned())));
-        };
+        // A refusal would leave this member serving keys that the others have given away.
+        let machine = context.machine.splittable().ok_or_else(|| {
+            FatalError::new(format!("entry {id} splits the group, and {NOT_SPLITTABLE}"))
+        })?;
         if context.is_held {
             // The state machine has refused the split or ended it, unless it has the part.
             if machine.part(id)?.is_none() {

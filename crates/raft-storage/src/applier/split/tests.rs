@@ -51,6 +51,10 @@ impl StateMachine for OnDisk {
 }
 
 impl Splittable for OnDisk {
+    fn check_split(&self, _new: GroupId, _at: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
     fn begin_split(
         &mut self,
         id: EntryId,
@@ -67,6 +71,7 @@ impl Splittable for OnDisk {
     }
 
     fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError> {
+        assert!(self.applied() >= id, "the part is read from what was written");
         let part = self.0.lock().unwrap().part.clone().filter(|(begun, _)| *begun == id);
         Ok(part.map(|(_, part)| Box::new(Some(part)) as _))
     }
@@ -121,4 +126,11 @@ fn steps_come_back_whole_and_no_part_of_one_is_accepted() {
         assert_eq!(SplitStep::decode(bytes.clone()).unwrap(), step);
         assert!((0..bytes.len()).all(|len| SplitStep::decode(bytes.slice(..len)).is_err()));
     }
+}
+
+#[test]
+fn a_state_machine_that_cannot_split_stops_instead_of_keeping_the_part() {
+    let entry = Entry { id: id(1), payload: begin("key", 0).payload() };
+    let error = Applier::new(raft_core::InMemoryStateMachine::new()).replay(&[entry]).unwrap_err();
+    assert!(error.to_string().contains("implement `Splittable`"), "{error}");
 }
