@@ -155,7 +155,7 @@ impl Simulation {
         });
         simulation.each_group(|it| {
             if it.has_begun() {
-                it.start_clients()
+                it.start_clients();
             }
         });
         simulation.arm_damage();

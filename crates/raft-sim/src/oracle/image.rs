@@ -62,7 +62,7 @@ pub(crate) struct WriteSummary {
     pub(crate) memberships: Vec<Membership>,
     payloads: Vec<(PayloadKind, Checksum)>,
     /// Whether the write deletes the replica, of which only term and vote stay.
-    is_removal: bool,
+    pub(crate) is_removal: bool,
 }
 
 impl WriteSummary {

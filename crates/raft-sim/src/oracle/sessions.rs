@@ -11,7 +11,7 @@ use super::Oracle;
 /// The sessions of a log that is read from its first entry on, the least recently used first.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Sessions {
-    sessions_max: u64,
+    open_max: u64,
     /// Added to the index that opens a session.
     offset: u64,
     open: Vec<Open>,
@@ -26,8 +26,8 @@ struct Open {
 
 impl Oracle {
     pub(super) fn first_sessions(&self, limits: Option<SessionLimits>) -> Sessions {
-        let sessions_max = limits.unwrap_or_default().sessions_max;
-        self.first_sessions.clone().unwrap_or(Sessions { sessions_max, ..Sessions::default() })
+        let open_max = limits.unwrap_or_default().sessions_max;
+        self.first_sessions.clone().unwrap_or_else(|| Sessions { open_max, ..Sessions::default() })
     }
 
     /// The sessions of a group that the entry at `index` splits off.
@@ -59,7 +59,7 @@ impl Sessions {
         if tag.client == Index::ZERO {
             let client = Index::new(index.get() + self.offset);
             self.open.push(Open { client, answered: 0, done: Vec::new() });
-            if self.open.len() as u64 > self.sessions_max {
+            if self.open.len() as u64 > self.open_max {
                 self.open.remove(0);
             }
             return false;

@@ -165,9 +165,10 @@ impl Simulation {
                 self.damage_rules.counts(it, disk)
                     && (is_admitted || recorded(it, disk.node).is_some() || !it.is_voter(disk.node))
             };
-            // The oracle sees a deletion only when the disk has finished it.
+            // The oracle sees a deletion only when the disk has finished it, or was read again.
             let host = self.machines[machine].host();
-            let is_deleted = host.is_some_and(|host| host.is_deleting(self.group.position));
+            let is_deleted = host.is_some_and(|host| host.is_deleting(self.group.position))
+                || self.machines[machine].under_way.iter().any(|write| write.is_removal);
             // A member that has missed the split does not know the group until a leader tells it.
             let has_missed = is_split_off && image.log.is_empty();
             let is_recovering = is_deleted || has_missed || oracle.is_recovering(disk.node);

@@ -80,7 +80,7 @@ fn split_off(
     Ok(part?.into())
 }
 
-fn failure(error: impl ToString) -> Failure {
+fn failure(error: impl std::fmt::Display) -> Failure {
     Failure::new("splits", error.to_string())
 }
 

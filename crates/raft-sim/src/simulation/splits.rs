@@ -27,8 +27,10 @@ pub(crate) struct Splitting {
     /// Draws the place of a split.
     pub(crate) at: Arc<dyn Fn(&Choices) -> Bytes + Send + Sync>,
     /// Whether an answer says that another group has the key.
-    pub(crate) is_elsewhere: Arc<dyn Fn(&[u8]) -> bool + Send + Sync>,
+    pub(crate) is_elsewhere: Arc<Predicate>,
 }
+
+type Predicate = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 /// How a group comes to be that a split creates.
 #[derive(Default)]
