@@ -48,7 +48,7 @@ pub enum WriteError {
         /// The message of the member that refused last.
         reason: String,
     },
-    /// The node stopped.
+    /// The node stopped. On a host, only this group may have: for example, its replica has moved.
     Stopped {
         /// Whether the proposal was accepted before; then its outcome is unknown.
         accepted: bool,
@@ -105,10 +105,12 @@ impl fmt::Display for WriteError {
             Self::Dropped => f.write_str("outcome unknown: the leader changed"),
             Self::TimedOut { after } => write!(f, "outcome unknown: no answer within {after:?}"),
             Self::NotAdmitted { reason } => write!(f, "outcome unknown: {reason}"),
-            Self::Stopped { accepted: false } => f.write_str("not applied: the node stopped"),
-            Self::Stopped { accepted: true } => {
-                f.write_str("outcome unknown: the node stopped before the answer was known")
+            Self::Stopped { accepted: false } => {
+                f.write_str("not applied: the node stopped or left the group")
             }
+            Self::Stopped { accepted: true } => f.write_str(
+                "outcome unknown: the node stopped or left the group before the answer was known",
+            ),
             Self::NoSession => f.write_str("not applied: the session ended"),
             Self::Session(reason) => reason.fmt(f),
         }
@@ -134,7 +136,7 @@ pub enum ReadError {
     /// Lease reads are disabled; see
     /// [`RaftConfig::with_lease_reads`](crate::RaftConfig::with_lease_reads).
     LeaseDisabled,
-    /// The node stopped.
+    /// The node stopped. On a host, only this group may have: for example, its replica has moved.
     Stopped,
     /// The other members refuse this node, because its disk is not the one that they know:
     /// [`Raft::readmit_member`](crate::Raft::readmit_member) at another node admits it. Or one of
@@ -162,7 +164,7 @@ impl fmt::Display for ReadError {
                 f.write_str("lease reads are disabled: configure them with with_lease_reads")
             }
             Self::NotAdmitted { reason } => f.write_str(reason),
-            Self::Stopped => f.write_str("the node stopped"),
+            Self::Stopped => f.write_str("the node stopped or left the group"),
         }
     }
 }
@@ -183,7 +185,7 @@ pub enum ChangeError {
         /// The time limit.
         after: Duration,
     },
-    /// The node stopped.
+    /// The node stopped. On a host, only this group may have: for example, its replica has moved.
     Stopped {
         /// Whether the change was accepted before; then its outcome is unknown.
         accepted: bool,
@@ -241,7 +243,7 @@ pub enum TransferError {
         /// The time limit.
         after: Duration,
     },
-    /// The node stopped.
+    /// The node stopped. On a host, only this group may have: for example, its replica has moved.
     Stopped,
 }
 

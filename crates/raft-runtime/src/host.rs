@@ -14,4 +14,4 @@ pub(crate) mod replica;
 mod requests;
 mod split;
 mod steps;
-mod survey;
+pub(crate) mod survey;

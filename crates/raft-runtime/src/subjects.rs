@@ -26,6 +26,7 @@ pub mod cluster {
     pub use crate::host::monitoring::{GroupCounts, GroupInfo, GroupState};
     pub use crate::host::operation::{Node, Operation, Progress};
     pub use crate::host::replica::GroupBuilder;
+    pub use crate::host::survey::Placement;
     pub use crate::node::builder::Host;
 }
 

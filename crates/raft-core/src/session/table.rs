@@ -130,7 +130,7 @@ impl SessionTable {
     /// effect before is recognised there, too. The lower half of `history` has to be random.
     #[must_use]
     pub fn for_new_group(&self, index: Index, history: HistoryId) -> Self {
-        let random = u64::try_from(history.get() & OFFSET_MAX).expect("it has 62 bits");
+        let random = u64::try_from(history.get() & OFFSET_MAX).unwrap_or_default();
         Self { inherited: self.inherited + index.get(), client_offset: random, ..self.clone() }
     }
 

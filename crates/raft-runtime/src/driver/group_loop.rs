@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
-    Payload, Peer, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusalReason,
-    RefusedProposal, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
+    Payload, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusedProposal, RoleName,
+    SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_storage::FIRST;
@@ -34,7 +34,7 @@ use self::pause::{Pause, brings_entries};
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
 use crate::driver::disk_thread::GroupDisk;
-use crate::driver::registry::{Registry, log_connection};
+use crate::driver::registry::{Registry, Warning, log_connection};
 use crate::driver::running::Running;
 use crate::driver::snapshot_thread::{self, GroupQueue, Jobs};
 use crate::error::{Halted, TransferError};
@@ -195,7 +195,12 @@ impl GroupLoop {
         let late = now.since(due.at);
         if due.reason == DeadlineReason::Heartbeat && late > self.heartbeat_interval {
             self.shared.late_heartbeats.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(?late, "heartbeats are late: this process does not get enough CPU time");
+            if self.registry.is_due(Warning::LateHeartbeats, now) {
+                tracing::warn!(
+                    ?late,
+                    "heartbeats are late: this process does not get enough CPU time"
+                );
+            }
         }
     }
 
@@ -577,7 +582,7 @@ impl GroupLoop {
                 let reason = "cannot take a snapshot; see the log of this node".into();
                 self.end_snapshots(&Err(SnapshotError::Io(reason)));
             }
-            Notice::PeerRefused { peer, reason } => log_refused_peer(peer, reason),
+            Notice::PeerRefused { peer, reason } => self.log_refused_peer(peer, reason),
             Notice::Violation(violation) => log_violation(violation),
         }
     }
@@ -646,11 +651,6 @@ fn refusal(error: ProposeError) -> Refusal {
         ProposeError::StorageFull => Refusal::StorageFull,
         ProposeError::Overloaded { .. } | _ => Refusal::Overloaded,
     }
-}
-
-/// Logs that messages of a peer are refused.
-fn log_refused_peer(peer: Peer, reason: RefusalReason) {
-    tracing::warn!(%peer, ?reason, "peer refused");
 }
 
 /// Logs a protocol violation.

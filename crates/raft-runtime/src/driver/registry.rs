@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use raft_core::{Body, GroupId};
+use raft_core::{Body, GroupId, NodeId, Time};
 use raft_net::{InboundHandler, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
@@ -36,6 +36,8 @@ pub(crate) struct Registry {
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// Gets the groups that are split off, each with the old group.
     pub(crate) new_groups: OnceLock<mpsc::UnboundedSender<(GroupId, NewGroup)>>,
+    /// When each warning that concerns the whole node was logged last.
+    warned_at: Mutex<BTreeMap<Warning, Time>>,
     /// The first error of the disk or of a thread that all groups share.
     failure: watch::Sender<Option<Halted>>,
 }
@@ -49,6 +51,16 @@ struct Entry {
     typed: Option<Typed>,
     members: Members,
 }
+
+/// A warning that all groups of a host would log at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Warning {
+    LateHeartbeats,
+    Refused(NodeId),
+}
+
+/// A host logs each [`Warning`] once in this time.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A `Replicated` of any state.
 pub(crate) type Typed = Arc<dyn Any + Send + Sync>;
@@ -97,10 +109,21 @@ impl Registry {
         self.all.read().get(&id)?.typed.clone()
     }
 
+    /// Whether to log a warning now, for all groups.
+    pub(crate) fn is_due(&self, warning: Warning, now: Time) -> bool {
+        let mut warned_at = self.warned_at.lock();
+        warned_at.retain(|_, at| self.is_host && now.since(*at) < WARNING_INTERVAL);
+        let is_due = !warned_at.contains_key(&warning);
+        warned_at.entry(warning).or_insert(now);
+        is_due
+    }
+
     /// Passes a group that is split from `old` to the host.
     pub(crate) fn announce(&self, old: GroupId, new: NewGroup) {
         // The receiver is gone when the node has stopped.
-        drop(self.new_groups.get().map(|host| host.send((old, new))));
+        if let Some(host) = self.new_groups.get() {
+            drop(host.send((old, new)));
+        }
     }
 
     /// The handles of all groups.

@@ -67,6 +67,7 @@ impl Builder {
     }
 
     pub(crate) async fn start_program(self, program: Program) -> Result<GroupHost, StartError> {
+        let began = Instant::now();
         let started = spawn_blocking(move || self.start_host()).await;
         let host = started.map_err(|error| StartError::System(error.to_string()))??;
         host.inner.program.get_or_init(|| program);
@@ -77,6 +78,9 @@ impl Builder {
         host.inner.runtime.spawn(host.clone().start_wanted(wanted));
         if started.is_err() {
             host.shutdown().await;
+        } else {
+            let groups = host.counts().running;
+            tracing::info!(groups, took = ?began.elapsed(), "the host has started");
         }
         started.map(|()| host)
     }

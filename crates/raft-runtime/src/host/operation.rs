@@ -52,10 +52,12 @@ impl<A: Into<Bytes>> From<(u64, A)> for Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The groups of the cluster.
+    /// The groups of the cluster; one for a split.
     pub groups: usize,
     /// The groups that are known to need a change. One may need several, one after the other.
     pub remaining: usize,
+    /// Whether a rebalance has spread the replicas, and only moves leaders now.
+    pub moves_leaders: bool,
     /// The nodes that do not answer. The operation waits for them.
     pub silent: Vec<NodeId>,
     /// The groups that the operation waits for, each with the reason.
@@ -65,6 +67,9 @@ pub struct Progress {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} groups to go", self.remaining, self.groups)?;
+        if self.moves_leaders {
+            f.write_str("; the replicas are spread, and leaders move")?;
+        }
         for node in &self.silent {
             write!(f, "; {node} does not answer")?;
         }
@@ -92,8 +97,8 @@ enum Goal {
     Readmit(NodeId),
     UpdateAddress(NodeId, Bytes),
     Drain(NodeId),
-    /// It counts how often the leadership of each group was to be transferred.
-    Rebalance(BTreeMap<GroupId, u32>),
+    /// It has the number of transfers that it may still ask for, once the replicas are spread.
+    Rebalance(Option<usize>),
     Recover,
     Restore(GroupId, Backup),
     Split(Cut),
@@ -104,8 +109,9 @@ enum Backup {
     Written(HistoryId),
 }
 
-/// A group keeps its leader after this many transfers, because it may prefer that one.
-const TRANSFERS_MAX: u32 = 4;
+/// A rebalance asks for at most this multiple of the transfers that were needed at first. Groups
+/// may prefer other leaders, and each restart of a node undoes some.
+const TRANSFERS_MAX: usize = 2;
 
 /// Maximum number of steps in one request, whose size is limited.
 const STEPS_MAX: usize = 128;
@@ -132,10 +138,10 @@ impl GroupHost {
 
     /// Spreads the replicas of each group over the zones of these nodes, and then replicas and
     /// leaders over the nodes. No move takes a copy or a zone from a group. Replicas on other nodes
-    /// stay where they are.
+    /// stay where they are. The leaders may end uneven if nodes restart meanwhile.
     pub fn rebalance(&self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
         let nodes = nodes.into_iter().map(Into::into).collect();
-        self.operation(Goal::Rebalance(BTreeMap::new()), Some(nodes))
+        self.operation(Goal::Rebalance(None), Some(nodes))
     }
 
     /// Splits a group: the part of its state that `at` describes becomes the group `new`, which has
@@ -237,11 +243,13 @@ impl Operation {
             let survey = nodes.survey(&self.lost).await;
             let (silent, took) = (self.silent(&survey, &places)?, began.elapsed());
             let plan = self.plan(&survey, &places, &silent).await?;
-            let (groups, remaining) = (survey.groups.len(), plan.len());
+            let groups = if matches!(self.goal, Goal::Split(_)) { 1 } else { survey.groups.len() };
+            let is_transfer = |task: &Task| matches!(task, Task::Move(_, Step::Transfer(_)));
+            let (remaining, moves_leaders) = (plan.len(), plan.values().any(is_transfer));
             let stuck = plan.iter().filter(|(_, task)| **task == Task::NoPlace).map(|(id, _)| *id);
             let stuck: Vec<GroupId> = stuck.collect();
             let waiting = self.take_steps(plan).await;
-            let progress = Progress { groups, remaining, silent, waiting };
+            let progress = Progress { groups, remaining, moves_leaders, silent, waiting };
             let is_over = progress.silent.is_empty() && remaining == stuck.len();
             if is_over || Instant::now() >= log_at {
                 tracing::info!(operation = self.goal.name(), "{progress}");
@@ -330,9 +338,12 @@ impl Operation {
             Goal::UpdateAddress(node, address) => planner.update_address(*node, address),
             Goal::Drain(node) => planner.drain(*node),
             Goal::Rebalance(transfers) => {
-                let is_left_alone = |id| transfers.get(&id).is_some_and(|it| *it >= TRANSFERS_MAX);
-                let plan = planner.spread_replicas();
-                if plan.is_empty() { planner.spread_leaders(is_left_alone) } else { plan }
+                let mut plan = planner.spread_replicas();
+                if plan.is_empty() && silent.is_empty() && *transfers != Some(0) {
+                    plan = planner.spread_leaders();
+                    transfers.get_or_insert(TRANSFERS_MAX * (plan.len() + places.len()));
+                }
+                plan
             }
             Goal::Recover => planner.recover(),
             Goal::Split(_) if !silent.is_empty() => return Ok(Plan::new()),
@@ -405,9 +416,10 @@ impl Operation {
                 }
                 Task::Move(leader, step) if moves_left > 0 => {
                     moves_left -= 1;
-                    if let (Goal::Rebalance(transfers), Step::Transfer(_)) = (&mut self.goal, &step)
+                    if let (Goal::Rebalance(Some(left)), Step::Transfer(_)) =
+                        (&mut self.goal, &step)
                     {
-                        *transfers.entry(id).or_default() += 1;
+                        *left = left.saturating_sub(1);
                     }
                     due.entry(leader).or_default().push((id, step));
                 }

@@ -156,14 +156,14 @@ impl Planner<'_> {
         useful.min().map(|(_, pair)| pair)
     }
 
-    /// Spreads the leaders over the nodes, except for those of the groups that are `left_alone`.
-    pub(super) fn spread_leaders(&self, left_alone: impl Fn(GroupId) -> bool) -> Plan {
+    /// Spreads the leaders over the nodes.
+    pub(super) fn spread_leaders(&self) -> Plan {
         let mut led: Loads = self.places.keys().map(|node| (*node, 0)).collect();
         for leader in self.survey.groups.values().filter_map(|group| group.leader) {
             led.entry(leader).and_modify(|count| *count += 1);
         }
         let mut plan = Plan::new();
-        for (id, group) in self.survey.groups.iter().filter(|(id, _)| !left_alone(**id)) {
+        for (id, group) in &self.survey.groups {
             let Some((from, high)) = group.leader.and_then(|it| Some((it, *led.get(&it)?))) else {
                 continue;
             };

@@ -12,6 +12,29 @@ use tokio::task::JoinSet;
 use crate::host::group_host::GroupHost;
 use crate::host::requests::{Page, Replica, Request};
 
+/// Where a group runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Placement {
+    /// Its leader, if one has answered.
+    pub leader: Option<NodeId>,
+    /// Its members with their addresses.
+    pub membership: Membership,
+}
+
+impl GroupHost {
+    /// Finds the groups of the cluster, by asking the members of this node's groups, and theirs in
+    /// turn. It leaves out groups whose members are all silent, and finds nothing on a node without
+    /// a group. Each node lists all its groups for it, so keep the result until a request fails.
+    pub async fn placements(&self) -> BTreeMap<GroupId, Placement> {
+        let groups = Introductions::new(self).survey(&BTreeSet::new()).await.groups.into_iter();
+        let known = groups.filter(|(_, group)| !group.membership.is_empty());
+        known
+            .map(|(id, it)| (id, Placement { leader: it.leader, membership: it.membership }))
+            .collect()
+    }
+}
+
 /// The groups of a cluster at about one moment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {

@@ -110,3 +110,14 @@ async fn a_replacement_that_is_under_way_is_no_failure() {
     assert_eq!(replace().await, []);
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_finds_the_members_and_the_leader_of_a_group_that_it_lacks() {
+    let (cluster, id) = (Cluster::new(4, 1).await, GroupId::new(7));
+    in_time(cluster[4].create_groups([id], nodes(&[3, 4]))).await.unwrap();
+    let found =
+        until(async || cluster[1].placements().await.remove(&id).filter(|it| it.leader.is_some()));
+    assert_eq!(found.await.membership.voters(), &[node(3), node(4)].into());
+    assert!(cluster[1].raft(id).is_none());
+    cluster.end().await;
+}

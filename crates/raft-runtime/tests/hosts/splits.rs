@@ -247,9 +247,10 @@ async fn a_member_whose_program_cannot_split_stops_the_group_and_continues_after
     in_time(cluster[1].split(OLD, NEW, "tail")).await.unwrap();
     cluster.start(3).await;
     downgrade(&mut cluster, 3).await;
-    let reason = until(async || match cluster[3].list().into_iter().next()?.state {
-        GroupState::Stopped { reason } => Some(reason),
-        _ => None,
+    let reason = until(async || {
+        let state = cluster[3].list().into_iter().next()?.state;
+        let GroupState::Stopped { reason } = state else { return None };
+        Some(reason)
     });
     assert!(reason.await.contains("splits the group"));
     cluster.stop(3).await;

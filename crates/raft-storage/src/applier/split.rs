@@ -115,6 +115,7 @@ impl Split {
     }
 
     /// The membership with which the new group begins.
+    #[expect(clippy::missing_panics_doc, reason = "a membership is always sound")]
     pub fn first_membership(&self) -> Membership {
         let old = &self.membership;
         let (members, voters) = (old.members().clone(), old.voters().clone());
@@ -227,15 +228,17 @@ impl Splits {
         &mut self,
         id: EntryId,
         step: Bytes,
-        context: Context<'_>,
+        mut context: Context<'_>,
     ) -> Result<Bytes, FatalError> {
         let step = SplitStep::decode(step).map_err(|error| {
             FatalError::new(format!("entry {id}: {error}; a later version may have written it"))
         })?;
         match step {
-            SplitStep::Begin(split) => {
-                Ok(self.begin(id, *split, context)?.err().map(|it| it.encode()).unwrap_or_default())
-            }
+            SplitStep::Begin(split) => Ok(self
+                .begin(id, *split, &mut context)?
+                .err()
+                .map(|it| it.encode())
+                .unwrap_or_default()),
             SplitStep::End(begun) => {
                 let has_ended = self.pending.take_if(|it| it.id == begun).is_some();
                 if has_ended
@@ -253,7 +256,7 @@ impl Splits {
         &mut self,
         id: EntryId,
         split: Split,
-        context: Context<'_>,
+        context: &mut Context<'_>,
     ) -> Result<Result<(), SplitRefusal>, FatalError> {
         if split.after != self.last || split.membership.id() != context.members_at {
             return Ok(Err(SplitRefusal::Outdated));

@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{NodeId, RoleName, Trouble};
+use raft_core::{NodeId, Peer, RefusalReason, RoleName, Trouble};
 
 use super::GroupLoop;
+use crate::driver::registry::Warning;
 use crate::telemetry::event_log::Event;
 
 /// Interval for publishing the status while the node is active.
@@ -48,10 +49,21 @@ impl GroupLoop {
         let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
         let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
         for trouble in troubles.into_iter().filter(is_new) {
-            if self.logs_troubles {
+            // On a host, a removal is the usual end of a move, and the end of the group is logged.
+            let is_planned = self.registry.is_host && matches!(trouble, Trouble::Removed);
+            if self.logs_troubles && !is_planned {
                 tracing::warn!(group = %self.group, trouble = trouble.name(), "{trouble}");
             }
             self.shared.event_log.record(Event::Trouble(trouble));
+        }
+    }
+
+    /// Logs that messages of a peer are refused.
+    pub(super) fn log_refused_peer(&self, peer: Peer, reason: RefusalReason) {
+        if !self.registry.is_host {
+            tracing::warn!(%peer, ?reason, "peer refused");
+        } else if self.registry.is_due(Warning::Refused(peer.node), self.clock.now()) {
+            tracing::warn!(%peer, ?reason, "peer refused; after a lost disk, call readmit_node");
         }
     }
 

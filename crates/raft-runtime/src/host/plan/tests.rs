@@ -101,7 +101,7 @@ fn replicas_and_leaders_spread_evenly_with_no_more_moves_than_needed() {
     let mut cluster = Cluster::new(200, "-----");
     cluster.run(|planner| planner.spread_replicas());
     assert_eq!((cluster.replicas(), cluster.moves), (vec![120; 5], 240));
-    cluster.run(|planner| planner.spread_leaders(|_| false));
+    cluster.run(|planner| planner.spread_leaders());
     let led = cluster.count(|group, node| group.leader == Some(node));
     assert!(led.iter().all(|led| led.abs_diff(40) <= 1), "{led:?}");
 }
