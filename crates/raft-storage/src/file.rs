@@ -372,6 +372,9 @@ impl Storage for FileStorage {
     fn remove_group(&mut self, group: GroupId) -> Result<(), StorageError> {
         self.check()?;
         let State::Owned { wal, .. } = &mut self.state else { return Ok(()) };
+        if self.groups.get(&group).is_none_or(|log| !log.replay.has_data()) {
+            return Ok(());
+        }
         let reserved = writes::reserve_removal(wal, &self.groups);
         if matches!(reserved, Err(StorageError::Full { .. })) {
             return reserved;

@@ -191,3 +191,15 @@ fn a_copy_of_a_missing_entry_is_there_or_the_entry_still_missing() {
     }
     assert!(outcomes.iter().all(|count| *count > 0), "both happened: {outcomes:?}");
 }
+
+/// Space that is allocated for a record which is never written would stay without a sync.
+#[test]
+fn removing_a_group_that_has_no_data_changes_nothing_on_the_disk() {
+    let checker = Checker::new(named("log"));
+    let disk = blank(&checker.workload);
+    let mut storage = open(&disk, &checker.workload, 1).unwrap();
+    storage.initialize(identity()).unwrap();
+    let before = disk.digest();
+    storage.remove_group(raft_core::GroupId::new(77)).unwrap();
+    assert_eq!(disk.digest(), before);
+}

@@ -74,9 +74,6 @@ pub(super) fn remove_group(
     groups: &mut Groups,
     group: GroupId,
 ) -> Result<(), StorageError> {
-    if groups.get(&group).is_none_or(|log| !log.replay.has_data()) {
-        return Ok(());
-    }
     wal.encoder.clear();
     wal.encoder.put_record(Kind::GroupDrop, group, [0, 0, 0]);
     wal.write()?;
