@@ -29,6 +29,7 @@ impl State for Word {
 
     /// The new group gets the end of the word.
     fn split_group(&mut self, _new: GroupId, end: &[u8]) -> Result<Self, String> {
+        assert_ne!(end, b"panic", "as requested");
         let rest = self.0.as_bytes().strip_suffix(end).ok_or("the word has another end")?.len();
         Ok(Self(self.0.split_off(rest)))
     }

@@ -7,6 +7,7 @@
 //! * A command that cannot be decoded stops the node. If it were skipped, this node would diverge
 //!   from nodes that can decode it.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, RwLockReadGuard};
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::StartError;
+use crate::shared::input::panic_message;
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -186,7 +188,9 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
 impl<S: State> Splittable for TypedStateMachine<S> {
     fn check_split(&self, new: GroupId, at: &[u8]) -> Result<(), String> {
         let mut state = self.whole().clone();
-        state.split_group(new, at).map(drop)
+        // A panic harms only the clone, so it need not stop the group.
+        catch_unwind(AssertUnwindSafe(|| state.split_group(new, at).map(drop)))
+            .unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_message(&*panic))))
     }
 
     fn begin_split(

@@ -172,6 +172,7 @@ async fn a_split_that_is_refused_says_why_and_changes_nothing() {
     let long = "x".repeat(70_000);
     for (old, new, at, reason) in [
         (1, 9, "middle", "group 1 was not split: the word has another end"),
+        (1, 9, "panic", "group 1 was not split: it panicked"),
         (1, 1, "tail", "1 is or was the id of another group"),
         (1, 2, "tail", "2 is or was the id of another group"),
         (1, 3, "tail", "3 is or was the id of another group"),
