@@ -85,7 +85,7 @@ impl GroupHost {
         Ok(task.map(|task| (*old, task)).into_iter().collect())
     }
 
-    /// Returns what the split waits for now.
+    /// Claims the id and asks the leader to split. Returns the reason that the progress shows.
     async fn ask_to_split(
         &self,
         cut: &Cut,
