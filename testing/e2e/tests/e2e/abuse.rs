@@ -345,8 +345,12 @@ async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
     }
     let ends = sockets.iter_mut().map(|socket| Box::pin(ended(socket.get_mut())));
     futures_util::future::select_all(ends).await;
-    let held = metric(&cluster, "raftd_client_inflight_bytes ").await;
-    assert!(held > 50e6, "{held}");
+    // The sockets that the member closes free their share before the others are read to their end.
+    eventually("the open sockets hold their messages", async || {
+        let held = metric(&cluster, "raftd_client_inflight_bytes ").await;
+        if held > 50e6 { Ok(()) } else { Err(held) }
+    })
+    .await;
     drop(sockets);
     nothing_is_held(&cluster).await;
 }
