@@ -47,6 +47,9 @@ pub(crate) struct Server {
     /// Calls per second of the open loop, instead of half of what the slower one can answer.
     #[arg(long)]
     rate: Option<u32>,
+    /// Compares puts with continuous backups and without, instead of comparing with etcd.
+    #[arg(long)]
+    backups: bool,
     #[command(flatten)]
     setup: Setup,
 }
@@ -62,6 +65,11 @@ struct Scale {
 impl Server {
     pub(crate) fn run(&self) -> Result<Report, BenchError> {
         let conditions = Conditions::observe(&self.setup.dir)?;
+        if self.backups {
+            let rows = stage::backups(&self.setup, &self.scale())?;
+            let (machine, conditions) = conditions.json(&Peers::default());
+            return Ok(Report { rows, machine, conditions, time_line: None });
+        }
         let mut stage = Stage::open(&self.setup, self.scale())?;
         stage.fill()?;
         let requests = [Request::Put, Request::Get, Request::Stale];

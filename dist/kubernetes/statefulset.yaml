@@ -1,5 +1,16 @@
 # A cluster of three members, for clients at http://raftd-client:2379 in the same namespace.
-# Change the image, and the size of the volumes. Connections are not encrypted: see docs/server/TLS.md.
+# Change the image, the secret and the size of the volumes. Connections are not encrypted: see
+# docs/server/TLS.md. docs/server/SELF_OPERATION.md says how to scale it, and how to add backups.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: raftd
+  labels: {app.kubernetes.io/name: raftd}
+# Each entry is a variable of the members.
+stringData:
+  # New pods prove with it that they belong. Make your own: openssl rand -hex 16
+  ETCD_JOIN_SECRET: replace-this-with-a-random-text
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -79,9 +90,14 @@ spec:
             - --initial-advertise-peer-urls=http://$(POD).raftd:2380
             - --initial-cluster=raftd-0=http://raftd-0.raftd:2380,raftd-1=http://raftd-1.raftd:2380,raftd-2=http://raftd-2.raftd:2380
             - --initial-cluster-token=raftd
-            # Pods with new volumes found no second cluster while another volume has the data.
+            # Pods with new volumes are readmitted, and further pods add themselves.
             - --initial-cluster-state=auto
+            # A sixth pod is a spare.
+            - --max-voters=5
+            - --auto-compaction-mode=quota
             - --listen-metrics-urls=http://0.0.0.0:2381
+          envFrom:
+            - secretRef: {name: raftd}
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -99,8 +115,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 15
             failureThreshold: 8
+          # A spare is a learner. It answers all requests, and a rolling update waits for it.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: "/readyz?exclude=non_learner", port: metrics}
             periodSeconds: 5
             timeoutSeconds: 15
           resources:

@@ -16,12 +16,14 @@ spec:
   - command:
     - raftd
     - --advertise-client-urls=https://10.0.0.1:2379
+    - --auto-compaction-mode=quota
     - --cert-file=/etc/kubernetes/pki/etcd/server.crt
     - --client-cert-auth=true
     - --data-dir=/var/lib/etcd
     - --feature-gates=InitialCorruptCheck=true
     - --initial-advertise-peer-urls=https://10.0.0.1:2380
     - --initial-cluster=control-plane-1=https://10.0.0.1:2380
+    - --initial-cluster-state=auto
     - --key-file=/etc/kubernetes/pki/etcd/server.key
     - --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379
     - --listen-metrics-urls=http://127.0.0.1:2381

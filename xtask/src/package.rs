@@ -57,7 +57,7 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     for program in PROGRAMS {
         let mut build = cargo();
         build.args(["build", "--release", "--locked", "--package", program, "--bin", program]);
-        succeed(build.current_dir(root))?;
+        succeed(build.arg("--all-features").current_dir(root))?;
         copy(&root.join("target/release").join(program), &tree.join("usr/bin").join(program))?;
     }
     for (source, target) in FILES {

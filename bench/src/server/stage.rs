@@ -158,6 +158,36 @@ impl Stage {
     }
 }
 
+/// Compares puts to members that write backups into a directory with puts to members that do not.
+pub(super) fn backups(setup: &Setup, scale: &Scale) -> Result<Vec<Row>, BenchError> {
+    let (dir, raftd) = (&setup.dir, setup.raftd()?);
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
+    let store = tempfile::tempdir_in(dir).map_err(BenchError::server("get a directory"))?;
+    let flags = |_: &Members| vec![format!("--backup-url={}", store.path().display())];
+    let mut with =
+        System::new(runtime.block_on(Members::start_with("raftd", &raftd, dir, 3, flags))?);
+    let mut without = System::new(runtime.block_on(Members::start("no backups", &raftd, dir))?);
+    let (mut runner, mut rows) =
+        (Runner { runtime, probe: Probe::new(dir)?, pairs: scale.pairs }, Vec::new());
+    for clients in [1, 256] {
+        // A slice has several uploads, so that few of them fall into the slice of the other side.
+        let (pace, length) = (Pace::Closed { clients }, 4 * scale.slice);
+        let load = Load { request: Request::Put, pace, length, connections: SHARED };
+        let name = format!("put by {clients} with backups");
+        log_progress(&name);
+        let paired = runner.run_paired(&mut with, &mut without, load)?;
+        let figures: [Figure; 2] = [
+            ("rate", "1/s", Slice::rate, Target::AtLeast(0.95)),
+            (P99.0, P99.1, P99.2, Target::AtMost(1.5)),
+        ];
+        rows.extend(figures.map(|(figure, unit, compute, target)| {
+            Row::compare(format!("{name}, {figure}"), unit, &paired, "no backups", compute, target)
+        }));
+    }
+    Ok(rows)
+}
+
 impl Runner {
     /// Measures pairs of slices under the same load, after a warm-up.
     fn run_paired(

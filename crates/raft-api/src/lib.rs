@@ -30,6 +30,7 @@
 
 mod channel;
 mod codec;
+pub mod discovery;
 mod duration;
 mod errors;
 
@@ -40,6 +41,10 @@ pub use tonic;
 pub use crate::channel::open_channel;
 pub use crate::duration::{DurationError, parse_duration};
 pub use crate::errors::EtcdError;
+
+/// The metadata with which `raft.v1.Membership/Change` lets the members that it removes join again
+/// by themselves. Its value is `true`.
+pub const RETIRE_HEADER: &str = "raftd-retire";
 
 /// The services of the store and their messages.
 #[expect(

@@ -12,6 +12,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::options::{Global, first_set};
 use crate::commands::auth::{AuthCommand, RoleCommand, UserCommand};
+use crate::commands::backup::BackupCommand;
 use crate::commands::check::CheckCommand;
 use crate::commands::completion::CompletionArgs;
 use crate::commands::elect::ElectArgs;
@@ -103,6 +104,9 @@ pub(crate) enum Command {
     /// Save, verify, inspect and restore backups
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Show continuous backups
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Copy all keys to another cluster, then every change
     MakeMirror(MirrorArgs),
     /// Measure the speed of the cluster, or the memory it needs

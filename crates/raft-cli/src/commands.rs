@@ -1,6 +1,7 @@
 //! The commands of `raftctl`: one module for each family, with its arguments and its calls.
 
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod completion;
 pub(crate) mod elect;

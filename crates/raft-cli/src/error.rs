@@ -44,6 +44,9 @@ pub(crate) enum CliError {
     /// The endpoints were not found.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
+    /// Continuous backups cannot be listed.
+    #[error("{0}")]
+    Backups(String),
     /// The command cannot be run with these arguments.
     #[error("{0}")]
     Usage(String),
@@ -160,6 +163,7 @@ impl CliError {
             | Self::Member { .. }
             | Self::NoLeaderAmongEndpoints
             | Self::Discovery(_)
+            | Self::Backups(_)
             | Self::Expired { .. }
             | Self::Interrupted { .. }
             | Self::Program { .. }

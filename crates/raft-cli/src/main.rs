@@ -89,6 +89,7 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
         }
         Command::Role(command) => auth::role(&client, format, command).await,
         Command::Snapshot(command) => snapshot::run(&client, format, command).await,
+        Command::Backup(command) => commands::backup::run(format, command).await,
         Command::MakeMirror(args) => mirror::run(&client, args, &mut io::stdin().lock()).await,
         Command::Check(command) => check::run(&client, command).await,
         Command::Wal(command) => wal::run(format, &command),
@@ -103,7 +104,10 @@ fn user_of(cli: &Cli) -> Result<Option<User>, CliError> {
     // Scripts pass variables that may be empty.
     let user = cli.global.user.as_deref().filter(|user| !user.is_empty());
     let Some(user) = user else { return Ok(None) };
-    if matches!(cli.command, Command::Wal(_) | Command::Completion(_) | Command::Version) {
+    if matches!(
+        cli.command,
+        Command::Wal(_) | Command::Backup(_) | Command::Completion(_) | Command::Version
+    ) {
         return Ok(None);
     }
     let password = cli.global.password.as_deref();

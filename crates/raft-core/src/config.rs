@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{ClusterId, ConfigError, Founding, Member, NodeId, SnapshotPolicy};
+use crate::{ClusterId, ConfigError, Founding, Healing, Member, NodeId, SnapshotPolicy};
 
 /// Configuration of a node.
 ///
@@ -33,6 +33,8 @@ pub struct RaftConfig {
     joins: bool,
     /// When the initial members begin the log: see [`with_founding`](Self::with_founding).
     pub founding: Option<Founding>,
+    /// Whether a leader repairs the group: see [`with_healing`](Self::with_healing). Default off.
+    pub healing: Option<Healing>,
     pub(crate) allows_downgrade: bool,
     pub(crate) unix_seconds_at_zero: Option<u64>,
     /// The cluster; nodes of different clusters refuse each other.
@@ -160,6 +162,7 @@ impl RaftConfig {
             members,
             joins: false,
             founding: None,
+            healing: None,
             allows_downgrade: false,
             unix_seconds_at_zero: None,
             cluster: ClusterId::default(),
@@ -234,6 +237,14 @@ impl RaftConfig {
     #[must_use]
     pub const fn with_founding(mut self, founding: Founding) -> Self {
         self.founding = Some(founding);
+        self
+    }
+
+    /// Lets a leader readmit a member that has lost its disk, and give the vote of a dead one to a
+    /// spare. It begins once the group has a [`History`](crate::History).
+    #[must_use]
+    pub const fn with_healing(mut self, healing: Healing) -> Self {
+        self.healing = Some(healing);
         self
     }
 
@@ -450,6 +461,10 @@ impl RaftConfig {
                 format!("adaptive_election_timeout_max {ceiling:?}: at least {max:?}"),
             );
         }
+        rule(
+            self.healing.is_none_or(|healing| healing.voters_max != Some(0)),
+            "voters_max 0: must be above zero".into(),
+        );
         let drift = self.lease_reads.map_or(0, |bound| bound.drift_ppm);
         rule(
             drift <= 200_000,

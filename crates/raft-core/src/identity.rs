@@ -98,6 +98,7 @@ struct Known {
     is_unled: bool,
     /// Whether the peer is known to have had nothing from a leader after this process began.
     may_found: bool,
+    objects_to_founding: bool,
     /// The disk that the peer's membership records for this node.
     records: Option<Incarnation>,
     /// Whether the peer's membership makes this node a voter.
@@ -318,8 +319,18 @@ impl ServerState {
         }
         self.replica.asked_at.insert(to, now);
         self.send_report(out, to, Term::ZERO, None);
-        let request = FetchEntry { id: EntryId::new(self.replica.nonce, Index::ZERO) };
+        self.request_report(out, to, self.replica.nonce);
+    }
+
+    /// Sends a request that a peer answers with its report and this nonce.
+    pub(crate) fn request_report(&self, out: &mut Outbox, to: NodeId, nonce: Term) {
+        let request = FetchEntry { id: EntryId::new(nonce, Index::ZERO) };
         self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(request));
+    }
+
+    /// Whether the last report of this disk shows nothing that an operator would want to keep.
+    pub(crate) fn may_readmit(&self, disk: Peer) -> bool {
+        self.replica.known_of(disk).is_some_and(|it| it.accepts_history && !it.has_other_data())
     }
 
     /// Asks all peers for reports after a time without a leader. The reports may show the cause.
@@ -361,6 +372,7 @@ impl ServerState {
             has_committed_history: self.has_committed_history(),
             accepts_history: self.accepts_history(),
             may_found: self.is_unled() && !self.membership.is_empty(),
+            objects_to_founding: self.config.founding == Some(Founding::OnRequest),
             lacks_quorum: self.lost_voters().is_some(),
             takes_you_for_foreign: self.replica.known.get(&to).is_some_and(|it| it.is_foreign),
             lists_you: settled.map(|settled| settled.members().contains_key(&to)),
@@ -404,6 +416,7 @@ impl ServerState {
             accepts_history: report.accepts_history,
             is_unled: report.may_found,
             may_found: report.may_found && (is_answer || was_founder),
+            objects_to_founding: report.objects_to_founding,
             records: report.membership.recorded(self.me.node),
             counts_on_me: report.membership.is_voter(self.me.node),
             // A replica without a history accepts every history, so it relies on the peer to report
@@ -444,6 +457,7 @@ impl ServerState {
             accepts_history: false,
             is_unled: term == Term::ZERO,
             may_found: term == Term::ZERO,
+            objects_to_founding: false,
             records: None,
             counts_on_me: false,
             is_foreign: false,

@@ -96,6 +96,7 @@ mod entries;
 mod entry;
 mod error;
 mod forward;
+mod healing;
 mod history;
 mod id;
 mod identity;
@@ -126,6 +127,7 @@ pub use self::config::{ClockBound, Limits, RaftConfig};
 pub use self::entries::Entries;
 pub use self::entry::{Entry, EntryId, LogSlice, Origin, Payload, PayloadKind, SliceError};
 pub use self::error::{ConfigError, Outcome, ProposeError, ReadError, TransferError};
+pub use self::healing::{Decision, Healing};
 pub use self::history::History;
 pub use self::id::{
     ClusterId, Epoch, GroupId, HistoryId, Identity, Incarnation, Index, NodeId, Peer, Round,

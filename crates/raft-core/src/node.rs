@@ -24,10 +24,10 @@ use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::state::RaftState;
 use crate::{
-    Applied, ApplyJob, Captured, ConfigError, Counters, Deadline, DeadlineReason, Fetch, Fetched,
-    Incarnation, Load, Loaded, Member, Membership, Message, NodeId, Notice, Peer, Persist,
-    Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status, Ticket, Time, Trouble,
-    Usage,
+    Applied, ApplyJob, Captured, ConfigError, Counters, Deadline, DeadlineReason, Decision, Fetch,
+    Fetched, Founding, Incarnation, Load, Loaded, Member, Membership, Message, NodeId, Notice,
+    Peer, Persist, Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status, Ticket,
+    Time, Trouble, Usage,
 };
 
 /// One node of one group: the pure protocol.
@@ -120,6 +120,13 @@ impl RaftNode {
     pub fn avoid_leading(&mut self, avoids: bool) {
         self.state.server.avoids_leading = avoids;
         self.state.server.declined_at = None;
+    }
+
+    /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.
+    pub fn allow_founding(&mut self) {
+        if let Some(rule @ Founding::OnRequest) = &mut self.state.server.config.founding {
+            *rule = Founding::Unanimous;
+        }
     }
 
     /// Reports that the connection to a peer was lost, possibly with messages.
@@ -295,6 +302,11 @@ impl RaftNode {
         self.out.take_notices()
     }
 
+    /// The changes that this node, as a leader with [`Healing`](crate::Healing), has begun.
+    pub fn take_decisions(&mut self) -> Vec<Decision> {
+        self.out.take_decisions()
+    }
+
     // Queries.
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
@@ -441,10 +453,8 @@ impl RaftNode {
             let members = membership.members().iter();
             peers.extend(members.map(|(node, member)| (*node, member.clone())));
         }
-        if !self.checks_incarnations() {
-            for member in peers.values_mut() {
-                member.incarnation = None;
-            }
+        for (_, member) in peers.iter_mut().filter(|(node, _)| !self.checks_incarnation(**node)) {
+            member.incarnation = None;
         }
         peers
     }
@@ -463,11 +473,11 @@ impl RaftNode {
     /// membership is the newest. That of a follower, or of a node that joins by a snapshot, may be
     /// older than the disk of its leader.
     pub fn admits(&self, peer: Peer) -> bool {
-        !self.checks_incarnations() || !self.state.server.is_other_disk(peer)
+        !self.checks_incarnation(peer.node) || !self.state.server.is_other_disk(peer)
     }
 
-    fn checks_incarnations(&self) -> bool {
-        matches!(self.state.role, Role::Leader(_))
+    fn checks_incarnation(&self, node: NodeId) -> bool {
+        matches!(&self.state.role, Role::Leader(leader) if !leader.asks_for_disk_of(node))
     }
 
     /// Number of proposals that wait for their outcome, here or at the leader.

@@ -10,9 +10,11 @@ use core::mem;
 
 use crate::output::LoadPurpose;
 use crate::{
-    AppendResult, Body, Counters, Fetch, Index, Load, Message, Notice, RefusedProposal, Ticket,
-    Violation,
+    AppendResult, Body, Counters, Decision, Fetch, Index, Load, Message, Notice, RefusedProposal,
+    Ticket, Violation,
 };
+
+const DECISIONS_MAX: usize = 64;
 
 /// Output that the host has not taken yet.
 #[derive(Clone, Debug, Default)]
@@ -21,15 +23,16 @@ pub(crate) struct Outbox {
     /// Each with the index that must be durable before it is true; zero if none.
     promises: Vec<(Index, Message)>,
     notices: Vec<Notice>,
+    decisions: Vec<Decision>,
     loads: VecDeque<Load>,
     fetch: Option<Fetch>,
     pub(crate) counters: Counters,
 }
 
-/// Leaves the counters out, because no decision depends on them.
+/// Leaves out what is only reported, because no later step depends on it.
 impl Hash for Outbox {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { messages, promises, notices, loads, fetch, counters: _ } = self;
+        let Self { messages, promises, notices, loads, fetch, decisions: _, counters: _ } = self;
         (messages, promises, notices, loads, fetch).hash(state);
     }
 }
@@ -47,6 +50,18 @@ impl Outbox {
 
     pub(crate) fn notice(&mut self, notice: Notice) {
         self.notices.push(notice);
+    }
+
+    /// Keeps a decision for the host. The oldest are dropped, because a host need not take them.
+    pub(crate) fn decide(&mut self, decision: Decision) {
+        if self.decisions.len() == DECISIONS_MAX {
+            self.decisions.remove(0);
+        }
+        self.decisions.push(decision);
+    }
+
+    pub(crate) fn take_decisions(&mut self) -> Vec<Decision> {
+        mem::take(&mut self.decisions)
     }
 
     pub(crate) fn load(&mut self, load: Load) {

@@ -366,6 +366,19 @@ impl SharedStore {
         Ok(KeysHash { hash, revision, compacted })
     }
 
+    /// The oldest revision whose compaction frees this many bytes, or else the newest one; and
+    /// about how many bytes it frees. Commands are applied meanwhile.
+    pub fn revision_that_frees(&self, bytes: u64) -> (i64, u64) {
+        let frozen = self.read().mvcc().clone();
+        let (revision, freed) = frozen.revision_that_frees(bytes);
+        (revision.get(), freed)
+    }
+
+    /// The keys of a lease, without a check of permissions. Commands wait meanwhile.
+    pub fn lease_keys(&self, lease: i64) -> Vec<SharedBytes> {
+        self.read().lease_keys_after(lease, None).cloned().collect()
+    }
+
     /// Reclaims at most `changes_max` changes, as [`KvStore::reclaim`]; commands wait meanwhile.
     pub fn reclaim(&self, changes_max: usize) -> usize {
         let mut store = self.write();

@@ -331,6 +331,17 @@ impl KvStore {
         self.leases.restart();
     }
 
+    /// Ends leases in the order in which a tick would, until the store has this revision. For a
+    /// restore to one of the revisions that a single tick has made.
+    ///
+    /// Not replicated: only for a store that is not in use yet.
+    pub fn expire_leases_until(&mut self, revision: i64) {
+        while self.revision() < revision {
+            let Some(lease) = self.leases.ids().next() else { return };
+            self.revoke(lease);
+        }
+    }
+
     /// Sets the seconds that are left of a lease; 0 is its whole time. No effect on a lease that
     /// does not exist.
     ///

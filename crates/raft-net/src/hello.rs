@@ -314,6 +314,12 @@ pub(crate) fn check_hello(
         );
         return refuse(RefusalCode::WrongNode, message);
     }
+    if node == crate::tcp::GUEST_NODE && hello.purpose != Purpose::Requests {
+        return refuse(
+            RefusalCode::UnknownNode,
+            format!("{node} is kept for guests: change this id"),
+        );
+    }
     match peer_list.get(&node) {
         Some(known) => match known.incarnation {
             Some(recorded) if recorded != incarnation => {

@@ -56,7 +56,7 @@ pub use self::stats::{
 pub use self::tcp::fuzz;
 pub use self::tcp::{
     ProbeError, Protection, RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, TcpTransport,
-    connect, probe, resolve, wanted_node, wanted_node_at_any,
+    connect, probe, request_as_guest, resolve, wanted_node, wanted_node_at_any,
 };
 #[cfg(feature = "tls")]
 pub use self::tls::{

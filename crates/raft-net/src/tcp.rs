@@ -21,6 +21,7 @@ mod dial;
 mod fetch_client;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod guest;
 mod handshake;
 mod invitation;
 mod listeners;
@@ -51,6 +52,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 pub use self::dial::connect;
+pub(crate) use self::guest::GUEST_NODE;
+pub use self::guest::request_as_guest;
 pub use self::invitation::{wanted_node, wanted_node_at_any};
 pub use self::names::resolve;
 pub use self::probe::{ProbeError, probe};
@@ -182,6 +185,7 @@ pub struct TcpTransport {
     /// The addresses to listen at besides that of the configuration.
     listen: Vec<String>,
     others: OtherAddresses,
+    guest_handler: Arc<HandlerSlot>,
     /// The settings made before the start; `None` after the start or a stop.
     early: Mutex<Option<BeforeStart>>,
     running: OnceLock<Arc<LocalNode>>,
@@ -206,7 +210,8 @@ impl TcpTransport {
     pub fn new(config: TcpConfig) -> Self {
         let early = Mutex::new(Some(BeforeStart::default()));
         let others = OtherAddresses::default();
-        Self { config, listen: Vec::new(), others, early, running: OnceLock::new() }
+        let (listen, guest_handler) = (Vec::new(), Arc::default());
+        Self { config, listen, others, guest_handler, early, running: OnceLock::new() }
     }
 
     /// Listens at these addresses (`host:port`) as well as at [`TcpConfig::listen`], for a machine
@@ -235,6 +240,13 @@ impl TcpTransport {
     #[must_use]
     pub fn with_fallback_addresses(mut self, addresses: Vec<String>) -> Self {
         self.others.fallbacks = addresses;
+        self
+    }
+
+    /// Sets the handler for [`request_as_guest`]. Without one, guests get no answer.
+    #[must_use]
+    pub fn with_guest_handler(mut self, handler: RequestHandler) -> Self {
+        self.guest_handler = Arc::new(HandlerSlot(handler.into()));
         self
     }
 
@@ -276,7 +288,8 @@ impl Transport for TcpTransport {
         }
         let address = listeners.addresses().next().expect("a port is open");
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
-        let local = Arc::new(LocalNode { security, others: self.others.clone(), ..local });
+        let (others, guest_handler) = (self.others.clone(), Arc::clone(&self.guest_handler));
+        let local = Arc::new(LocalNode { guest_handler, security, others, ..local });
         // The peer list is set before the first connection is accepted, because it decides which
         // incarnations are admitted.
         self.run(early.take(), Arc::clone(&local));
@@ -428,6 +441,7 @@ struct LocalNode {
     warnings: WarnLimiter,
     snapshot_server: SnapshotServer,
     request_handler: HandlerSlot,
+    guest_handler: Arc<HandlerSlot>,
     request_permits: Semaphore,
     snapshots: Mutex<SnapshotStats>,
     security: TransportSecurity,
@@ -476,6 +490,7 @@ impl LocalNode {
             warnings: WarnLimiter::default(),
             snapshot_server,
             request_handler: HandlerSlot::default(),
+            guest_handler: Arc::default(),
             request_permits: Semaphore::new(request::REQUESTS_MAX),
             snapshots: Mutex::default(),
             security: TransportSecurity::NONE,
@@ -554,6 +569,10 @@ impl LocalNode {
         let peer_list = self.peer_list.read();
         let version = check_hello(hello, self.me, &peer_list, self.config.strangers)?;
         let node = hello.identity.peer.node;
+        if node == GUEST_NODE {
+            // The transport keeps nothing of a guest, so that it shows in no list of peers.
+            return Ok((version, Arc::new(Peer::new(node, &self.config))));
+        }
         let mut peers = self.peers.write();
         let unknown_peers = peers.values().filter(|peer| !peer.is_listed()).count();
         if !peers.contains_key(&node) && unknown_peers >= UNKNOWN_PEERS_MAX {

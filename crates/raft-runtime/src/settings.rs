@@ -164,6 +164,8 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     ("members", "numbers with addresses, such as 1=10.0.0.1:7000, 2=10.0.0.2:7000", members),
     setting!("cluster", COUNT, |value| read(value).map(ClusterId::new) => cluster),
     setting!("founding", "unanimous or majority", founding => Some(founding)),
+    ("healing", SWITCH, healing),
+    ("voters_max", COUNT, voters_max),
     setting!("heartbeat_interval", TIME, time => heartbeat_interval),
     setting!("election_timeout_min", TIME, time => election_timeout_min),
     setting!("election_timeout_max", TIME, time => election_timeout_max),
@@ -196,6 +198,17 @@ fn founding(value: &str) -> Option<Founding> {
         "majority" => Some(Founding::Majority),
         _ => None,
     }
+}
+
+fn healing(config: &mut RaftConfig, value: &str) -> Option<()> {
+    config.healing = read::<bool>(value)?.then(|| config.healing.unwrap_or_default());
+    Some(())
+}
+
+/// Sets the limit of voters, which switches healing on.
+fn voters_max(config: &mut RaftConfig, value: &str) -> Option<()> {
+    config.healing.get_or_insert_default().voters_max = Some(read(value)?);
+    Some(())
 }
 
 fn members(config: &mut RaftConfig, value: &str) -> Option<()> {
@@ -257,6 +270,7 @@ mod tests {
         let plain = RaftConfig::new(1, vec![]);
         for (name, allowed, put) in SETTINGS {
             let value = match *allowed {
+                _ if *name == "healing" => "true",
                 TIME => "7s",
                 SIZE => "7 GiB",
                 COUNT => "7",

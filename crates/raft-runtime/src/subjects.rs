@@ -43,8 +43,8 @@ pub mod errors {
 /// The status, the events and the metrics of a node.
 pub mod monitoring {
     pub use raft_core::{
-        Counters, ElectionCause, Extent, ProgressMode, ProgressStatus, RoleCause, RoleName, Status,
-        Trouble, Usage,
+        Counters, Decision, ElectionCause, Extent, ProgressMode, ProgressStatus, RoleCause,
+        RoleName, Status, Trouble, Usage,
     };
     pub use raft_net::{NetStats, PeerStats, RoundTrips};
     pub use raft_storage::{SYNC_BUCKETS, SnapshotStats, StorageStats};
@@ -67,14 +67,14 @@ pub mod network {
     };
     pub use raft_net::{
         InboxLimits, LoopbackTransport, NetError, ProbeError, Protection, Refusal, RefusalCode,
-        TcpConfig, Transport, UnknownPeerPolicy, connect, probe, resolve, wanted_node,
-        wanted_node_at_any,
+        TcpConfig, Transport, UnknownPeerPolicy, connect, probe, request_as_guest, resolve,
+        wanted_node, wanted_node_at_any,
     };
 }
 
-/// The parts of a [`RaftConfig`](crate::RaftConfig): limits, snapshots and the drift of clocks.
+/// The parts of a [`RaftConfig`](crate::RaftConfig): limits, snapshots, healing and clock drift.
 pub mod options {
-    pub use raft_core::{ClockBound, Limits, SessionLimits, SnapshotPolicy};
+    pub use raft_core::{ClockBound, Healing, Limits, SessionLimits, SnapshotPolicy};
 }
 
 /// The log and the snapshots on disk, and new groups from a backup or a surviving node.

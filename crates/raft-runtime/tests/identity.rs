@@ -85,7 +85,7 @@ async fn get(replica: &Raft) -> Bytes {
     until("a read", async || replica.read(Consistency::Linearizable, "key").await.ok()).await
 }
 
-async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let looking = async {
         let mut ticks = interval(Duration::from_millis(5));
         loop {

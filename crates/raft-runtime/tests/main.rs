@@ -8,6 +8,7 @@ mod durable;
 mod events;
 mod full_disk;
 mod groups;
+mod healing;
 mod hosts;
 mod identity;
 mod membership;

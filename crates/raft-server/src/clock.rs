@@ -8,7 +8,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Milliseconds since 1970, for display.
+/// Milliseconds since 1970, for display and to date backups.
 #[expect(clippy::disallowed_methods, reason = "the one clock of this host")]
 pub fn unix_millis() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

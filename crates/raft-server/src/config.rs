@@ -7,11 +7,13 @@
 
 mod addresses;
 mod auth;
+mod backups;
 mod clients;
 mod duration;
 mod file;
 mod flag_table;
 pub mod go_flags;
+mod healing;
 mod help;
 pub mod ids;
 mod ignored_flags;
@@ -31,14 +33,16 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::header::HOST;
 use http::uri::Authority;
-use raft_runtime::{SnapshotCompression, SyncMode};
+use raft_runtime::{Healing, SnapshotCompression, SyncMode};
 
 use self::go_flags::{Flag, Parsed};
 use self::ids::MemberId;
 
 pub use self::auth::UserConfig;
+pub use self::backups::BackupConfig;
 pub use self::clients::ClientConfig;
 pub use self::flag_table::{Group, Row, Support, WORKING, rows};
+pub use self::healing::{Discovery, JoinSecret};
 pub use self::help::help;
 pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
 pub use self::retention::Retention;
@@ -59,6 +63,7 @@ pub const PRODUCT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The settings of a member, after validation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct Config {
     /// The name of this member, unique in its cluster.
     pub name: String,
@@ -85,6 +90,14 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// Whether to create a cluster or to join one. Ignored if the data directory has data.
     pub initial_cluster_state: ClusterState,
+    /// The SRV records that replace `initial_cluster` at the first start. Default none.
+    pub discovery: Option<Discovery>,
+    /// How a leader repairs the cluster; `None` unless the state is `auto`.
+    pub healing: Option<Healing>,
+    /// The secret with which new members add themselves. Default none.
+    pub join_secret: Option<JoinSecret>,
+    /// Continuous backups. Default none.
+    pub backups: Option<BackupConfig>,
     /// Time between two heartbeats of the leader. Default 100 ms.
     pub heartbeat_interval: Duration,
     /// Time without a leader before a member campaigns. Default 1 s; at least five heartbeats, at
@@ -99,6 +112,8 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// The history that automatic compaction keeps. Default all of it.
     pub retention: Retention,
+    /// Whether the oldest history is also compacted when the quota is near. Default no.
+    pub compacts_to_fit: bool,
     /// Maximum size of the store in bytes; `None` for no limit. Default 2 GiB.
     pub quota: Option<u64>,
     /// The compression of the snapshots of this member. Default none.
@@ -125,6 +140,8 @@ pub struct Config {
     pub accept_data_loss: bool,
     /// Whether the cluster keeps the formats of version 0.1, and so gets no id for its history.
     pub allows_downgrade: bool,
+    /// Writes to keys with these prefixes get a line in the audit log. Default none.
+    pub audit_prefixes: Vec<String>,
     /// The lowest level that is logged.
     pub log_level: LogLevel,
     /// The format of log lines.
@@ -146,7 +163,8 @@ pub enum ClusterState {
     /// Creates the cluster that `--initial-cluster` lists, together with a majority of its members,
     /// unless one of them has data.
     New,
-    /// Creates that cluster only if all of its members answer that they are empty.
+    /// Creates that cluster only if all of its members answer that they are empty. A member that
+    /// is not among them asks to be added, and leaders readmit members with new disks.
     Auto,
     /// Joins a running cluster, which lists this member or soon will.
     Existing,
@@ -252,6 +270,11 @@ impl Config {
     /// The URL scheme between members.
     pub fn peer_scheme(&self) -> Scheme {
         self.initial_advertise_peer_urls.first().map_or(Scheme::Http, Url::scheme)
+    }
+
+    /// Whether `--initial-cluster` lists this member. Otherwise it joins those that are listed.
+    pub fn is_initial_member(&self) -> bool {
+        self.initial_cluster.contains_key(&self.name)
     }
 
     /// The id computed from the flags. A member with an empty data directory uses it.

@@ -5,8 +5,10 @@
 //! * A linearizable read waits for its read index and then reads the local store.
 
 pub(crate) mod alarms;
+pub(crate) mod backups;
 mod cluster_flag;
 pub(crate) mod corruption_check;
+pub(crate) mod discovery;
 pub(crate) mod downgrade;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
@@ -18,6 +20,7 @@ pub(crate) mod mirror;
 pub mod peer_client;
 pub(crate) mod readiness;
 mod reconfigure;
+pub(crate) mod self_join;
 pub mod state_machine;
 pub(crate) mod transport;
 pub mod trouble;
@@ -34,17 +37,20 @@ use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::backups::Backups;
 use self::cluster_flag::ClusterFlag;
 use self::freshness::CatchUp;
 use self::marker::Marker;
 use self::mirror::Mirror;
 use self::state_machine::{Announced, announcement};
+use crate::auth::audit::Audited;
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
 use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
 use crate::store::watchers::Watchers;
+use crate::telemetry::decisions::Decisions;
 use crate::telemetry::metrics::Metrics;
 
 pub(crate) use self::list::to_etcd_member;
@@ -88,6 +94,10 @@ pub struct Member {
     pub(crate) renewals_at_leader: Semaphore,
     /// Permits for concurrent backups.
     pub backups: Arc<Semaphore>,
+    /// The backups to `--backup-url`.
+    pub(crate) continuous_backups: Option<Arc<Backups>>,
+    /// What this member has decided by itself.
+    pub(crate) decisions: Decisions,
     /// Set when the member stops: streaming answers then end.
     pub stopping: watch::Sender<bool>,
 }
@@ -197,7 +207,16 @@ impl Member {
         self.must_take_writes()?;
         let caller = self.users.checked(caller, command).await?;
         let _permit = self.reserve_quota(quota::cost_of(command))?;
-        self.log.propose(command.encode_for(known(caller.as_ref()))).await
+        let prefixes = &self.config.audit_prefixes;
+        let audited = Audited::command(prefixes, caller.as_ref(), command).map(Box::new);
+        let answer = self.log.propose(command.encode_for(known(caller.as_ref()))).await;
+        if let Some(mut audited) = audited {
+            if let Ok(answer) = &answer {
+                audited.narrow(prefixes, command, answer);
+            }
+            audited.end(answer.as_ref());
+        }
+        answer
     }
 
     /// Returns the error for streams that require a leader, after three election timeouts without
@@ -272,7 +291,13 @@ impl Member {
             // Tokens are stored only from here on, because replayed entries would revive expired
             // ones.
             self.users.tokens.listen();
-            me.peer_urls = self.own_peer_urls(&self.raft.membership().await);
+            let membership = self.raft.membership().await;
+            // The announcement of a retired member would mark it as one that must stay out.
+            if !membership.members().contains_key(&self.raft.id()) {
+                sleep(ANNOUNCE_PAUSE).await;
+                continue;
+            }
+            me.peer_urls = self.own_peer_urls(&membership);
             if self.announced.get(me.id).as_ref() == Some(&me) {
                 return;
             }

@@ -1,6 +1,7 @@
 //! What a member reports to its operator: the log, the metrics, and notifications for systemd.
 
 pub mod certificate_expiry;
+pub(crate) mod decisions;
 pub mod logging;
 pub mod metrics;
 pub mod rejected_clients;

@@ -6,6 +6,7 @@
 //!   address, a hash order or a real clock.
 //! * After every event the oracles check the node it touched. The first failure ends the run.
 
+mod backups;
 mod client_checks;
 mod clients;
 pub(crate) mod clock;
@@ -14,6 +15,7 @@ mod driver;
 pub(crate) mod event;
 pub(crate) mod group;
 pub(crate) mod habits;
+mod healing;
 mod liveness;
 pub(crate) mod machine;
 pub(crate) mod network;

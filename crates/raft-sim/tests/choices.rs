@@ -16,7 +16,7 @@ fn seeds_pass_and_each_runs_twice_alike() {
     let config = Config { seeds: 100, ..Config::default() };
     let summary = run(&config, &plan(4_000), &|_| {});
     assert_eq!(summary.failures, [], "no oracle complains");
-    assert_eq!(summary.nondeterministic, [], "a seed decides everything");
+    assert_eq!(summary.nondeterministic, [0_u64; 0], "a seed decides everything");
     assert!(summary.events_min >= 4_000 && summary.committed > 5_000, "{summary:?}");
     assert!(summary.events >= 100 * 5_000, "too many runs end early: {summary:?}");
 }

@@ -211,6 +211,15 @@ groups:
           summary: "snapshots fail at {{ $labels.instance }}"
           description: "Without snapshots the log grows until the disk is full. The log of the member has the reason."
 
+      - alert: RaftdBackupsLag
+        expr: raftd_backup_lag_seconds > 60 or increase(raftd_backup_failures_total[10m]) > 20
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the backups of {{ $labels.job }} are not up to date"
+          description: "Recent writes could not be restored. The log of {{ $labels.instance }} has the reason."
+
       - alert: RaftdCertificateExpires
         expr: raftd_certificate_expiration_timestamp_seconds - time() < 21 * 86400
         for: 1h

@@ -20,13 +20,13 @@ pub fn raftd() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
     FOUND.get_or_init(|| match env::var_os(OVERRIDE) {
         Some(path) => PathBuf::from(path),
-        None => find("raftd", &["-p", "raftd", "--bin"]),
+        None => find("raftd", &["-p", "raftd", "--all-features", "--bin"]),
     })
 }
 
 /// The path of `raftctl`, as fresh as [`raftd`].
 pub fn raftctl() -> PathBuf {
-    find("raftctl", &["-p", "raftctl", "--bin"])
+    find("raftctl", &["-p", "raftctl", "--all-features", "--bin"])
 }
 
 /// The path of a program in `examples`, as fresh as [`raftd`].

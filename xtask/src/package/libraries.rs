@@ -48,7 +48,8 @@ pub(super) fn licences(root: &Path) -> Result<String, Box<dyn Error>> {
 
 /// Names and versions of the libraries that are linked on this platform.
 fn linked(root: &Path) -> Result<BTreeSet<String>, Box<dyn Error>> {
-    let mut arguments = vec!["tree", "--locked", "--edges=normal", "--prefix=none"];
+    let mut arguments =
+        vec!["tree", "--locked", "--edges=normal", "--prefix=none", "--all-features"];
     arguments.extend(PROGRAMS.iter().flat_map(|package| ["--package", package]));
     let tree = output(root, &arguments)?;
     let ids = tree.lines().map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" "));

@@ -6,7 +6,7 @@
 //!
 //! Only what is linked into the crate counts: its normal and build dependencies and theirs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -75,6 +75,8 @@ impl Requirement {
 struct Graph<'a> {
     names: BTreeMap<&'a str, &'a str>,
     links: BTreeMap<&'a str, Vec<&'a str>>,
+    /// The dependencies that only a feature of a program or a test turns on, by package and name.
+    optional: BTreeSet<(&'a str, &'a str)>,
 }
 
 impl<'a> Graph<'a> {
@@ -99,7 +101,27 @@ impl<'a> Graph<'a> {
             }
             links.insert(text(&node["id"], "resolve.nodes[].id")?, linked);
         }
-        Ok(Self { names, links })
+        // Cargo resolves the features of the whole workspace at once. A crate that asks for none of
+        // a package without default features does not get its optional dependencies.
+        let mut optional = BTreeSet::new();
+        let packages = list(&metadata["packages"], "packages")?;
+        let declared =
+            |package: &'a Value| package["dependencies"].as_array().into_iter().flatten();
+        for package in packages.iter().filter(|package| package["features"]["default"].is_null()) {
+            let has_features =
+                |it: &Value| it["features"].as_array().is_some_and(|it| !it.is_empty());
+            let mut users = packages.iter().flat_map(declared);
+            if package["source"].is_null()
+                && !users.any(|it| {
+                    it["name"] == package["name"] && it["kind"] != "dev" && has_features(it)
+                })
+            {
+                let id = text(&package["id"], "packages[].id")?;
+                let own = declared(package).filter(|it| it["optional"] == true);
+                optional.extend(own.filter_map(|it| Some((id, it["name"].as_str()?))));
+            }
+        }
+        Ok(Self { names, links, optional })
     }
 
     /// All direct and indirect dependencies of `id`, each with the names on the shortest path to
@@ -110,7 +132,8 @@ impl<'a> Graph<'a> {
         let mut queue = std::collections::VecDeque::from([id]);
         while let Some(at) = queue.pop_front() {
             for &to in self.links.get(at).into_iter().flatten() {
-                if !paths.contains_key(to) {
+                let is_off = at != id && self.optional.contains(&(at, name(to)));
+                if !is_off && !paths.contains_key(to) {
                     let mut path = paths[at].clone();
                     path.push(name(to));
                     paths.insert(to, path);
@@ -170,6 +193,22 @@ mod tests {
         let expected = "crates/raft-storage/Cargo.toml: outside: raft-storage → io → tokio: this \
                         dependency is forbidden";
         assert_eq!(messages(&["raft-storage"], &links), [expected]);
+    }
+
+    #[test]
+    fn an_optional_dependency_counts_once_a_crate_asks_for_features() {
+        let links = [("raft-sim", "io", Value::Null), ("io", "tokio", Value::Null)];
+        for (features, findings) in [(json!([]), 0), (json!(["net"]), 1)] {
+            let mut metadata = metadata(&["raft-sim"], &links);
+            for package in metadata["packages"].as_array_mut().unwrap() {
+                package["dependencies"] = match package["name"].as_str().unwrap() {
+                    "io" => json!([{"name": "tokio", "optional": true}]),
+                    "raft-sim" => json!([{"name": "io", "features": features}]),
+                    _ => json!([]),
+                };
+            }
+            assert_eq!(check(&metadata).unwrap().len(), findings);
+        }
     }
 
     #[test]

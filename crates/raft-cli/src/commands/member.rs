@@ -1,9 +1,10 @@
 //! `member`: list and change the members.
 //!
 //! A member is named by its id or by its name. Commands that etcd also has use etcd's API, so they
-//! work with etcd; `show`, `demote`, `replace` and `readmit` need raftd.
+//! work with etcd; `show`, `demote`, `replace`, `readmit` and `retire` need raftd.
 
 use clap::{Args, Subcommand};
+use raft_api::RETIRE_HEADER;
 use raft_api::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
@@ -13,7 +14,8 @@ use raft_api::membership::{
     Add, Change, ChangeRequest, ChangeResponse, MemberState, Promotion, Readmit, ShowRequest,
     ShowResponse,
 };
-use tonic::Response;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response};
 
 use crate::client::{Client, Connection};
 use crate::commands::kv::Consistency;
@@ -42,6 +44,8 @@ pub(crate) enum MemberCommand {
     Replace(ReplaceArgs),
     /// Readmit a member that has lost its data directory
     Readmit(ReadmitArgs),
+    /// Remove stopped members, which may join again by themselves
+    Retire(RetireArgs),
 }
 
 /// List the members.
@@ -146,6 +150,19 @@ pub(crate) struct ReadmitArgs {
     incarnation: Option<String>,
 }
 
+/// Remove stopped members, which may join again by themselves.
+///
+/// For a cluster with --initial-cluster-state=auto that was scaled down. After `member remove`,
+/// only `member add` brings a member back.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:
+  raftctl member retire raftd-3 raftd-4")]
+pub(crate) struct RetireArgs {
+    /// Ids or names of the members
+    #[arg(required = true)]
+    members: Vec<String>,
+}
+
 /// Runs `member`.
 pub(crate) async fn run(
     client: &Client,
@@ -164,6 +181,7 @@ pub(crate) async fn run(
         MemberCommand::Demote(args) => demote(client, format, args).await,
         MemberCommand::Replace(args) => replace(client, format, args).await,
         MemberCommand::Readmit(args) => readmit(client, format, args).await,
+        MemberCommand::Retire(args) => retire(client, format, args).await,
     }
 }
 
@@ -268,6 +286,28 @@ async fn readmit(client: &Client, format: Format, args: ReadmitArgs) -> Result<R
     let id = find(client, &args.member).await?.id;
     let readmit = Readmit { id, incarnation: args.incarnation.unwrap_or_default() };
     change_and_report(client, format, Kind::Readmit(readmit), id, "readmitted to", false).await
+}
+
+async fn retire(client: &Client, format: Format, args: RetireArgs) -> Result<Report, CliError> {
+    let mut ids = Vec::new();
+    for word in &args.members {
+        ids.push(find(client, word).await?.id);
+    }
+    let changes = ids.iter().map(|id| Change { kind: Some(Kind::Remove(*id)) }).collect();
+    let request = ChangeRequest { changes, availability_at_risk: false };
+    let call = async |to: Connection| {
+        let mut request = Request::new(request.clone());
+        request.metadata_mut().insert(RETIRE_HEADER, MetadataValue::from_static("true"));
+        to.membership().change(request).await.map(Response::into_inner)
+    };
+    let (header, members) = listed(client.change(call).await?);
+    let mut report = Report::default();
+    for id in ids {
+        let (what, members) = ("retired from", members.clone());
+        let one = Report::new(&Changed { id, what, header, members, start: None }, format);
+        report = Report { output: [report.output, one.output].concat(), ..one };
+    }
+    Ok(report)
 }
 
 async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<Report, CliError> {

@@ -8,6 +8,7 @@ mod leases;
 mod logs;
 mod maintenance;
 mod members;
+mod spans;
 mod users;
 mod watches;
 
@@ -32,6 +33,7 @@ pub(crate) use leases::TimeLeft;
 pub(crate) use logs::Inspected;
 pub(crate) use maintenance::{Downgraded, Hashes, alarm_name};
 pub(crate) use members::{Changed, Moved, Shown, Start};
+pub(crate) use spans::Restorable;
 pub(crate) use users::{Done, Names, RoleShown, UserDetail, UserShown, shown_range};
 pub(crate) use watches::event_name;
 

@@ -16,7 +16,7 @@ use crate::{
     RequestVote, Term, Time,
 };
 
-/// When the initial members of a group begin its log. With either rule, a member that hears of data
+/// When the initial members of a group begin its log. With every rule, a member that hears of data
 /// on another one joins instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -28,6 +28,10 @@ pub enum Founding {
     /// Only when all of them have answered that they are empty. No second history begins as long as
     /// one of their disks survives, whether it can be reached or not.
     Unanimous,
+    /// As `Unanimous`, but only after the application has allowed it (`allow_founding`) on each
+    /// member with this rule: for one that first looks for signs of an earlier group, such as its
+    /// backups.
+    OnRequest,
 }
 
 /// The progress of an empty initial member.
@@ -84,9 +88,11 @@ impl ServerState {
         self.peers().into_iter().for_each(|peer| self.ask_for_report(out, peer));
     }
 
-    /// The initial members that have not answered that they are empty.
+    /// The initial members that have not answered that they are empty and agree to found.
     pub(super) fn missing_founders(&self) -> Vec<NodeId> {
-        let is_empty = |known: &Known| known.may_found || self.is_founded_with_me(known);
+        let is_empty = |known: &Known| {
+            known.may_found && !known.objects_to_founding || self.is_founded_with_me(known)
+        };
         let mut peers = self.peers();
         peers.retain(|peer| !self.replica.known.get(peer).is_some_and(is_empty));
         peers
@@ -138,8 +144,15 @@ impl ServerState {
         }
         let missing = self.missing_founders();
         let waited = self.now.since(self.replica.founder.started_at);
+        let has_waited = waited >= 2 * self.config.election_timeout_max;
+        // A group that heals may have grown. Its later members get time to show their data.
+        if self.config.founding == Some(Founding::OnRequest)
+            || self.config.healing.is_some() && !has_waited && self.holder_of_data().is_none()
+        {
+            return None;
+        }
         let majority_may = self.config.founding == Some(Founding::Majority)
-            && waited >= 2 * self.config.election_timeout_max
+            && has_waited
             && self.membership.has_quorum(|node| !missing.contains(&node));
         if self.holder_of_data().is_none() && (missing.is_empty() || majority_may) {
             mark!("founded-without-all", !missing.is_empty());

@@ -30,6 +30,8 @@ pub(crate) struct Report {
     pub(crate) accepts_history: bool,
     /// Whether the sender is an empty initial member.
     pub(crate) may_found: bool,
+    /// Whether the sender's application has not allowed a founding.
+    pub(crate) objects_to_founding: bool,
     /// Whether too many of the sender's voters came back empty for the rest to be a quorum.
     pub(crate) lacks_quorum: bool,
     pub(crate) takes_you_for_foreign: bool,
@@ -83,6 +85,7 @@ impl Report {
             self.offer.is_some(),
             self.standing == Standing::SetBack,
             self.standing == Standing::Diverged,
+            self.objects_to_founding,
         ];
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
@@ -125,6 +128,7 @@ impl Report {
             has_committed_history: flag(0),
             accepts_history: flag(1),
             may_found: flag(2),
+            objects_to_founding: flag(10),
             lacks_quorum: flag(3),
             takes_you_for_foreign: flag(4),
             lists_you: (flag(5) || flag(6)).then(|| flag(5)),

@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::Known;
 use crate::server_state::ServerState;
-use crate::{EntryId, History, HistoryId, Index, NodeId};
+use crate::{EntryId, Founding, History, HistoryId, Index, NodeId};
 
 /// Why a replica, or one of its peers, takes no part in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,6 +147,9 @@ impl Trouble {
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::WaitingForFounders { missing } if missing.is_empty() => {
+                f.write_str("this node is empty, and founds its group after allow_founding")
+            }
             Self::WaitingForFounders { missing } => write!(
                 f,
                 "this node is empty and waits for the initial members {}, which may have \
@@ -241,10 +244,12 @@ impl ServerState {
         if !self.is_founder() || self.may_found() || waited < self.config.election_timeout_max {
             return None;
         }
-        Some(match self.holder_of_data() {
-            Some(holder) => Trouble::NotAdmitted { holder },
-            None => Trouble::WaitingForFounders { missing: self.missing_founders() },
-        })
+        if let Some(holder) = self.holder_of_data() {
+            return Some(Trouble::NotAdmitted { holder });
+        }
+        let missing = self.missing_founders();
+        let is_held = self.config.founding == Some(Founding::OnRequest);
+        (is_held || !missing.is_empty()).then_some(Trouble::WaitingForFounders { missing })
     }
 
     /// The voters that came back empty, if the others are no quorum without them.

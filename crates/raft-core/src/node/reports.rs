@@ -48,7 +48,10 @@ impl RaftNode {
         let is_outdated = state.founds_with_earlier_disk_of(from);
         let follows = state.on_report(&mut self.out, from, epoch, nonce, report);
         match role {
-            Role::Leader(leader) => leader.on_report(state, from, report),
+            Role::Leader(leader) => {
+                leader.on_report(state, from, report);
+                leader.readmit(state, &mut self.out, from, nonce);
+            }
             Role::Candidate(_) if is_outdated => {
                 self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
             }

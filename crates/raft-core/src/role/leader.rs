@@ -10,6 +10,7 @@
 //! appended since then in as few messages as possible.
 
 mod change;
+mod heal;
 mod idle;
 mod notice;
 mod progress;
@@ -17,11 +18,13 @@ mod read;
 mod report;
 mod transfer;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::change::Changes;
+use self::heal::Healer;
 pub(crate) use self::idle::FOLLOWER_ROUNDS;
 use self::idle::Idle;
 use self::notice::CommitNotice;
@@ -57,6 +60,7 @@ pub struct Leader {
     broadcast: Estimate,
     uncommitted_bytes: u64,
     changes: Changes,
+    healer: Box<Healer>,
     transfer: Option<Transfer>,
     /// Whether a node was sent `TimeoutNow` in this term: leases are void for the rest of it.
     is_lease_void: bool,
@@ -92,6 +96,7 @@ impl Leader {
             broadcast: Estimate::default(),
             uncommitted_bytes,
             changes: Changes::default(),
+            healer: Box::default(),
             transfer: None,
             is_lease_void: false,
             transfer_not_before: None,
@@ -579,7 +584,7 @@ impl Leader {
         let only_replicates = self.reads.len() == 0
             && self.transfer.is_none()
             && !state.is_changing()
-            && state.membership.promotions().is_empty()
+            && !state.has_promotions()
             && self.departing().next().is_none()
             && self.progress.values().all(|progress| progress.has_been_sent(last));
         if !only_replicates || self.is_idle(state) {

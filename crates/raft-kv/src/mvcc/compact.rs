@@ -70,6 +70,20 @@ impl Mvcc {
         self.history.next() - self.unreclaimed
     }
 
+    /// The oldest revision whose compaction frees this many bytes, or else the newest one; and the
+    /// bytes that it frees.
+    pub(crate) fn revision_that_frees(&self, bytes: u64) -> (Revision, u64) {
+        let mut freed = 0;
+        for change in self.changes_from(self.compacted) {
+            let revision = change.version.modified();
+            if freed >= bytes || revision == self.revision {
+                return (revision, freed);
+            }
+            freed += CHANGE_BYTES + change.replaced.as_ref().map_or(0, version_bytes);
+        }
+        (self.revision, freed)
+    }
+
     /// Reclaims at most `changes_max` changes; returns how many.
     pub(crate) fn reclaim(&mut self, changes_max: usize) -> usize {
         for reclaimed in 0..changes_max {

@@ -93,7 +93,7 @@ async fn handshake(
         Purpose::Requests => {
             drop(permit);
             let (requests, responses) = stream.into_split();
-            return request::serve(&local, requests, responses, version).await;
+            return request::serve(&local, sender.node, requests, responses, version).await;
         }
     };
     drop(permit);

@@ -178,7 +178,7 @@ pub(super) async fn connect_for(
     Ok((Connection::Socket(stream), welcome))
 }
 
-async fn connect_by(
+pub(super) async fn connect_by(
     security: &TransportSecurity,
     address: &str,
     packets: PacketSize,

@@ -10,9 +10,11 @@ use tokio::time::timeout;
 
 use super::LocalNode;
 use super::dial::connect_for;
+use super::guest::GUEST_NODE;
 use super::handshake::write;
 use super::peer::DialAddress;
 use super::rpc::Connection;
+use super::security::Socket;
 use crate::RequestError;
 use crate::frame::{FrameReader, Kind, put_frame};
 use crate::hello::Purpose;
@@ -43,24 +45,30 @@ pub(super) async fn send(
             return calls.request(request).await.ok_or(RequestError::NoResponse);
         }
     };
+    exchange(stream, welcome.version, request).await.map_err(|_| RequestError::NoResponse)
+}
+
+/// Writes the request to a connection whose handshake is done, and reads the response.
+pub(super) async fn exchange(stream: Socket, version: u8, request: &[u8]) -> io::Result<Bytes> {
     let (reads, mut writes) = stream.into_split();
     let mut out = BytesMut::new();
-    put_frame(&mut out, Kind::Request, welcome.version, |out| out.put_slice(request));
-    write(&mut writes, &out).await.map_err(|_| RequestError::NoResponse)?;
-    let mut responses = FrameReader::new(reads, welcome.version, REQUEST_BYTES_MAX);
-    read(&mut responses, Kind::Response).await.map_err(|_| RequestError::NoResponse)
+    put_frame(&mut out, Kind::Request, version, |out| out.put_slice(request));
+    write(&mut writes, &out).await?;
+    read(&mut FrameReader::new(reads, version, REQUEST_BYTES_MAX), Kind::Response).await
 }
 
 /// Handles one request of another node. Its connection is closed without a response if the request
 /// is invalid, or too many are handled.
 pub(super) async fn serve(
     local: &LocalNode,
+    from: NodeId,
     requests: impl AsyncRead + Unpin,
     mut responses: impl AsyncWrite + Unpin,
     version: u8,
 ) {
     let Ok(_permit) = local.request_permits.try_acquire() else { return };
-    let Some(handler) = local.request_handler.0.get() else { return };
+    let handler = if from == GUEST_NODE { &*local.guest_handler } else { &local.request_handler };
+    let Some(handler) = handler.0.get() else { return };
     let mut requests = FrameReader::new(requests, version, REQUEST_BYTES_MAX);
     let limit = local.config.handshake_time_max;
     let Ok(Ok(request)) = timeout(limit, read(&mut requests, Kind::Request)).await else { return };

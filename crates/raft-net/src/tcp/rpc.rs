@@ -226,7 +226,9 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
         Purpose::Chunks => {
             return Transfer { local, peer, sender, version }.run(rest, answer, None).await;
         }
-        Purpose::Requests => return request::serve(&local, rest, answer, version).await,
+        Purpose::Requests => {
+            return request::serve(&local, hello.identity.peer.node, rest, answer, version).await;
+        }
     };
     let number = RequestNumber(u64::from_le_bytes(*number));
     if !peer.begin_request(class, number) {

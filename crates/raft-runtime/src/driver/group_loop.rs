@@ -286,6 +286,7 @@ impl GroupLoop {
                 self.node.reserve_for(self.uses_reserve.filter(|_| has_reserve));
             }
             Input::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
+            Input::AllowFounding => self.node.allow_founding(),
             Input::DiskFailed(error) => return Err(Halted::Storage(error)),
             Input::Halted(halt) => return Err(Halted::StateMachine(halt)),
             Input::Panicked(thread, message) => {
@@ -474,6 +475,10 @@ impl GroupLoop {
         }
         while let Some(load) = self.node.take_load() {
             self.disk.load(load);
+        }
+        for decision in self.node.take_decisions() {
+            tracing::warn!(target: "decision", "{decision}");
+            self.shared.event_log.record(Event::Decided(decision));
         }
         let notices = self.node.take_notices();
         let is_change = |notice: &Notice| {

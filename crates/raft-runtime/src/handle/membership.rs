@@ -224,6 +224,11 @@ impl Raft {
     pub fn avoid_leading(&self, avoids: bool) {
         self.node.inputs.push(Input::AvoidLeading(avoids));
     }
+
+    /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.
+    pub fn allow_founding(&self) {
+        self.node.inputs.push(Input::AllowFounding);
+    }
 }
 
 /// Handles the membership changes and the commands that other nodes send to this one.

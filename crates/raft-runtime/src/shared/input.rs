@@ -59,6 +59,7 @@ pub(crate) enum Input {
     DiskReserve(bool),
     /// The application wants this node not to lead (`true`), or allows it again (`false`).
     AvoidLeading(bool),
+    AllowFounding,
     DiskFailed(Arc<StorageError>),
     Halted(FatalError),
     /// The name of the thread and the message of its panic.

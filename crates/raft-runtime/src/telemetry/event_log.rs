@@ -11,7 +11,8 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::SystemTime;
 
 use raft_core::{
-    Body, EntryId, GroupId, Membership, Message, NodeId, Notice, RoleCause, RoleName, Term, Trouble,
+    Body, Decision, EntryId, GroupId, Membership, Message, NodeId, Notice, RoleCause, RoleName,
+    Term, Trouble,
 };
 use tokio::sync::{broadcast, watch};
 
@@ -101,6 +102,8 @@ pub enum Event {
     DiskFull,
     /// The disk has enough free space again.
     DiskHasRoom,
+    /// This leader began a change of the membership by itself.
+    Decided(Decision),
     /// The node has found a new [trouble](crate::Raft::troubles).
     Trouble(Trouble),
     /// The node stopped. This is the last event.

@@ -222,7 +222,7 @@ async fn send_all(member: &Member, frozen: Frozen, sender: &Sender) -> Result<u6
         keys,
         state_bytes,
         server_version: PRODUCT_VERSION.to_owned(),
-        members: member.members().await.into_iter().map(listed).collect(),
+        members: member.members_for_backup().await,
     };
     let mut encoder = Encoder::new(&header, second);
     loop {
@@ -265,16 +265,6 @@ async fn count(mut source: Box<dyn SnapshotSource>, sender: Sender) -> Result<u6
 /// The error for a blocking task that panicked or was cancelled.
 fn interrupted() -> Ended {
     Ended::Failed(SnapshotError::Io("the thread that reads the store stopped early".to_owned()))
-}
-
-fn listed(member: pb::Member) -> raft_backup::Member {
-    raft_backup::Member {
-        id: member.id,
-        name: member.name,
-        is_learner: member.is_learner,
-        peer_urls: member.peer_urls,
-        client_urls: member.client_urls,
-    }
 }
 
 #[cfg(test)]

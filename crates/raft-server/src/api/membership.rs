@@ -1,6 +1,8 @@
 //! raftd's own service `raft.v1.Membership`: changes that etcd's Cluster service does not have.
 
+use raft_api::RETIRE_HEADER;
 use raft_api::membership as own;
+use raft_api::membership::change::Kind;
 use raft_api::membership::membership_server::Membership;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 
@@ -35,7 +37,15 @@ impl Membership for Api {
         request: Request<own::ChangeRequest>,
     ) -> Result<Response<own::ChangeResponse>, Status> {
         let origin = RequestOrigin::of(&request);
-        Ok(Response::new(self.0.change(request.into_inner(), &origin).await?))
+        let retires = request.metadata().get(RETIRE_HEADER).is_some_and(|value| value == "true");
+        let request = request.into_inner();
+        let answer = self.0.change(request.clone(), &origin).await?;
+        for change in request.changes.iter().filter(|_| retires) {
+            if let Some(Kind::Remove(id)) = change.kind {
+                self.0.forget(id).await?;
+            }
+        }
+        Ok(Response::new(answer))
     }
 
     async fn transfer_leadership(

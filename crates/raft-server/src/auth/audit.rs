@@ -1,8 +1,10 @@
-//! The audit log: one line per change of users and roles, and one per refusal, with the target
-//! `audit`. No line has a password, a hash or a token.
+//! The audit log: one line per change of users and roles, per refusal, and per write to an audited
+//! key, with the target `audit`. No line has a password, a hash, a token or a value.
 //!
 //! The member that received the call writes the line, so the complete audit log is that of all
 //! members.
+
+mod writes;
 
 use std::net::SocketAddr;
 
@@ -11,6 +13,7 @@ use raft_api::EtcdError;
 use raft_api::tonic::{Code, Status};
 use raft_kv::{Access, AuthChange};
 
+pub(crate) use self::writes::{Audited, CLIENT};
 use super::Caller;
 
 /// The target of the lines, by which log collectors find them.

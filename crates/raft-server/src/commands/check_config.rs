@@ -64,6 +64,8 @@ fn unusable(config: &Config) -> Vec<String> {
     for error in given.filter_map(|tls| Keyring::open(tls.clone()).err()) {
         found.push(chain(&error));
     }
+    let backups = config.backups.as_ref().and_then(|backups| backups.open().err());
+    found.extend(backups.map(|error| chain(&ServeError::Backups(error))));
     if data_dir::is_etcds(&config.data_dir) {
         let path = config.data_dir.display().to_string();
         found.push(ServeError::EtcdDirectory { path }.to_string());

@@ -1,7 +1,7 @@
 //! `raftd restore`: a backup becomes the data directory of a member of a new cluster.
 //!
 //! * The backup is one of raftd, a snapshot file of etcd, or the directory of a stopped member of
-//!   etcd (`restore/etcd.rs`).
+//!   etcd (`restore/etcd.rs`); or a point of continuous backups (`restore/point.rs`).
 //! * Every member of the new cluster is restored from the same file with the same
 //!   `--initial-cluster` and token; then all begin with the same snapshot at the same entry.
 //! * The new cluster is another one than the old, whatever the flags: half of its id is made from
@@ -22,6 +22,7 @@ use raft_runtime::{
 use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
+pub use self::point::Point;
 use crate::commands::data_dir::{keep_etcd_out, link_log};
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
@@ -31,6 +32,7 @@ use crate::member::join::MemberIdentity;
 use crate::member::state_machine::Machine;
 
 mod etcd;
+mod point;
 mod replay;
 
 /// The help of `raftd restore`.
@@ -39,6 +41,7 @@ Usage:
 
   raftd restore FILE --name NAME --initial-cluster NAME=URL,... --initial-cluster-token WORD
                      --initial-advertise-peer-urls URL --data-dir DIR [--bump-revision N]
+  raftd restore URL [--to-revision N | --to-time TIME] [--history NAME] [--identity FILE] --name ...
   raftd restore --from-etcd-data-dir DIR [--from-etcd-wal-dir DIR] --name NAME ...
 
 Creates the data directory of a member of a new cluster with the keys of a backup, as saved by
@@ -47,6 +50,17 @@ every member, with the same file, --initial-cluster and --initial-cluster-token;
 member with the flags it was restored with. Other flags of 'raftd' and ETCD_ variables are
 accepted too.
 
+URL is the --backup-url of a cluster, of which 'raftctl backup list URL' shows what can be restored.
+The default is the newest state.
+
+  --to-revision
+        Restore the state right after the write of this revision.
+  --to-time
+        Restore the state at this time, such as 2026-03-01T12:00:00Z or 2026-03-01T13:00:00+01:00.
+  --history
+        The history to restore, if URL has those of several clusters.
+  --identity
+        File with the private key of age, for encrypted backups.
   --initial-cluster-token
         Token of the new cluster, different from those of earlier clusters.
   --data-dir
@@ -76,6 +90,8 @@ Exit status: 0 restored, 1 refused or failed.
 pub struct RestoreOptions {
     /// The backup, or the data directory of etcd.
     pub file: PathBuf,
+    /// The point to restore, if `file` is the place of continuous backups.
+    pub point: Option<Point>,
     /// Whether `file` is the data directory of a stopped member of etcd.
     pub is_etcd_data_dir: bool,
     /// The `--wal-dir` of that member, if it had one.
@@ -102,7 +118,9 @@ impl RestoreOptions {
     ) -> Result<Self, ConfigError> {
         let file = arguments.first().filter(|word| !word.starts_with('-'));
         let flags = if file.is_some() { &arguments[1..] } else { arguments };
-        let (mut parsed, warnings) = Config::read(flags, environment, &OWN);
+        let (mut parsed, warnings) =
+            Config::read(flags, environment, &[&OWN[..], &point::FLAGS].concat());
+        let point = Point::read(file.map(String::as_str), &mut parsed);
         let data_dir = parsed.text(FROM_DATA_DIR.name).map(PathBuf::from);
         match (file, &data_dir) {
             (None, None) => {
@@ -136,16 +154,13 @@ impl RestoreOptions {
             parsed.problems.push(text.to_owned());
         }
         let config = Config::check(parsed, warnings)?;
-        if config.initial_cluster_state == ClusterState::Existing {
-            let text = "--initial-cluster-state=existing joins a running cluster, but a restored \
-                        cluster is new; remove the flag or write --initial-cluster-state=new";
-            return Err(ConfigError { violations: vec![text.to_owned()] });
-        }
+        check_founder(&config)?;
         let is_etcd_data_dir = data_dir.is_some();
         let file = data_dir.or_else(|| file.map(PathBuf::from)).unwrap_or_default();
         let config = Box::new(config);
         Ok(Self {
             file,
+            point,
             is_etcd_data_dir,
             etcd_wal_dir,
             skip_hash_check,
@@ -154,6 +169,28 @@ impl RestoreOptions {
             config,
         })
     }
+}
+
+/// Refuses the settings of a member that joins a cluster, which needs no restore.
+fn check_founder(config: &Config) -> Result<(), ConfigError> {
+    let text = if config.initial_cluster_state == ClusterState::Existing {
+        "--initial-cluster-state=existing joins a running cluster, but a restored cluster is new; \
+         remove the flag or write --initial-cluster-state=new"
+            .to_owned()
+    } else if config.discovery.is_some() {
+        "--discovery-srv may give each member another list; restore with --initial-cluster in its \
+         place, and start the members with --discovery-srv as usual"
+            .to_owned()
+    } else if !config.is_initial_member() {
+        format!(
+            "--name {} is not in --initial-cluster; restore only the members listed there, and \
+             start this one with an empty data directory",
+            config.name
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError { violations: vec![text] })
 }
 
 /// Completes the flags about the peer port, which is not opened: the names of the members are
@@ -223,6 +260,14 @@ pub enum RestoreError {
         file: PathBuf,
         /// The error of the operating system.
         error: io::Error,
+    },
+    /// Continuous backups cannot be restored.
+    #[error("{location}: {cause}")]
+    Backups {
+        /// The directory or the bucket.
+        location: String,
+        /// The cause, with the remedy.
+        cause: String,
     },
     /// The file is damaged, of another version, or no backup.
     #[error("{file}: {}", describe_fault(.fault))]
@@ -447,6 +492,9 @@ struct Source {
 
 /// Verifies and reads all of the backup.
 fn read(options: &RestoreOptions) -> Result<Source, RestoreError> {
+    if let Some(point) = &options.point {
+        return point.restore();
+    }
     let taken_over = if options.is_etcd_data_dir {
         etcd::read_member(options)?
     } else {
@@ -486,10 +534,8 @@ fn read_backup(path: &Path) -> Result<Source, RestoreError> {
     let Some(Hash(hash)) = hash.filter(|_| (found.0.unsigned_abs(), found.1) == told) else {
         return Err(RestoreError::Header { file: file(), told, found });
     };
-    machine.announced.clear();
-    machine.store.restart_leases();
     let origin = format!("entry {} of cluster {}", header.applied, header.cluster);
-    Ok(Source { machine, origin, hash, notes: Vec::new() })
+    Ok(Source { machine: machine.for_new_cluster(), origin, hash, notes: Vec::new() })
 }
 
 /// Refuses a directory in which there is anything but what a file system puts there itself.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    Corruption, FileOptions, FileStorage, Founding, GroupId, Halted, Host, Keyring, KeyringError,
-    Limits, Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport, Restored,
-    SnapshotPolicy, StartError, Storage as _, StorageError, SyncMode,
+    Corruption, EntryId, FileOptions, FileStorage, Founding, GroupId, Halted, Host, Identity,
+    Keyring, KeyringError, Limits, Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport,
+    Restored, SnapshotPolicy, StartError, Storage as _, StorageError, SyncMode,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
@@ -30,19 +30,23 @@ use crate::frontend::accept::{ClientListener, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
+use crate::member::backups::{Backups, back_up, look_before_founding};
 use crate::member::corruption_check::compare_data;
+use crate::member::discovery::discover;
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::join::{self, MemberIdentity};
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
 use crate::member::mirror::MIRROR_VERSION;
 use crate::member::readiness::announce_when_ready;
+use crate::member::self_join::{Doorkeeper, ask_until_led};
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::{Member, transport, trouble};
-use crate::store::auto_compaction::compact_periodically;
+use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
 use crate::telemetry::certificate_expiry::watch_certificates;
+use crate::telemetry::decisions::Decisions;
 use crate::telemetry::logging::{name_member, open_outputs};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusals;
@@ -113,6 +117,9 @@ pub enum ServeError {
     /// Certificates or keys for clients cannot be used.
     #[error("cannot load the certificates for clients")]
     Keyring(#[source] KeyringError),
+    /// The settings of the store for backups are invalid.
+    #[error("cannot use --backup-url")]
+    Backups(#[source] std::io::Error),
     /// The node could not start.
     #[error("cannot start{}", start_advice(.0))]
     Start(#[source] Box<StartError>),
@@ -153,6 +160,7 @@ impl ServeError {
             | Self::Recovered { .. }
             | Self::Certificate(_)
             | Self::Keyring(_)
+            | Self::Backups(_)
             | Self::Start(_)
             | Self::Listen { .. }
             | Self::Join(_)
@@ -193,7 +201,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// [`ServeError`] with a remedy; nothing on disk is lost.
-pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
+pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -204,18 +212,21 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
     config.ports.prepare().map_err(ServeError::Certificate)?;
     let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
     let keyring = keyring.map_err(ServeError::Keyring)?;
-    let known = storage.identity().map(|disk| MemberIdentity::of_disk(&config, disk, &restored));
-    drop(restored);
-    let identity = if let Some(identity) = known {
-        identity
-    } else {
-        tokio::select! {
-            () = &mut stop => return Ok(()),
-            found = MemberIdentity::of_empty_disk(&config) => found.map_err(ServeError::Join)?,
-        }
+    let backups = config.backups.as_ref().map(Backups::open).transpose();
+    let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
+    let identity = tokio::select! {
+        biased;
+        found = identify(&mut config, storage.identity(), &restored) => found,
+        () = &mut stop => return Ok(()),
     };
+    let identity = identity.map_err(ServeError::Join)?;
+    let looks_for_backups =
+        restored.last == EntryId::ZERO && config.healing.is_some() && backups.is_some();
+    drop(restored);
     log_start(&config, identity);
-    let (member, host) = start_node(config, storage, identity)?;
+    let raft = raft_config(&config, identity);
+    let raft = if looks_for_backups { raft.with_founding(Founding::OnRequest) } else { raft };
+    let (member, host) = start_node(config, storage, (identity, raft), backups)?;
     let refusals = Arc::new(Refusals::new(Arc::clone(&member.metrics)));
     let listeners = listen(&member.config, keyring.as_ref(), &refusals).await?;
     let threads = WorkerPool::start()
@@ -230,7 +241,7 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
         };
         acceptors.spawn(accept(listener, port, client_listener, member.stopping.subscribe()));
     }
-    let mut background = spawn_background_tasks(&member);
+    let mut background = spawn_background_tasks(&member, looks_for_backups);
     let raft = member.raft.clone();
     let ended = tokio::select! {
         () = stop => Ok(()),
@@ -256,6 +267,22 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
     std::mem::forget(member.store.clone());
     tracing::info!("stopped");
     ended
+}
+
+/// Finds the initial members, if the disk has none, and the ids of this member and its cluster.
+async fn identify(
+    config: &mut Config,
+    disk: Option<Identity>,
+    restored: &Restored,
+) -> Result<MemberIdentity, join::JoinError> {
+    let is_blank = restored.last == EntryId::ZERO && restored.created.is_none();
+    if let Some(records) = config.discovery.clone().filter(|_| is_blank) {
+        discover(config, &records).await?;
+    }
+    match disk {
+        Some(disk) => Ok(MemberIdentity::of_disk(config, disk, restored)),
+        None => MemberIdentity::of_empty_disk(config).await,
+    }
 }
 
 /// Opens the data directory, if it is one for this member.
@@ -307,8 +334,21 @@ fn log_recovery(report: &RecoveryReport, restored: &Restored) {
 }
 
 /// Starts the background tasks of a member. They end when the set is dropped.
-fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
+fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> JoinSet<()> {
     let mut background = JoinSet::new();
+    if let Some(backups) = &member.continuous_backups {
+        background.spawn(back_up(Arc::clone(member), Arc::clone(backups)));
+        if looks_for_backups {
+            background.spawn(look_before_founding(Arc::clone(member), Arc::clone(backups)));
+        }
+    }
+    if let Some(quota) = member.config.quota.filter(|_| member.config.compacts_to_fit) {
+        let own = Arc::clone(member);
+        background.spawn(async move {
+            compact_to_fit(&own.raft, &own.store, quota, &own.decisions).await;
+        });
+    }
+    background.spawn(ask_until_led(Arc::clone(member)));
     background.spawn(follow_cluster(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
@@ -396,7 +436,8 @@ fn log_start(config: &Config, identity: MemberIdentity) {
 fn start_node(
     config: Config,
     storage: FileStorage,
-    identity: MemberIdentity,
+    (identity, raft): (MemberIdentity, RaftConfig),
+    continuous_backups: Option<Arc<Backups>>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
     if storage.identity().is_none() {
         marker::remove_all(&config.data_dir)
@@ -405,13 +446,15 @@ fn start_node(
     let is_extensive = config.has_extensive_metrics;
     let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
     let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
-    let machine = Machine { tokens: tokens.clone(), metrics: counted, ..Machine::default() };
+    let (tail, doorkeeper) =
+        (continuous_backups.as_ref().map(|it| it.tail.clone()), Doorkeeper::default());
+    let machine = Machine { tokens: tokens.clone(), metrics: counted, tail, ..Machine::default() };
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
-    let host = Raft::builder(raft_config(&config, identity))
+    let host = Raft::builder(raft)
         .storage(storage)
         .state_machine(machine)
-        .transport(transport::transport(&config, announced.clone()))
+        .transport(transport::transport(&config, announced.clone(), Arc::clone(&doorkeeper)))
         .snapshot_compression(config.snapshot_compression)
         .trace_one_in(config.trace_one_in)
         .operation_timeout(config.operation_timeout())
@@ -436,7 +479,7 @@ fn start_node(
         passwords: Passwords::new(config.users.bcrypt_cost),
     };
     let quota = Quota::new(store.clone(), config.quota, Arc::clone(&metrics));
-    let member = Member {
+    let member = Arc::new(Member {
         raft,
         log,
         store,
@@ -453,9 +496,12 @@ fn start_node(
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
         backups,
+        continuous_backups,
+        decisions: Decisions::default(),
         stopping: watch::Sender::new(false),
-    };
-    Ok((Arc::new(member), host))
+    });
+    doorkeeper.get_or_init(|| Arc::downgrade(&member));
+    Ok((member, host))
 }
 
 /// The settings of Raft for these settings of a member.
@@ -485,8 +531,9 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
         ClusterState::New => Founding::Majority,
         ClusterState::Auto | ClusterState::Existing => Founding::Unanimous,
     };
-    let raft =
+    let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
+    raft.healing = config.healing;
     raft.with_cluster_id(identity.cluster)
         .with_founding(founding)
         .with_heartbeat_interval(config.heartbeat_interval)

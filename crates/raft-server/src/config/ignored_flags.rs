@@ -53,7 +53,6 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
     ("v2-deprecation", Value, "", "there is no v2 store"),
     ("discovery-fallback", Value, "", DISCOVERY),
     ("discovery-proxy", Value, "", DISCOVERY),
-    ("discovery-srv-name", Value, "", DISCOVERY),
     ("discovery-token", Value, "", DISCOVERY),
     ("discovery-dial-timeout", Time, "", DISCOVERY),
     ("discovery-request-timeout", Time, "", DISCOVERY),
@@ -89,15 +88,14 @@ const QUORUM: &str = "an added member counts for the quorum only once it has the
 const SLOW: &str = "slow requests are counted in the metrics";
 const LEASES: &str = "leases always keep their remaining time when the leader changes";
 const TRACING: &str = "there is no OpenTelemetry; --trace-one-in logs the stages of writes";
-const DISCOVERY: &str = "discovery is not supported";
+const DISCOVERY: &str = "members are discovered by --discovery-srv alone";
 const REMOVED: &str = "it has none in etcd either";
 
 /// Flags that are refused: name, kind, the value that asks for nothing, and the reason.
 pub(super) const REFUSED: &[(&str, Kind, &str, &str)] = &[
     ("discovery", Value, "", MEMBERS),
-    ("discovery-srv", Value, "", MEMBERS),
     ("discovery-endpoints", Value, "", MEMBERS),
     ("force-new-cluster", Switch, "false", "raftd recover makes a new cluster from one member"),
 ];
 
-const MEMBERS: &str = "discovery is not supported; list the members in --initial-cluster";
+const MEMBERS: &str = "there is no discovery service; use --initial-cluster or --discovery-srv";

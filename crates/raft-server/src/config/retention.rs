@@ -26,7 +26,8 @@ pub(super) fn retention(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Rete
     let count = text.parse().ok().or_else(|| i64::try_from(integer(&text)?).ok());
     let count = count.filter(|count| *count >= 0);
     let time = duration(&count.map_or_else(|| text.clone(), |hours| format!("{hours}h")));
-    let retention = match (&*mode, count, time) {
+    // The mode `quota` needs no retention, and takes one as `periodic` does.
+    let retention = match (if mode == "quota" { "periodic" } else { &mode }, count, time) {
         // A number of hours that overflows a duration keeps everything.
         ("periodic" | "revision", _, Some(Duration::ZERO)) | ("periodic", Some(_), None) => {
             Some(Retention::All)
@@ -47,7 +48,7 @@ pub(super) fn retention(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Rete
         parsed.problems.push(format!(
             "--auto-compaction-mode={mode} with --auto-compaction-retention={text:?} is invalid; \
              write for example --auto-compaction-retention=1h, or --auto-compaction-mode=revision \
-             --auto-compaction-retention=10000"
+             --auto-compaction-retention=10000, or --auto-compaction-mode=quota"
         ));
         Retention::All
     })

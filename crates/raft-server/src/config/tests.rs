@@ -258,7 +258,7 @@ fn the_sample_of_etcd_starts() {
 fn what_would_lead_elsewhere_is_refused() {
     for (argument, reason) in [
         ("--force-new-cluster", "raftd recover makes a new cluster"),
-        ("--discovery-srv=example.org", "discovery is not supported"),
+        ("--discovery=https://example.org/token", "there is no discovery service"),
     ] {
         let name = argument.split('=').next().unwrap();
         let sentence = violation(&[argument]);
@@ -638,7 +638,7 @@ const RULES: [(&[&str], &str); 51] = [
     ),
     (
         &["--preferred-leaders=n1"],
-        "--preferred-leaders: \"n1\" is neither a name in --initial-cluster nor an id; write for",
+        "--preferred-leaders: \"n1\" is neither a name in --initial-cluster nor an id or a peer",
     ),
     (&["--preferred-leaders=1,1"], "--preferred-leaders names 1 twice"),
     (&["--snapshot-count=-1"], "--snapshot-count \"-1\" is not a whole number from 0 to"),

@@ -10,9 +10,11 @@ use raft_runtime::{SnapshotCompression, SyncMode};
 
 use super::addresses::{Addresses, ports, words};
 use super::auth::{TOKEN_SECONDS_MAX, users};
+use super::backups::backups;
 use super::clients::{clients, time};
 use super::flag_table::flag;
 use super::go_flags::{Parsed, integer, switch};
+use super::healing::{discovery, healing, join_secret};
 use super::ids::MemberId;
 use super::logs::{log_format, log_level, log_outputs, log_rotation};
 use super::retention::{quota, retention};
@@ -28,15 +30,20 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
     let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(format!("{name}.etcd")));
 
     let addresses = Addresses::read(&mut parsed);
+    let (state, discovery) = (cluster_state(&mut parsed), discovery(&mut parsed));
     let initial_cluster = initial_cluster(&name, &addresses.advertise_peer, &mut parsed);
-    check_membership(&name, &addresses.advertise_peer, &initial_cluster, &mut parsed.problems);
+    check_membership(
+        (&name, &addresses.advertise_peer),
+        &initial_cluster,
+        state,
+        &mut parsed.problems,
+    );
     let ports = ports(&mut parsed, &data_dir, &addresses, &initial_cluster);
     warnings.extend(tls::warnings(&ports, &addresses.listen_peer));
     let initial_cluster_token = parsed.text("initial-cluster-token").unwrap_or("etcd-cluster");
     let initial_cluster_token = initial_cluster_token.to_owned();
-    let id = |urls: &[Url]| MemberId::of(urls, &initial_cluster_token);
-    let ids = initial_cluster.iter().map(|(name, urls)| (name.as_str(), id(urls))).collect();
-    let preferred_leaders = preferred_leaders(&mut parsed, &ids);
+    let preferred_leaders =
+        preferred_leaders(&mut parsed, &initial_cluster, &initial_cluster_token);
     let (heartbeat_interval, election_timeout) = timing(&mut parsed);
     let log_outputs = log_outputs(&mut parsed);
 
@@ -52,17 +59,19 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         ports,
         initial_cluster,
         initial_cluster_token,
-        initial_cluster_state: cluster_state(&mut parsed),
+        initial_cluster_state: state,
+        discovery,
+        healing: healing(&mut parsed, state, warnings),
+        join_secret: join_secret(&mut parsed),
+        backups: backups(&mut parsed, warnings),
         heartbeat_interval,
         election_timeout,
         preferred_leaders,
         snapshot_count: snapshot_count(&mut parsed),
-        snapshot_catchup_entries: parsed.number(
-            flag("snapshot-catchup-entries"),
-            5_000,
-            (0, SNAPSHOT_ENTRIES.1),
-        ),
+        snapshot_catchup_entries: catchup_entries(&mut parsed),
         retention: retention(&mut parsed, warnings),
+        compacts_to_fit: parsed.text("auto-compaction-mode") == Some("quota")
+            || parsed.is_on("self-operation"),
         quota: quota(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
@@ -76,6 +85,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         users: users(&mut parsed, warnings),
         accept_data_loss: accept_data_loss(&parsed, warnings),
         allows_downgrade: parsed.is_on("allow-downgrade"),
+        audit_prefixes: audit_prefixes(&mut parsed),
         log_level: log_level(&mut parsed),
         log_format: log_format(&mut parsed),
         log_rotation: log_rotation(&mut parsed, &log_outputs),
@@ -83,11 +93,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         trace_one_in: parsed.number(flag("trace-one-in"), 0, (0, u64::MAX)),
         warnings: warnings.clone(),
     };
-    if parsed.problems.is_empty() {
-        Ok(config)
-    } else {
-        Err(ConfigError { violations: parsed.problems })
-    }
+    parsed.problems.is_empty().then_some(config).ok_or(ConfigError { violations: parsed.problems })
 }
 
 /// etcd takes any number for these flags, and operators write a huge one to mean no limit.
@@ -116,6 +122,24 @@ fn directory(parsed: &Parsed, name: &str) -> Option<PathBuf> {
 fn snapshot_count(parsed: &mut Parsed) -> u64 {
     let count = parsed.number(flag("snapshot-count"), 0, (0, SNAPSHOT_ENTRIES.1));
     if count == 0 { 10_000 } else { count }
+}
+
+fn catchup_entries(parsed: &mut Parsed) -> u64 {
+    parsed.number(flag("snapshot-catchup-entries"), 5_000, (0, SNAPSHOT_ENTRIES.1))
+}
+
+/// Reads the prefixes of audited keys, of which `*` stands for all.
+fn audit_prefixes(parsed: &mut Parsed) -> Vec<String> {
+    let words = words(parsed.text("audit-prefixes").unwrap_or_default());
+    let prefixes: Vec<String> =
+        words.map(|word| if word == "*" { "" } else { word }.to_owned()).collect();
+    if !prefixes.is_empty()
+        && matches!(parsed.text("log-level"), Some("warn" | "error" | "panic" | "fatal"))
+    {
+        let problem = "--audit-prefixes writes lines of the level info; write --log-level=info";
+        parsed.problems.push(problem.to_owned());
+    }
+    prefixes
 }
 
 /// Reads an allow list. An empty result allows everything, which etcd also writes as `*`.
@@ -205,9 +229,9 @@ fn initial_cluster(name: &str, own: &[Url], parsed: &mut Parsed) -> BTreeMap<Str
 }
 
 fn check_membership(
-    name: &str,
-    own: &[Url],
+    (name, own): (&str, &[Url]),
     members: &BTreeMap<String, Vec<Url>>,
+    state: ClusterState,
     problems: &mut Vec<String>,
 ) {
     // A member list that could not be read at all was already reported.
@@ -215,6 +239,10 @@ fn check_membership(
         return;
     }
     let Some(listed) = members.get(name) else {
+        // With `auto` this is a new member, unless a listed one has its URL under another name.
+        if state == ClusterState::Auto && !members.values().flatten().any(|url| own.contains(url)) {
+            return;
+        }
         let names: Vec<&str> = members.keys().map(String::as_str).collect();
         problems.push(format!(
             "--name {name} is not in --initial-cluster, which lists {}; add {name}={} to it or \
@@ -239,7 +267,8 @@ fn listed_urls(urls: &[Url]) -> String {
 }
 
 fn cluster_state(parsed: &mut Parsed) -> ClusterState {
-    match parsed.text("initial-cluster-state").unwrap_or("new") {
+    let default = if parsed.is_on("self-operation") { "auto" } else { "new" };
+    match parsed.text("initial-cluster-state").unwrap_or(default) {
         "" | "new" => ClusterState::New,
         "auto" => ClusterState::Auto,
         "existing" => ClusterState::Existing,
@@ -255,12 +284,18 @@ fn cluster_state(parsed: &mut Parsed) -> ClusterState {
     }
 }
 
-/// Reads `n1,8e9e05c52164694d`: names of --initial-cluster, and ids as they are shown.
-fn preferred_leaders(parsed: &mut Parsed, known: &BTreeMap<&str, MemberId>) -> Vec<MemberId> {
+/// Reads `n1,8e9e05c52164694d`: names of --initial-cluster, ids as they are shown, and the peer
+/// URLs of members that are discovered or join.
+fn preferred_leaders(
+    parsed: &mut Parsed,
+    known: &BTreeMap<String, Vec<Url>>,
+    token: &str,
+) -> Vec<MemberId> {
     let text = parsed.text("preferred-leaders").unwrap_or_default().to_owned();
     let mut preferred = Vec::new();
     for word in words(&text) {
-        let id = known.get(word).copied();
+        let urls = known.get(word).cloned().or_else(|| Some(vec![Url::parse(word).ok()?]));
+        let id = urls.map(|urls| MemberId::of(urls, token));
         let id = id.or_else(|| u64::from_str_radix(word, 16).ok().map(MemberId::from));
         match id.filter(|id| id.get() != 0) {
             Some(id) if preferred.contains(&id) => {
@@ -268,7 +303,8 @@ fn preferred_leaders(parsed: &mut Parsed, known: &BTreeMap<&str, MemberId>) -> V
             }
             Some(id) => preferred.push(id),
             None => parsed.problems.push(format!(
-                "--preferred-leaders: {word:?} is neither a name in --initial-cluster nor an id; \
+                "--preferred-leaders: {word:?} is neither a name in --initial-cluster nor an id \
+                 or a peer URL; \
                  write for example --preferred-leaders=n1,8e9e05c52164694d"
             )),
         }

@@ -240,7 +240,7 @@ impl Services {
         let uri = request.uri().clone();
         let mut answer = match credentials::check(&self.member, &mut request, from).await {
             Ok(caller) => {
-                let answer = self.call(method.is_some(), request).await;
+                let answer = audit::CLIENT.scope(from, self.call(method.is_some(), request)).await;
                 if let Some(caller) = &caller {
                     audit::answered(caller, uri.path(), from, answer.headers());
                 }
@@ -269,7 +269,7 @@ impl Services {
             Err(status) => return answered(status.into_http(), Some(&method)),
         };
         let api = Arc::clone(&self.api);
-        if !credentials::are_needed(&self.member) {
+        if !credentials::are_needed(&self.member) && self.member.config.audit_prefixes.is_empty() {
             return Box::pin(async move {
                 reply(call.answer(api, Extensions::new(), gzip).await, &method)
             });
@@ -328,7 +328,8 @@ async fn call_store_as(
         Err(status) => return reply(Err(status), method),
     };
     let (parts, _) = request.into_parts();
-    let reply = reply(call.answer(api, parts.extensions, gzip).await, method);
+    let reply =
+        reply(audit::CLIENT.scope(from, call.answer(api, parts.extensions, gzip)).await, method);
     if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
         audit::answered(caller, parts.uri.path(), from, answer.headers());
     }

@@ -7,6 +7,8 @@
 //!   since, so a joining member asks the running ones.
 //! * The id of a joining member is the one under which the running members look for it. Only if it
 //!   was not added yet, the flags give the id that it will get.
+//! * With `auto`, a member that is not listed, or finds another cluster than its flags describe,
+//!   asks that cluster for its id (`self_join.rs`). Nothing is written until it has one.
 //! * Only a member of a *new* cluster begins with a membership. A joining member waits to be added.
 
 use std::collections::BTreeMap;
@@ -22,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
-use crate::member::{Member, transport, trouble};
+use crate::member::{Member, self_join, transport, trouble};
 use crate::telemetry::systemd::notify;
 
 /// The ids of a member, and how a disk without a log is initialized.
@@ -44,9 +46,10 @@ impl MemberIdentity {
     /// it.
     pub fn of_disk(config: &Config, disk: Identity, restored: &Restored) -> Self {
         let (own, founded) = (MemberId::from(disk.peer.node.get()), cluster(config));
-        let may_found = config.initial_cluster_state != ClusterState::Existing;
-        if may_found && is_of_another_member(config, own, restored) {
-            return Self { member: config.member_id(), cluster: founded, is_founder: true };
+        let is_checked = config.initial_cluster_state != ClusterState::Existing;
+        let may_found = is_checked && config.is_initial_member();
+        if is_checked && is_of_another_member(config, own, restored) {
+            return Self { member: config.member_id(), cluster: founded, is_founder: may_found };
         }
         // The disk of a joining member may not have its membership yet. Starting with the
         // membership of the flags would let this member vote before it was added.
@@ -64,16 +67,34 @@ impl MemberIdentity {
         if config.initial_cluster_state == ClusterState::Existing {
             return Self::learned(config).await;
         }
-        // A restored or recovered cluster has the id of the flags only for clients. Its members
-        // would refuse the connections of this one, which might then bootstrap the cluster again.
-        let (others, protection) = (other_addresses(config), &config.ports.peers);
-        let (found, _) =
-            timeout(PROBE_TIME_MAX, probe_all(&others, protection)).await.unwrap_or_default();
-        let successors =
-            found.values().map(|other| Self { cluster: other.cluster, is_founder: false, ..first });
-        let mut successors = successors
-            .filter(|it| it.cluster != first.cluster && it.cluster_id() == first.cluster_id());
-        Ok(successors.next().unwrap_or(first))
+        let (others, mut logged) = (other_addresses(config), Vec::new());
+        // A slow name server must not delay a founding. A member that joins has to wait for it.
+        let limit = if config.is_initial_member() { PROBE_TIME_MAX } else { Duration::MAX };
+        loop {
+            let (found, errors) = probe_all(&others, &config.ports.peers, limit).await;
+            // A restored or recovered cluster has the id of the flags only for clients. Its members
+            // would refuse the connections of this one, which might then bootstrap the cluster
+            // again.
+            let theirs =
+                found.values().map(|it| Self { cluster: it.cluster, is_founder: false, ..first });
+            let ours: Vec<Self> =
+                theirs.filter(|it| it.cluster_id() == first.cluster_id()).collect();
+            let is_expected = config.is_initial_member() && (found.is_empty() || !ours.is_empty());
+            if config.initial_cluster_state != ClusterState::Auto || is_expected {
+                return Ok(ours
+                    .into_iter()
+                    .find(|it| it.cluster != first.cluster)
+                    .unwrap_or(first));
+            }
+            agreed(first.member, &found)?;
+            notify("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=asking the cluster to add this member");
+            match self_join::ask(config, first.member, found).await {
+                Ok((member, cluster)) => return Ok(Self { member, cluster, is_founder: false }),
+                Err(reasons) if reasons.is_empty() => self_join::log_refusals(errors, &mut logged),
+                Err(reasons) => self_join::log_refusals(reasons, &mut logged),
+            }
+            sleep(self_join::ASK_INTERVAL).await;
+        }
     }
 
     /// The ids of a new member of a running cluster.
@@ -121,7 +142,7 @@ fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -
 }
 
 /// The other members of `--initial-cluster`, with each of their addresses.
-fn other_addresses(config: &Config) -> Vec<(String, String)> {
+pub(super) fn other_addresses(config: &Config) -> Vec<(String, String)> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     others.flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.authority()))).collect()
 }
@@ -164,6 +185,14 @@ pub enum JoinError {
         /// The answering members, by cluster.
         found: Vec<String>,
     },
+    /// The SRV records do not give the initial members.
+    #[error("--discovery-srv={domain}: {cause}")]
+    Discovery {
+        /// The domain of the records.
+        domain: String,
+        /// The result of the last lookup.
+        cause: String,
+    },
     /// A member with the same id is running at another address.
     #[error(
         "{address} is listed as the URL of another member, but member {member} answers, which is \
@@ -205,7 +234,7 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
     let mut slowest = Duration::ZERO;
     loop {
         let asked = clock::now();
-        let (found, last) = probe_all(&addresses, &config.ports.peers).await;
+        let (found, last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         slowest = slowest.max(asked.elapsed());
         if let Some(cluster) = agreed(config.member_id(), &found)? {
             tracing::info!(
@@ -229,16 +258,21 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
     }
 }
 
-/// The members that answered, by address, and the errors of the others.
-async fn probe_all(
+/// The members that answered, by address, and the errors of the others. `limit` is for each member,
+/// and includes the lookup of its name.
+pub(super) async fn probe_all(
     addresses: &[(String, String)],
     protection: &Protection,
+    limit: Duration,
 ) -> (BTreeMap<String, Identity>, Vec<String>) {
     let mut asked = JoinSet::new();
     for (name, address) in addresses.iter().cloned() {
         let protection = protection.clone();
         asked.spawn(async move {
-            let answer = probe(&address, &protection, PROBE_TIME_MAX).await;
+            let answer = match timeout(limit, probe(&address, &protection, PROBE_TIME_MAX)).await {
+                Ok(answer) => answer.map_err(|error| error.to_string()),
+                Err(_) => Err(format!("no answer within {limit:?}")),
+            };
             (name, address, answer)
         });
     }
@@ -290,8 +324,11 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
             _ = added => return,
             () = sleep(WAITING_LOG_DELAY) => {}
         }
-        // A refused member has another problem, which `trouble.rs` logs.
-        if trouble::refusal(member).is_some() || !member.raft.troubles().is_empty() {
+        // `trouble.rs` and `self_join.rs` log the causes that they know.
+        if trouble::refusal(member).is_some()
+            || !member.raft.troubles().is_empty()
+            || member.config.healing.is_some()
+        {
             continue;
         }
         let refused = member.raft.metrics().network().refused.into_values();
@@ -320,7 +357,7 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
 }
 
 /// The time limit for finding the cluster, long enough to start the other members manually.
-const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
+pub(super) const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// How long a joining member waits to be dialled. Members dial a new one once a second, and less
 /// often if its machine did not answer.

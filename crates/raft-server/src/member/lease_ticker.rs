@@ -15,6 +15,7 @@ use raft_kv::{LeaseChange, LeaseResponse, Response};
 use raft_runtime::RoleName;
 use tokio::time::{Instant, sleep};
 
+use crate::auth::audit::Audited;
 use crate::auth::{Caller, known};
 use crate::member::Member;
 use crate::store::proposer::{decode, partly_applied, write_refused};
@@ -53,6 +54,8 @@ async fn propose(
     let command = Bytes::from(change.encode_for(known(caller)));
     let answer = if let LeaseChange::Renew { .. } = change {
         renew(member, command).await?
+    } else if let LeaseChange::Revoke { lease } = change {
+        revoke(member, lease, command, caller).await?
     } else {
         member.log.propose(command).await?
     };
@@ -60,6 +63,26 @@ async fn propose(
         return Err(Status::internal("etcdserver: another change was made"));
     };
     Ok(changed)
+}
+
+/// Proposes a revocation, with the audit lines for the keys that it deletes.
+async fn revoke(
+    member: &Member,
+    lease: i64,
+    command: Bytes,
+    caller: Option<&Caller>,
+) -> Result<Response, Status> {
+    let prefixes = &member.config.audit_prefixes;
+    if !prefixes.is_empty() {
+        // A member that is behind would not know all keys of the lease.
+        member.log.linearizable().await?;
+    }
+    let audited = Audited::revocation(prefixes, caller, &member.store, lease);
+    let answer = member.log.propose(command).await;
+    if let Some(audited) = audited {
+        audited.end(answer.as_ref());
+    }
+    answer
 }
 
 /// Proposes a renewal. A member answers only once its own disk has the entry, so with a slow disk

@@ -18,6 +18,14 @@ impl Member {
             .collect()
     }
 
+    /// The members as the header of a backup has them.
+    pub(crate) async fn members_for_backup(&self) -> Vec<raft_backup::Member> {
+        let listed = |pb::Member { id, name, peer_urls, client_urls, is_learner }| {
+            raft_backup::Member { id, name, is_learner, peer_urls, client_urls }
+        };
+        self.members().await.into_iter().map(listed).collect()
+    }
+
     /// The membership with everything that etcd's API does not show.
     pub async fn show(&self) -> own::ShowResponse {
         let membership = self.raft.membership().await;

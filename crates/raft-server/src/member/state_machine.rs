@@ -17,12 +17,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::Message;
+use raft_archive::Tail;
 use raft_kv::{Action, LeaseChange, Proposal, SharedStore, decode_answer};
 use raft_runtime::{
     EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
 
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
+use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
 use crate::store::watchers::Watchers;
@@ -58,6 +60,11 @@ impl Announced {
             return Vec::new();
         }
         self.0.all.read().values().filter_map(ClusterFlag::from_announcement).collect()
+    }
+
+    /// The ids of the announcements that pass a test.
+    pub(crate) fn ids_where(&self, test: impl Fn(&Member) -> bool) -> Vec<u64> {
+        self.0.all.read().values().filter(|member| test(member)).map(|member| member.id).collect()
     }
 
     /// Removes all announcements.
@@ -151,6 +158,9 @@ pub struct Machine {
     pub metrics: Arc<Metrics>,
     /// Measures the time of applied commands.
     pub(crate) clock: BatchClock,
+    /// The newest commands, for continuous backups. Announcements and tokens are left out, because
+    /// a restored cluster has its own.
+    pub(crate) tail: Option<Tail>,
 }
 
 impl Default for Machine {
@@ -164,11 +174,28 @@ impl Default for Machine {
             mirror: Mirror::default(),
             metrics: Arc::default(),
             clock: BatchClock::default(),
+            tail: None,
         }
     }
 }
 
 impl Machine {
+    /// Drops what belongs to the cluster of a backup: its members, its mirror, the time of leases.
+    pub(crate) fn for_new_cluster(self) -> Self {
+        self.announced.clear();
+        self.mirror.end();
+        self.store.restart_leases();
+        self
+    }
+
+    /// Passes a command that was just applied to watches and backups.
+    fn publish(&self, id: EntryId, command: &[u8]) {
+        self.watchers.wake();
+        if let Some(tail) = &self.tail {
+            tail.push(id.index.get(), self.store.revision(), clock::unix_millis(), command);
+        }
+    }
+
     /// Applies a command of the store, and counts it, unless it was counted before a restart.
     fn apply_to_store(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         let before = SharedStore::is_compaction(command).then(|| {
@@ -204,6 +231,7 @@ impl Machine {
         };
         self.store.restore(&mut cursor)?;
         self.mirror.restore(mirror);
+        self.tail.iter().for_each(|tail| tail.reset(self.store.revision()));
         self.watchers.wake();
         self.announced.replace(announced)
     }
@@ -225,7 +253,7 @@ impl StateMachine for Machine {
             }
             Some((&MIRROR, body)) => {
                 let answer = self.mirror.apply(body, &self.store);
-                self.watchers.wake();
+                self.publish(id, command);
                 Ok(answer)
             }
             Some(_) | None => {
@@ -236,7 +264,7 @@ impl StateMachine for Machine {
                 {
                     self.mirror.end();
                 }
-                self.watchers.wake();
+                self.publish(id, command);
                 Ok(answer)
             }
         }

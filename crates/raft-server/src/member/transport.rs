@@ -1,15 +1,21 @@
 //! The transport between the members, as the flags describe it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use raft_runtime::{NodeId, TcpConfig, TcpTransport};
 
 use crate::config::ids::MemberId;
 use crate::config::{Config, Url};
+use crate::member::self_join::{Doorkeeper, answer};
 use crate::member::state_machine::Announced;
 
 /// The transport of a member.
-pub(crate) fn transport(config: &Config, announced: Announced) -> TcpTransport {
+pub(crate) fn transport(
+    config: &Config,
+    announced: Announced,
+    doorkeeper: Doorkeeper,
+) -> TcpTransport {
     let mut listen = addresses(&config.listen_peer_urls).into_iter();
     let first = listen.next().unwrap_or_else(|| "127.0.0.1:2380".to_owned());
     let transport = TcpTransport::new(TcpConfig {
@@ -26,6 +32,9 @@ pub(crate) fn transport(config: &Config, announced: Announced) -> TcpTransport {
     let initial: BTreeMap<u64, Vec<String>> =
         ids.zip(config.initial_cluster.values().map(|urls| addresses(urls))).collect();
     transport
+        .with_guest_handler(Arc::new(move |request| {
+            Box::pin(answer(Arc::clone(&doorkeeper), request))
+        }))
         .with_listen_addresses(listen.collect())
         .with_fallback_addresses(
             config.initial_cluster.values().flatten().map(Url::authority).collect(),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft_runtime::{Extent, NodeId, Refusal, RefusalCode, Trouble};
+use raft_runtime::{Decision, EntryId, Extent, NodeId, Refusal, RefusalCode, Trouble};
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
@@ -52,20 +52,13 @@ impl Member {
     pub(crate) fn message(&self, trouble: &Trouble) -> String {
         let id = self.id();
         match trouble {
-            Trouble::WaitingForFounders { missing } => {
-                let without = match self.config.initial_cluster_state {
-                    ClusterState::New => "a majority of the initial members is enough",
-                    ClusterState::Auto | ClusterState::Existing => {
-                        "only if the cluster has never run, --initial-cluster-state=new founds it \
-                         with a majority"
-                    }
-                };
-                format!(
-                    "this member is empty and waits for the other initial members, which may have \
-                     data: start {}; {without}",
-                    self.names(missing)
-                )
-            }
+            Trouble::WaitingForFounders { missing } => self.why_not_founding(missing),
+            Trouble::NotAdmitted { holder } if self.config.healing.is_some() => format!(
+                "this member is empty, but {} has data of the cluster, so it founds no new one: \
+                 the leader readmits it once the other members are a quorum, so start those that \
+                 are down",
+                self.name(*holder)
+            ),
             Trouble::NotAdmitted { holder } => format!(
                 "this member is empty, but {} has data of the cluster, so it founds no new one: it \
                  joins once the cluster has a leader; if it lost its disk, run raftctl member \
@@ -113,6 +106,48 @@ impl Member {
         }
     }
 
+    /// Why the backups keep this empty member from founding a cluster, if they do.
+    fn objection(&self) -> Option<String> {
+        self.continuous_backups.as_ref()?.state().objection
+    }
+
+    fn why_not_founding(&self, missing: &[NodeId]) -> String {
+        if let Some(objection) = self.objection() {
+            return objection;
+        }
+        if missing.is_empty() {
+            return "this member is empty, and looks for backups before it founds a cluster"
+                .to_owned();
+        }
+        let without = match self.config.initial_cluster_state {
+            _ if self.continuous_backups.is_some() && self.config.healing.is_some() => {
+                "one that runs may have found backups, which its log says"
+            }
+            ClusterState::New => "a majority of the initial members is enough",
+            ClusterState::Auto | ClusterState::Existing => {
+                "only if the cluster has never run, --initial-cluster-state=new founds it \
+                         with a majority"
+            }
+        };
+        format!(
+            "this member is empty and waits for the other initial members, which may have \
+                     data: start {}; {without}",
+            self.names(missing)
+        )
+    }
+
+    /// A decision of the leader in words, with the names of the members.
+    pub(crate) fn describe_decision(&self, decision: &Decision) -> String {
+        let nodes = match *decision {
+            Decision::Readmit { node, .. } | Decision::Promote { node } => vec![node],
+            Decision::Exchange { node, spare, .. } => vec![node, spare],
+            _ => Vec::new(),
+        };
+        let named =
+            |text: String, node: &NodeId| text.replace(&node.to_string(), &self.name(*node));
+        nodes.iter().fold(decision.to_string(), named)
+    }
+
     /// `n1 (8e9e05c52164694d)`, or the id alone.
     fn name(&self, node: NodeId) -> String {
         let announced = self.announced.get(node.get()).map(|member| member.name);
@@ -152,7 +187,7 @@ fn describe(extent: &Extent) -> String {
 /// Logs each trouble and each refusal when it begins, and then once a minute.
 pub(crate) async fn log_troubles(member: Arc<Member>) {
     let leaderless_max = LEADERLESS_MIN.max(3 * member.config.election_timeout);
-    let (mut led_at, mut logged) = (clock::now(), BTreeMap::new());
+    let (began, mut led_at, mut logged) = (clock::now(), clock::now(), BTreeMap::new());
     loop {
         sleep(POLL_INTERVAL).await;
         logged.retain(|_, at: &mut Instant| at.elapsed() < LOG_INTERVAL);
@@ -162,13 +197,19 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
             is_new
         };
         let troubles = member.raft.troubles();
-        for trouble in troubles.iter().filter(|it| is_due((it.name(), it.node()))) {
+        let kind = |trouble: &Trouble| {
+            let is_founding = matches!(trouble, Trouble::WaitingForFounders { .. });
+            if is_founding && member.objection().is_some() { "backups" } else { trouble.name() }
+        };
+        for trouble in troubles.iter().filter(|it| is_due((kind(it), it.node()))) {
             log_trouble(&member, trouble);
         }
         // With a majority of empty disks, no leader is left that could readmit this one.
         let has_no_quorum = troubles.iter().any(|it| matches!(it, Trouble::MajorityEmpty { .. }));
-        if let Some(refusal) = refusal(&member).filter(|_| !has_no_quorum && is_due(("disk", None)))
-        {
+        // With healing, the leader refuses a new disk only until the old one has been silent.
+        let refusal = refusal(&member)
+            .filter(|_| member.config.healing.is_none() || began.elapsed() > HEALING_TIME);
+        if let Some(refusal) = refusal.filter(|_| !has_no_quorum && is_due(("disk", None))) {
             log_refused_disk(&member, &refusal);
         }
         if member.raft.leader().is_some() {
@@ -177,7 +218,7 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         let refusal = refused_for(&member, RefusalCode::Cluster)
             .filter(|_| led_at.elapsed() > leaderless_max);
         if let Some(refusal) = refusal.filter(|_| is_due(("cluster", None))) {
-            log_other_cluster(&refusal);
+            log_other_cluster(&member, &refusal);
         }
     }
 }
@@ -230,7 +271,15 @@ fn log_refused_disk(member: &Member, refusal: &str) {
 
 /// Logs that another cluster answers at the addresses of the peers. This disk may have the only
 /// copy of the data, so the first advice is to correct the addresses.
-fn log_other_cluster(refusal: &str) {
+fn log_other_cluster(member: &Member, refusal: &str) {
+    if member.config.healing.is_some() && member.raft.metrics().status().last == EntryId::ZERO {
+        return tracing::error!(
+            refusal,
+            "members of another cluster answer at the addresses of this member's peers, perhaps \
+             since a restore, and this member has no data: to join them, start it with an empty \
+             data directory while they run; otherwise correct the addresses"
+        );
+    }
     tracing::error!(
         refusal,
         remedy = "correct the addresses of the members, in DNS or with raftctl member update",
@@ -245,6 +294,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The least time without a leader before a refusal by another cluster is logged. An election needs
 /// a while.
 const LEADERLESS_MIN: Duration = Duration::from_secs(2);
+
+/// A leader with healing has usually readmitted a member within this time.
+const HEALING_TIME: Duration = Duration::from_secs(15);
 
 /// Time between two log lines about the same trouble.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);

@@ -1,4 +1,4 @@
-//! Automatic compaction of history beyond the configured retention.
+//! Automatic compaction of history beyond the configured retention, or beyond what fits the quota.
 //!
 //! Every member records the newest revision over time, so that a new leader can compact at once.
 //! Only the leader proposes compactions.
@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use raft_kv::{Command, CompactionRequest, SharedStore};
 use raft_runtime::{Raft, RoleName};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::config::Retention;
+use crate::store::proposer::decode;
+use crate::telemetry::decisions::Decisions;
 
 /// Compacts the history periodically while this member runs. Returns at once if all history is
 /// kept.
@@ -36,17 +39,71 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
         let Some(oldest) = oldest.filter(|oldest| is_leader && *oldest > compacted.max(1)) else {
             continue;
         };
-        // While authentication is on, a plain compaction would need a caller with the role root.
-        let proposal = if store.is_auth_enabled() {
-            raft_kv::forget(oldest)
-        } else {
-            Command::Compact(CompactionRequest { revision: oldest, physical: false }).encode()
+        compact(&raft, &store, oldest).await;
+    }
+}
+
+/// Compacts the oldest history whenever the store comes near its quota. While a client such as
+/// Kubernetes compacts often enough, this does nothing.
+pub(crate) async fn compact_to_fit(
+    raft: &Raft,
+    store: &SharedStore,
+    quota: u64,
+    decisions: &Decisions,
+) {
+    let share = |percent: u64| quota / 100 * percent;
+    let mut futile_at = None;
+    loop {
+        // A store that is far from its quota lets an idle member sleep longer.
+        sleep(if store.bytes() < share(50) { FIT_STEP * 5 } else { FIT_STEP }).await;
+        if store.bytes() < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id()) {
+            continue;
+        }
+        let (stats, frozen) = (store.stats(), store.clone());
+        // Without a write, or within a second, another search would find little more.
+        let is_futile = |(revision, at): (i64, Instant)| {
+            revision == stats.revision || at.elapsed() < FIT_STEP * 20
         };
-        // A failed proposal is retried at the next tick.
-        if let Err(error) = raft.propose(proposal).await {
-            tracing::warn!(%error, "automatic compaction failed");
+        if stats.reclaimable_changes > 0 || futile_at.is_some_and(is_futile) {
+            continue;
+        }
+        let excess = stats.bytes.saturating_sub(share(FIT_END_PERCENT));
+        // Half of the history stays, because lists and watches that are under way need the newest.
+        let search = move || {
+            let (_, history) = frozen.revision_that_frees(2 * excess);
+            frozen.revision_that_frees(excess.min(history / 2))
+        };
+        let Ok((oldest, freed)) = spawn_blocking(search).await else { return };
+        // If the keys themselves fill the store, watches would lose their history for nothing.
+        if freed <= share(1) || oldest <= stats.compacted_revision {
+            futile_at = Some((stats.revision, Instant::now()));
+        } else if compact(raft, store, oldest).await {
+            let bytes = stats.bytes;
+            decisions.record(format!(
+                "compacted the history before revision {oldest}: the store had {bytes} bytes of a \
+                 quota of {quota}"
+            ));
         }
     }
+}
+
+/// The shares of the quota at which history is compacted, and down to which.
+const FIT_BEGIN_PERCENT: u64 = 80;
+const FIT_END_PERCENT: u64 = 70;
+
+const FIT_STEP: Duration = Duration::from_millis(50);
+
+/// Proposes a compaction, and returns whether it was applied. The caller tries again later.
+async fn compact(raft: &Raft, store: &SharedStore, oldest: i64) -> bool {
+    // While authentication is on, a plain compaction would need a caller with the role root.
+    let proposal = if store.is_auth_enabled() {
+        raft_kv::forget(oldest)
+    } else {
+        Command::Compact(CompactionRequest { revision: oldest, physical: false }).encode()
+    };
+    let answer = raft.propose(proposal).await;
+    let answer = answer.inspect_err(|error| tracing::warn!(%error, "automatic compaction failed"));
+    answer.is_ok_and(|answer| decode(&answer).is_ok())
 }
 
 /// Samples of the newest revision, with their times.

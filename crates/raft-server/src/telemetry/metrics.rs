@@ -144,6 +144,14 @@ families! {
         "1 during a change of voters, while old and new majority have to agree.";
     failures_tolerated: Gauge = Gauge::new(), "raftd_failures_tolerated",
         "Connected voters that may fail before the quorum is lost.";
+    backup_lag: Gauge = Gauge::new(), "raftd_backup_lag_seconds",
+        "On the leader, the time after which writes cannot be restored from --backup-url yet.";
+    backup_failures: Counter = Counter::new(), "raftd_backup_failures_total",
+        "Attempts to write, verify or prune backups that failed.";
+    backup_gaps: Counter = Counter::new(), "raftd_backup_gaps_total",
+        "Full backups that were taken because entries before them had not reached the store.";
+    full_backups: Counter = Counter::new(), "raftd_backup_full_total",
+        "Full backups that this member has written to --backup-url and verified.";
     transfers: Counter = Counter::new(), "raftd_leadership_transfers_total",
         "Leadership transfers requested of this member while it led.";
 

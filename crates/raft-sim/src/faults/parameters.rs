@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use raft_core::{
-    ClockBound, Founding, Limits, Member, Membership, NodeId, RaftConfig, SessionLimits,
+    ClockBound, Founding, Healing, Limits, Member, Membership, NodeId, RaftConfig, SessionLimits,
     SnapshotPolicy,
 };
 use raft_storage::{Alignment, FileOptions, SnapshotCompression};
@@ -99,6 +99,8 @@ pub(crate) struct Parameters {
     /// Whether the nodes begin as version 0.1, and are upgraded when they restart.
     pub(crate) upgrades: bool,
     pub(crate) habits: Vec<Habit>,
+    /// Whether and when leaders repair their groups.
+    pub(crate) healing: Option<Healing>,
 }
 
 impl Deref for Parameters {
@@ -149,6 +151,8 @@ impl Parameters {
         let election_ns = heartbeat_ns * c.between(Site::Swarm, 3, 11);
         let (class, alignment) = draw_class(c);
         let election_spread = *c.pick(Site::Swarm, &[2, 2, 2, 2, 2, 8]);
+        let sometimes =
+            |site, ppm, min, max| if c.chance(site, ppm) { c.spread(site, min, max) } else { 0 };
         let swarm = Swarm {
             nodes,
             machines: if operates { nodes + spare } else { nodes },
@@ -167,11 +171,7 @@ impl Parameters {
             } else {
                 0
             },
-            age_max_ns: if c.chance(Site::Members, 400_000) {
-                c.spread(Site::Members, MILLIS, 20 * SECONDS)
-            } else {
-                0
-            },
+            age_max_ns: sometimes(Site::Members, 400_000, MILLIS, 20 * SECONDS),
             clients: if fixed.clients == 0 { clients } else { fixed.clients },
             sessions: c
                 .chance(Site::Session, 500_000)
@@ -190,16 +190,8 @@ impl Parameters {
             class,
             think_ns: c.spread(Site::Swarm, 5 * MILLIS, SECONDS),
             patience_ns: c.spread(Site::Swarm, SECONDS, 8 * SECONDS),
-            pump_ns: if c.chance(Site::Swarm, 300_000) {
-                c.spread(Site::Swarm, 10 * MICROS, 5 * MILLIS)
-            } else {
-                0
-            },
-            apply_ns: if c.chance(Site::Swarm, 300_000) {
-                c.spread(Site::Swarm, 10 * MICROS, 100 * MILLIS)
-            } else {
-                0
-            },
+            pump_ns: sometimes(Site::Swarm, 300_000, 10 * MICROS, 5 * MILLIS),
+            apply_ns: sometimes(Site::Swarm, 300_000, 10 * MICROS, 100 * MILLIS),
             writes_max: usize::try_from(c.spread(Site::Swarm, 1, 16)).unwrap_or(1),
             permutes: c.chance(Site::Swarm, 500_000),
         };
@@ -208,7 +200,9 @@ impl Parameters {
         let groups = if has_many_groups { *c.pick(Site::Members, &[2, 2, 3, 4]) } else { 1 };
         let records_disks = founding.is_some() || !c.chance(Site::Members, 400_000);
         let habits = draw_habits(c, fixed, founding.is_some() && !upgrades);
-        Self { swarm, election_spread, records_disks, groups, founding, upgrades, habits }
+        let healing =
+            founding.and_then(|_| draw_healing(c, &swarm)).filter(|_| !fixed.without_operator);
+        Self { swarm, election_spread, records_disks, groups, founding, upgrades, habits, healing }
     }
 
     /// Whether every node checks for disks that forget, from its first start on.
@@ -291,6 +285,7 @@ impl Parameters {
         rows.push(("groups".to_owned(), self.groups.to_string()));
         rows.push(("rule of founding".to_owned(), format!("{:?}", self.founding)));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));
+        rows.push(("healing".to_owned(), format!("{:?}", self.healing)));
         let habits: Vec<&str> = self.habits.iter().map(|habit| habit.name()).collect();
         rows.push(("habits of the operator".to_owned(), habits.join(", ")));
         rows
@@ -360,6 +355,22 @@ fn draw_habits(c: &Choices, fixed: &Fixed, has_history: bool) -> Vec<Habit> {
         |habit: &Habit| has_history || !matches!(habit, Habit::SetBack | Habit::Restore);
     habits.retain(|habit| is_careless && is_checked(habit) && c.chance(Site::Operator, 400_000));
     habits
+}
+
+/// Draws the settings of healing, which half of the runs with a history have. The times may be so
+/// short that a leader acts on members that are only slow.
+fn draw_healing(c: &Choices, swarm: &Swarm) -> Option<Healing> {
+    if !c.chance(Site::Members, 500_000) {
+        return None;
+    }
+    let time = |timeouts| {
+        Duration::from_nanos(c.spread(Site::Members, MILLIS, timeouts * swarm.election_ns))
+    };
+    let mut healing =
+        Healing::default().with_readmission(time(4), time(2)).with_exchange_after(time(8));
+    let voters = usize::try_from(swarm.nodes).unwrap_or(1);
+    healing.voters_max = *c.pick(Site::Members, &[None, Some(voters), Some(voters), Some(3)]);
+    Some(healing)
 }
 
 /// The rule of founding, and whether the nodes get it only by an upgrade.

@@ -153,6 +153,11 @@ impl Oracle {
         self.disks_of(node).any(|image| speaks(image) && image.holds(id.index, id.term))
     }
 
+    /// Whether this is the disk of a node, or was.
+    pub(crate) fn has_had(&self, node: NodeId, disk: Incarnation) -> bool {
+        self.disks_of(node).any(|image| image.incarnation == Some(disk))
+    }
+
     /// The disk of a node, and those it had before.
     pub(super) fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Image> {
         let lost_disks = self.lost_disks.iter().filter(move |lost_disk| lost_disk.node == node);

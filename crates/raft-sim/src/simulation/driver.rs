@@ -346,6 +346,7 @@ impl Simulation {
             self.group.oracle.check_applied(id, entry)?;
         }
         self.narrate_apply(machine, &apply);
+        self.back_up(machine, apply.entries())?;
         let now = self.machines[machine].clock.at(self.now);
         let process = self.machines[machine].process_mut().expect("an applying process is up");
         let (applied, answers) = process
@@ -380,8 +381,9 @@ impl Simulation {
     fn pull_notices(&mut self, machine: usize) -> Result<bool, Failure> {
         let Some(process) = self.machines[machine].process_mut() else { return Ok(false) };
         let notices = process.raft.take_notices();
-        let is_busy = !notices.is_empty();
+        let (is_busy, decisions) = (!notices.is_empty(), process.raft.take_decisions());
         self.record_commit(machine);
+        decisions.into_iter().try_for_each(|decision| self.check_decision(machine, decision))?;
         for notice in notices {
             self.notice(machine, &notice)?;
         }

@@ -85,7 +85,7 @@ fn log_covered(state: &RaftState) -> u64 {
 }
 
 /// The membership after these learners were promoted; `None` if there are none.
-fn promoted<'a>(
+pub(super) fn promoted<'a>(
     present: &Membership,
     plans: impl IntoIterator<Item = (&'a NodeId, &'a Promotion)>,
 ) -> Option<Membership> {
@@ -249,6 +249,7 @@ impl Simulation {
         });
         let promoted: Vec<Membership> = promoted.flatten().collect();
         possible.extend(promoted);
+        possible.extend(self.possible_exchanges());
         possible
     }
 
@@ -510,6 +511,7 @@ impl Simulation {
             return Some(format!("a new {kind:?} at {}", self.machines[*machine].id));
         }
         self.unsettled(&core)
+            .or_else(|| self.unhealed(&core, &self.group.liveness.as_ref()?.bystanders))
             .or_else(|| self.unrest(&core))
             .or_else(|| self.unrepaired())
             .or_else(|| self.unaware_of_removal(&core))
@@ -574,7 +576,8 @@ impl Simulation {
         let works = |node: NodeId| core.contains(&machine_of(node));
         let waits = group.promotions().iter().find(|(learner, promotion)| {
             let aim = promoted(group, [(*learner, *promotion)]);
-            works(**learner) && aim.is_some_and(|aim| is_quorum(&aim, works))
+            let is_spare = **promotion == Promotion::Automatic && self.has_all_voters(group);
+            works(**learner) && !is_spare && aim.is_some_and(|aim| is_quorum(&aim, works))
         });
         waits.map(|(learner, _)| format!("{learner} keeps up, and is not promoted in {group}"))
     }

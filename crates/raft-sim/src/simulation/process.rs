@@ -325,9 +325,12 @@ impl Simulation {
             return script.settings.config(node, joins, boot);
         }
         let seed = self.entropy();
-        let config = self.parameters.config(node.get(), joins, seed);
+        let mut config = self.parameters.config(node.get(), joins, seed);
         let config = match self.founding_of(machine) {
-            Some(founding) => config.with_founding(founding),
+            Some(founding) => {
+                config.healing = self.parameters.healing;
+                config.with_founding(founding)
+            }
             None => config,
         };
         match self.adaptive_ns {

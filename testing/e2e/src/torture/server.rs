@@ -73,7 +73,11 @@ pub(super) async fn run(stage: Arc<Stage>) {
     })
     .await;
     server.wait_for_all(None).await;
+    let points = operator::choose_points(&server).await;
     log::read(&server).await;
+    for point in points {
+        operator::restore_point(&server, point).await;
+    }
     for backup in backups {
         operator::restore(&server, backup).await;
     }

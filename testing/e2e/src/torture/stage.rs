@@ -39,6 +39,17 @@ pub(super) struct Stage {
 const FLAGS: [&str; 3] =
     ["--snapshot-count=200", "--snapshot-catchup-entries=400", "--bcrypt-cost=4"];
 
+/// The flags with which members of this version add themselves and take many backups.
+const SELF_OPERATION: [&str; 4] = [
+    "--join-secret=the-secret-of-the-tests",
+    "--backup-interval=10s",
+    "--backup-log-interval=500ms",
+    "--backup-retention-count=0",
+];
+
+/// The folder of the continuous backups, in that of the stage.
+pub(super) const BACKUPS: &str = "backups";
+
 impl Stage {
     pub(super) async fn start(plan: Plan) -> Self {
         let (program, flag, size, spares) = match &plan.workload {
@@ -68,6 +79,10 @@ impl Stage {
             program: Some(program.clone()),
             ..Settings::default()
         };
+        if let Workload::Server(_) = plan.workload {
+            settings.flags.extend(SELF_OPERATION.map(str::to_owned));
+            settings.flags.push(format!("--backup-url={}", dir.path().join(BACKUPS).display()));
+        }
         if let Workload::Operations(_) = plan.workload {
             // Unoptimized hosts on two cores cannot keep the usual pace for a thousand groups.
             (settings.heartbeat_ms, settings.election_ms) = (300, 2000);

@@ -74,7 +74,7 @@ async fn flood(stream: TcpStream, first: &[u8], more: &[u8]) -> Result<(), Elaps
 }
 
 /// The value of a metric of the first member, summed over its labels.
-async fn metric(cluster: &Cluster, name: &str) -> f64 {
+pub(crate) async fn metric(cluster: &Cluster, name: &str) -> f64 {
     let answer = http(cluster.ports().client(0), "GET", "/metrics").await.unwrap();
     let values = answer.body.lines().filter(|line| line.starts_with(name));
     values.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()).sum()

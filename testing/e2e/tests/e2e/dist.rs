@@ -18,11 +18,20 @@ fn a_member_starts_with_the_flags_of_the_static_pod() {
     assert_eq!(config.listen_metrics_urls[0].authority(), "127.0.0.1:2381");
 }
 
+pub(crate) fn stateful_set_flags() -> Vec<String> {
+    flags(include_str!("../../../../dist/kubernetes/statefulset.yaml"))
+}
+
 #[test]
-fn a_member_starts_with_the_flags_of_the_stateful_set() {
-    let flags = flags(include_str!("../../../../dist/kubernetes/statefulset.yaml"));
+fn a_first_and_a_later_pod_start_with_the_flags_of_the_stateful_set() {
+    let mut flags = stateful_set_flags();
     let config = Config::parse(&flags, &[]).unwrap();
     assert_eq!(config.listen_metrics_urls[0].authority(), "0.0.0.0:2381");
+    flags.extend(
+        ["--name=raftd-3", "--initial-advertise-peer-urls=http://raftd-3.raftd:2380"]
+            .map(str::to_owned),
+    );
+    assert!(!Config::parse(&flags, &[]).unwrap().is_initial_member());
 }
 
 /// The unit sets two variables, and the file of settings those that an operator uncomments.
@@ -31,17 +40,21 @@ fn a_member_starts_with_the_settings_of_the_service() {
     let unit = include_str!("../../../../dist/raftd.service");
     let settings = include_str!("../../../../dist/raftd.default");
     let lines = unit.lines().filter_map(|line| line.strip_prefix("Environment="));
-    let lines = lines.chain(settings.lines().filter_map(|line| line.strip_prefix('#')));
+    let lines = lines.chain(settings.lines().map(|line| line.trim_start_matches('#')));
     // Of a variable that is set twice, systemd takes the last.
     let variables: BTreeMap<String, String> = lines
         .filter(|line| line.starts_with("ETCD_"))
         .filter_map(|line| line.split_once('='))
         .map(|(name, value)| (name.to_owned(), value.trim_matches('"').to_owned()))
         .collect();
-    assert_eq!(variables.len(), 9);
+    assert_eq!(variables.len(), 11);
     let environment: Vec<(String, String)> = variables.into_iter().collect();
     let config = Config::parse(&[], &environment).unwrap();
     assert_eq!(config.data_dir.to_str(), Some("/var/lib/raftd/n1"));
+    assert!(config.healing.is_some() && config.compacts_to_fit);
+    let own = ["--initial-cluster-state=existing", "--auto-compaction-mode=revision"];
+    let config = Config::parse(&own.map(str::to_owned), &environment).unwrap();
+    assert!(config.healing.is_none(), "the flags of an operator go first");
 }
 
 #[test]

@@ -9,7 +9,9 @@ mod abuse;
 mod access;
 mod backups;
 mod book;
+mod bucket;
 mod console;
+mod continuous_backups;
 mod corruption;
 mod crashes;
 mod dev;
@@ -44,6 +46,7 @@ mod register;
 mod released;
 mod removal;
 mod replacing;
+mod self_operation;
 mod stop;
 mod tls;
 #[cfg(target_os = "linux")]

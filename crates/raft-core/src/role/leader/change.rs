@@ -19,8 +19,8 @@ use super::progress::Progress;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Change, ChangeError, ChangeRequest, EntryId, Incarnation, Index, Member, Membership, NodeId,
-    Notice, Payload, Peer, Ticket, Time, quorum,
+    Change, ChangeError, ChangeRequest, Decision, EntryId, Incarnation, Index, Member, Membership,
+    NodeId, Notice, Payload, Peer, Promotion, Ticket, Time, quorum,
 };
 
 /// State of the change under way that the log does not hold.
@@ -72,7 +72,7 @@ impl Leader {
 
     /// Returns the membership that the request aims at, if a change may begin now and passes the
     /// checks.
-    fn target_membership(
+    pub(super) fn target_membership(
         &self,
         state: &ServerState,
         request: &ChangeRequest,
@@ -106,7 +106,7 @@ impl Leader {
         self.progress.get(&node).and_then(Progress::incarnation)
     }
 
-    fn is_in_contact(&self, state: &ServerState, node: NodeId) -> bool {
+    pub(super) fn is_in_contact(&self, state: &ServerState, node: NodeId) -> bool {
         let counts =
             |progress: &Progress| progress.is_recently_active(state) && progress.counts(state);
         node == state.me.node || self.progress.get(&node).is_some_and(counts)
@@ -149,7 +149,7 @@ impl Leader {
     }
 
     /// Appends a membership, which is in force at once, and adapts the replication sessions to it.
-    fn change(
+    pub(super) fn change(
         &mut self,
         state: &mut ServerState,
         out: &mut Outbox,
@@ -188,6 +188,7 @@ impl Leader {
     /// removal. A member begins a new replication session at `next_index`.
     pub(super) fn forget_disk(&mut self, state: &mut ServerState, node: NodeId, next_index: Index) {
         self.progress.remove(&node);
+        self.forget_silence(node);
         self.changes.departing.retain(|left| left.node != node);
         if state.membership.members().contains_key(&node) {
             self.progress.insert(node, Progress::new(state.next_epoch(), next_index));
@@ -221,6 +222,7 @@ impl Leader {
         for progress in self.progress.values_mut() {
             progress.update_catch_up_round(state);
         }
+        self.watch_members(state, out);
         let waits = self.changes.retry_at.is_some_and(|at| state.now < at);
         if !self.may_change(state)
             || state.config.record_incarnations && self.record(state, out)
@@ -229,6 +231,7 @@ impl Leader {
             return;
         }
         self.promote(state, out);
+        self.exchange_dead_voter(state, out);
     }
 
     /// Whether the leader may begin a change of its own.
@@ -285,14 +288,18 @@ impl Leader {
         is_news
     }
 
-    /// Promotes learners that have caught up and stay so.
+    /// Whether a learner has caught up, and stays so.
+    pub(super) fn keeps_up(&self, node: NodeId) -> bool {
+        self.progress.get(&node).is_some_and(|it| it.catch_up_rounds() >= CATCH_UP_ROUNDS)
+    }
+
+    /// Promotes the learners that keep up, as far as the limit of voters allows.
     fn promote(&mut self, state: &mut ServerState, out: &mut Outbox) {
-        let is_ready = |node: &NodeId| {
-            state.membership.promotions().contains_key(node)
-                && self
-                    .progress
-                    .get(node)
-                    .is_some_and(|progress| progress.catch_up_rounds() >= CATCH_UP_ROUNDS)
+        let mut votes_left = 0..state.votes_left();
+        let is_ready = |node: &NodeId| match state.membership.promotion(*node) {
+            Promotion::Manual => false,
+            Promotion::Automatic => self.keeps_up(*node) && votes_left.next().is_some(),
+            Promotion::Replaces(_) => self.keeps_up(*node),
         };
         let ready = state.membership.learners().filter(is_ready);
         let changes: Vec<Change> = ready.map(|node| Change::Promote { node }).collect();
@@ -311,6 +318,10 @@ impl Leader {
             return;
         };
         mark!("learner-promoted");
+        if state.config.healing.is_some() {
+            let promoted = target.voters().difference(state.membership.voters());
+            promoted.for_each(|node| out.decide(Decision::Promote { node: *node }));
+        }
         let next = state.membership.toward(target);
         self.change(state, out, &next, None);
     }

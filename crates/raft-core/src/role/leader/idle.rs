@@ -65,7 +65,7 @@ impl Leader {
             || self.reads.want_round()
             || self.transfer.is_some()
             || !state.is_fit_to_lead()
-            || !state.membership.promotions().is_empty()
+            || state.has_promotions()
             || self.departing().next().is_some()
             || !self.progress.values().all(|progress| progress.is_idle(last))
     }

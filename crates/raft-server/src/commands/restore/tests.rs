@@ -241,6 +241,9 @@ fn missing_and_wrong_flags_are_reported_together() {
     let existing = words(&directory, 1, &["--initial-cluster-state=existing"]);
     let violations = RestoreOptions::parse(&existing, &[]).unwrap_err().violations;
     assert!(violations[0].starts_with("--initial-cluster-state=existing joins"), "{violations:?}");
+    let discovering = words(&directory, 1, &["--discovery-srv=example.org", "--initial-cluster="]);
+    let violations = RestoreOptions::parse(&discovering, &[]).unwrap_err().violations;
+    assert!(violations[0].starts_with("--discovery-srv may give each"), "{violations:?}");
     let variables = [("ETCD_INITIAL_CLUSTER_TOKEN".to_owned(), "restored".to_owned())];
     let mut fewer = words(&directory, 1, &[]);
     fewer.retain(|word| !word.contains("token"));

@@ -34,6 +34,7 @@ pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
     });
     let connected = network.peers.iter().filter(|(_, peer)| peer.is_connected);
     let events = member.raft.recent_events();
+    let decisions = decisions(member, &events);
     let events = &events[events.len().saturating_sub(EVENTS_MAX)..];
     Ok(json!({
         "now": clock::unix_millis(),
@@ -58,11 +59,30 @@ pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
         },
         "is_corrupt": member.corrupt.is_set(),
         "troubles": member.trouble_messages(),
+        "decisions": decisions,
+        "backups": backups(member),
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
         "serving": network.snapshots.serving,
         "events": events.iter().map(event).collect::<Vec<_>>(),
     }))
+}
+
+/// What this member has decided by itself, as a leader or not.
+fn decisions(member: &Member, events: &[EventRecord]) -> Vec<Value> {
+    let of_leader = events.iter().filter_map(|event| {
+        let Event::Decided(decision) = &event.what else { return None };
+        let at = event.at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Some((millis(at), member.describe_decision(decision)))
+    });
+    let all = of_leader.chain(member.decisions.kept());
+    all.map(|(at, text)| json!({ "at": at, "text": text })).collect()
+}
+
+/// The state of continuous backups, if this member writes them.
+fn backups(member: &Member) -> Option<Value> {
+    let state = member.continuous_backups.as_ref()?.state();
+    Some(json!({ "lag": millis(state.safe_until?.elapsed()), "failure": state.failure }))
 }
 
 /// The cluster, as this member knows it, with the views of all.

@@ -1,8 +1,9 @@
 //! What an operator does to the cluster, by choice or by accident.
 //!
-//! One disk is lost at a time, and its member is brought back as `docs/server/RECOVERY.md` says. A
-//! disk goes back or is damaged only once the others have all that it had, because the design does
-//! not promise to keep a write that only such a disk and a lost leader held.
+//! One disk is lost at a time, and its member is brought back by the leader, or as
+//! `docs/server/RECOVERY.md` says. A disk goes back or is damaged only once the others have all
+//! that it had, because the design does not promise to keep a write that only such a disk and a
+//! lost leader held.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -14,6 +15,7 @@ use raft_api::etcdserverpb::{MemberRemoveRequest, StatusRequest};
 use raft_api::membership::change::Kind;
 use raft_api::membership::{MemberState, Readmit, ShowRequest, TransferLeadershipRequest};
 use raft_api::tonic::Status;
+use raft_archive::{Archive, Location, Recipients};
 use tokio::task::block_in_place;
 
 use super::calls::{self, Connection};
@@ -21,7 +23,7 @@ use super::{Server, all_keys};
 use crate::disk::Random;
 use crate::torture::Workload;
 use crate::torture::history::{End, Found, Operation, Request, Response};
-use crate::torture::stage::{copy_dir, linger, pass};
+use crate::torture::stage::{BACKUPS, copy_dir, linger, pass};
 use crate::{Client, Cluster, Settings, eventually, newest_segment};
 
 /// A backup, with the member that gave it and the time at which it was complete.
@@ -52,9 +54,54 @@ pub(super) async fn maintain(server: Arc<Server>) -> Vec<Backup> {
     backups.pop().into_iter().chain([last]).collect()
 }
 
-/// Restores a backup to a new cluster, and records its keys as a read that ended with the backup.
+/// Restores a saved backup to a new cluster, and records its keys as a read that ended with it.
 pub(super) async fn restore(server: &Server, backup: Backup) {
     let Backup { bytes, member, taken_at, revision_min } = backup;
+    let file = server.stage.dir.path().join("backup");
+    fs::write(&file, bytes).expect("a file can be written");
+    restore_from(server, &[file.display().to_string()], (member, taken_at, revision_min)).await;
+}
+
+/// Waits until the continuous backups have all writes, and draws revisions that they offer: the
+/// newest, and some of any span. Each is given with its history.
+pub(super) async fn choose_points(server: &Server) -> Vec<(String, i64)> {
+    if !matches!(server.stage.plan.workload, Workload::Server(_)) {
+        return Vec::new();
+    }
+    let store = Location::Directory(server.stage.dir.path().join(BACKUPS)).open();
+    let archive = Archive::new(store.expect("a directory is a store"), Recipients::default());
+    let (name, spans) = eventually("the backups have all writes", || async {
+        let histories = archive.histories().map_err(|error| error.to_string())?;
+        let [history] = &histories[..] else { return Err(format!("histories: {histories:?}")) };
+        let spans = history.catalogue().map_err(|error| error.to_string())?.spans();
+        let is_whole = spans.last().is_some_and(|span| span.to.revision >= server.revision());
+        is_whole
+            .then(|| (history.name().to_owned(), spans.clone()))
+            .ok_or_else(|| format!("{spans:?}"))
+    })
+    .await;
+    let mut random = server.stage.random(33);
+    let mut draw = || {
+        let span = spans[random.below(spans.len())];
+        let count = usize::try_from(span.to.revision - span.from.revision + 1).unwrap_or(1);
+        // Users are added before revision 2.
+        (span.from.revision + i64::try_from(random.below(count)).unwrap_or_default()).max(2)
+    };
+    [server.revision(), draw(), draw()].map(|revision| (name.clone(), revision)).to_vec()
+}
+
+/// Restores a revision of the continuous backups, and records its keys as a read at that revision.
+pub(super) async fn restore_point(server: &Server, (history, revision): (String, i64)) {
+    let url = server.stage.dir.path().join(BACKUPS).display().to_string();
+    let source = [url, format!("--history={history}"), format!("--to-revision={revision}")];
+    restore_from(server, &source, (0, server.stage.journal.now(), revision)).await;
+}
+
+async fn restore_from(
+    server: &Server,
+    source: &[String],
+    (member, taken_at, revision_min): (usize, Duration, i64),
+) {
     let (journal, began) = (&server.stage.journal, server.stage.journal.now());
     let (Workload::Server(raftd)
     | Workload::Released(raftd)
@@ -64,10 +111,8 @@ pub(super) async fn restore(server: &Server, backup: Backup) {
     };
     let program = Some(raftd.clone());
     let mut cluster = Cluster::prepare(Settings { members: 1, program, ..Settings::default() });
-    let file = cluster.dir().join("backup");
-    fs::write(&file, bytes).expect("a file can be written");
     let mut command = tokio::process::Command::new(raftd);
-    let restored = command.arg("restore").arg(file).args(cluster.arguments(0)).output().await;
+    let restored = command.arg("restore").args(source).args(cluster.arguments(0)).output().await;
     assert!(restored.as_ref().is_ok_and(|output| output.status.success()), "{restored:?}");
     cluster.restart(0).await;
     let root = Connection::new(cluster.client(0), "root");
@@ -184,7 +229,8 @@ impl Server {
         "wiped disk"
     }
 
-    /// Starts a member on an empty directory, gives up its claim, and readmits it a while later.
+    /// Starts a member on an empty directory, and gives up its claim. A leader that heals mostly
+    /// readmits it; otherwise the operator does, a while later.
     async fn start_empty(&self, member: usize, claim: impl Send, random: &mut Random) {
         let id = self.stage.cluster().await.member_id(member);
         let shown = eventually("the others show the members", || self.shown(member)).await;
@@ -193,9 +239,19 @@ impl Server {
         self.stage.launch(&[member]).await;
         drop(claim);
         linger(random, 2_000).await;
+        // A leader waits for minutes if the same member loses its disk again and again.
+        let heals = matches!(self.stage.plan.workload, Workload::Server(_)) && random.chance(75);
+        let due = self.stage.journal.now() + Duration::from_secs(if heals { 15 } else { 0 });
+        let began = self.stage.journal.now();
         eventually(&format!("n{} is readmitted", member + 1), || async {
             if self.shown(member).await?.map(|shown| shown.incarnation) != lost {
+                if self.stage.journal.now() < due {
+                    self.stage.journal.fault("readmission by the leader", &[member], began);
+                }
                 return Ok(());
+            }
+            if self.stage.journal.now() < due {
+                return Err(Status::unavailable("the leader has time left"));
             }
             let readmit = Kind::Readmit(Readmit { id, incarnation: String::new() });
             self.other(member)
@@ -280,9 +336,7 @@ impl Server {
             }
         })
         .await;
-        let mut cluster = self.stage.cluster().await;
-        cluster.set_flags(member, &["--initial-cluster-state=existing".to_owned()]);
-        cluster.launch(member);
+        self.stage.launch(&[member]).await;
         "member replaced"
     }
 

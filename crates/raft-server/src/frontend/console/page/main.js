@@ -1,7 +1,7 @@
 // Asks the member that served this page for the state of the cluster, twice a second, and draws it.
 
 import { History } from "./history.js";
-import { drawMembership, drawSnapshots, drawStages } from "./panels.js";
+import { drawDecisions, drawMembership, drawSnapshots, drawStages } from "./panels.js";
 import { drawTape } from "./tape.js";
 import { drawTimeline } from "./timeline.js";
 import { clock, count, situation } from "./words.js";
@@ -72,6 +72,7 @@ function draw() {
   drawRate(now);
   drawTape(latest, history);
   drawTimeline(latest, history, now, document.querySelector("#kinds input:checked").value);
+  drawDecisions(latest);
   drawStages(latest, history);
   drawSnapshots(latest);
   drawMembership(latest);

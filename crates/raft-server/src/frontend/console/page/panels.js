@@ -1,6 +1,6 @@
-// Stages of a write, snapshots, and the membership.
+// Automatic decisions, stages of a write, snapshots, and the membership.
 
-import { bytes, count, list, span, spelled } from "./words.js";
+import { bytes, clock, count, list, span, spelled } from "./words.js";
 
 const made = (tag, text, className) => {
   const node = document.createElement(tag);
@@ -8,6 +8,21 @@ const made = (tag, text, className) => {
   if (className) node.className = className;
   return node;
 };
+
+export function drawDecisions(cluster) {
+  const all = cluster.members.flatMap(({ name, view }) => (view?.decisions ?? []).map((decision) => ({ name, ...decision })));
+  const lines = all.sort((one, other) => other.at - one.at).map(({ at, name, text }) => {
+    const line = made("li");
+    line.append(made("time", clock(at)), `${name}: ${text}.`);
+    return line;
+  });
+  const backups = cluster.leader?.view.backups;
+  if (backups) {
+    const state = `The backups have all but the last ${span(Math.max(1000, backups.lag))}.`;
+    lines.unshift(made("li", backups.failure ? `${state} The ${backups.failure}.` : state, "state"));
+  }
+  document.getElementById("decisions").replaceChildren(...(lines.length ? lines : [made("li", "None.", "empty state")]));
+}
 
 /** The stages that follow each other; the other two run inside of `committed`. */
 const WAY = ["queued", "appended", "committed", "applied", "answered"];

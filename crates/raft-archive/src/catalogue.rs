@@ -1,0 +1,79 @@
+//! `Catalogue`: the files of a history, and the entries that they cover.
+
+use crate::{Piece, Position};
+
+/// The files of one history.
+#[derive(Clone, Debug, Default)]
+pub struct Catalogue {
+    /// The full backups, by their last entry.
+    pub fulls: Vec<Piece>,
+    /// The files with commands, by their last entry.
+    pub logs: Vec<Piece>,
+}
+
+/// Points without a gap between them, each of which can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// The oldest point, which is a full backup.
+    pub from: Position,
+    /// The newest point.
+    pub to: Position,
+    /// The number of full backups.
+    pub fulls: usize,
+    /// The size of all its files.
+    pub bytes: u64,
+    /// Whether any of them is encrypted.
+    pub is_encrypted: bool,
+}
+
+impl Catalogue {
+    /// The newest entry of any file.
+    pub fn end(&self) -> Option<Position> {
+        let lasts = self.logs.last().into_iter().chain(self.fulls.last());
+        lasts.map(|piece| piece.end).max_by_key(|end| end.index)
+    }
+
+    /// What can be restored, oldest first. There is a gap between two spans.
+    pub fn spans(&self) -> Vec<Span> {
+        let mut spans: Vec<Span> = Vec::new();
+        for full in &self.fulls {
+            if spans.last().is_some_and(|span| full.end.index <= span.to.index) {
+                continue;
+            }
+            let (from, to) = (full.end, self.reach(full.end));
+            let fulls =
+                self.fulls.iter().filter(|it| (from.index..=to.index).contains(&it.end.index));
+            let logs =
+                self.logs.iter().filter(|it| from.index < it.end.index && it.end.index <= to.index);
+            let all = fulls.clone().chain(logs);
+            spans.push(Span {
+                from,
+                to,
+                fulls: fulls.count(),
+                bytes: all.clone().map(|piece| piece.bytes).sum(),
+                is_encrypted: all.into_iter().any(|piece| piece.is_encrypted),
+            });
+        }
+        spans
+    }
+
+    /// A file with the commands that follow this entry.
+    pub(crate) fn next(&self, index: u64) -> Option<Piece> {
+        let later = &self.logs[self.logs.partition_point(|piece| piece.end.index <= index)..];
+        later.iter().find(|piece| piece.after.is_some_and(|after| after <= index)).copied()
+    }
+
+    /// The newest position that the commands lead to without a gap.
+    pub(crate) fn reach(&self, mut at: Position) -> Position {
+        while let Some(piece) = self.next(at.index) {
+            at = piece.end;
+        }
+        at
+    }
+
+    /// The last entry of the gap that follows this one; `None` at the end of the history.
+    pub(crate) fn gap_after(&self, index: u64) -> Option<u64> {
+        let later = self.fulls.iter().chain(&self.logs).filter(|piece| piece.end.index > index);
+        later.map(|piece| piece.after.unwrap_or(piece.end.index)).min()
+    }
+}

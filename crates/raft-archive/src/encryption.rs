@@ -1,0 +1,128 @@
+//! Encryption in the format of `age` (<https://age-encryption.org/v1>). A member knows only public
+//! keys, so it cannot read the backups that it has written.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+
+use crate::Content;
+
+/// The public keys for which new files are encrypted; none by default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Recipients(Vec<String>);
+
+/// The private keys that open files; none by default.
+#[derive(Default)]
+pub struct Identities {
+    #[cfg(feature = "age")]
+    keys: Vec<Box<dyn age::Identity>>,
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identities").finish_non_exhaustive()
+    }
+}
+
+impl Recipients {
+    /// Whether files stay plain.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+#[cfg(feature = "age")]
+impl Recipients {
+    /// Reads keys as `age-keygen` prints them. The error repeats no key, which may be private.
+    pub fn parse<'a>(keys: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let recipients = Self(keys.into_iter().map(str::to_owned).collect());
+        let expected = "expected public keys that begin with age1, as age-keygen prints them";
+        if !recipients.is_empty() {
+            recipients.encryptor().map_err(|cause| format!("{cause}: {expected}"))?;
+        }
+        Ok(recipients)
+    }
+
+    #[expect(deprecated, reason = "age-keygen makes keys of X25519 unless it is asked for others")]
+    fn encryptor(&self) -> Result<age::Encryptor, String> {
+        let key = |text: &String| -> Result<Box<dyn age::Recipient>, &str> {
+            if text.starts_with("age1pq1") {
+                return Ok(Box::new(text.parse::<age::pq::Recipient>()?));
+            }
+            Ok(Box::new(text.parse::<age::x25519::Recipient>()?))
+        };
+        let keys = self.0.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+        age::Encryptor::with_recipients(keys.iter().map(AsRef::as_ref)).map_err(|it| it.to_string())
+    }
+
+    pub(crate) fn encrypt(&self, out: &mut dyn Write, content: Content<'_>) -> io::Result<()> {
+        if self.is_empty() {
+            return content(out);
+        }
+        let mut out = self.encryptor().map_err(io::Error::other)?.wrap_output(out)?;
+        content(&mut out)?;
+        out.finish().map(drop)
+    }
+}
+
+#[cfg(feature = "age")]
+impl Identities {
+    /// Reads a file as `age-keygen` writes it. The error repeats no line of it.
+    pub fn parse(file: &[u8]) -> Result<Self, String> {
+        let expected = "expected a line that begins with AGE-SECRET-KEY-, as age-keygen writes it";
+        let text = str::from_utf8(file).map_err(|_| format!("it is not in UTF-8: {expected}"))?;
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let key = |line: &str| -> Result<Box<dyn age::Identity>, &str> {
+            if line.starts_with("AGE-SECRET-KEY-PQ-") {
+                return Ok(Box::new(line.parse::<age::pq::Identity>()?));
+            }
+            Ok(Box::new(line.parse::<age::x25519::Identity>()?))
+        };
+        let keys: Result<Vec<_>, _> = lines.map(key).collect();
+        let keys = keys.ok().filter(|keys| !keys.is_empty());
+        Ok(Self { keys: keys.ok_or_else(|| format!("it has no private key: {expected}"))? })
+    }
+
+    /// Decrypts a file; `None` if it is for other keys.
+    pub(crate) fn decrypt<'a>(&self, file: Reader<'a>) -> io::Result<Option<Reader<'a>>> {
+        let decryptor = age::Decryptor::new_buffered(io::BufReader::new(file));
+        match decryptor.and_then(|it| it.decrypt(self.keys.iter().map(AsRef::as_ref))) {
+            Ok(plain) => Ok(Some(Box::new(plain))),
+            Err(age::DecryptError::NoMatchingKeys) => Ok(None),
+            Err(error) => Err(io::Error::other(error.to_string())),
+        }
+    }
+}
+
+type Reader<'a> = Box<dyn Read + Send + 'a>;
+
+#[cfg(not(feature = "age"))]
+mod without_age {
+    #![expect(clippy::unused_self, reason = "the signatures are those with the feature")]
+
+    use super::{Content, Identities, Reader, Recipients, Write, io};
+
+    const MISSING: &str = "this program was built without encryption; build it with --features age";
+
+    impl Recipients {
+        /// Accepts only an empty list, because the feature `age` is off.
+        pub fn parse<'a>(keys: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+            keys.into_iter().next().map_or_else(|| Ok(Self::default()), |_| Err(MISSING.to_owned()))
+        }
+
+        pub(crate) fn encrypt(&self, out: &mut dyn Write, content: Content<'_>) -> io::Result<()> {
+            content(out)
+        }
+    }
+
+    impl Identities {
+        /// Fails, because the feature `age` is off.
+        pub fn parse(_: &[u8]) -> Result<Self, String> {
+            Err(MISSING.to_owned())
+        }
+
+        pub(crate) fn decrypt<'a>(&self, _: Reader<'a>) -> io::Result<Option<Reader<'a>>> {
+            Err(io::Error::other(MISSING))
+        }
+    }
+}

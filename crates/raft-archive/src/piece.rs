@@ -1,0 +1,213 @@
+//! The files of a history: their names, and the bytes of those with commands.
+
+use std::fmt;
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
+
+/// A place in the log of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The index of the entry.
+    pub index: u64,
+    /// The revision of the store after it.
+    pub revision: i64,
+    /// When a member applied it, in milliseconds since 1970.
+    pub millis: u64,
+    /// The checksum of the last command, which tells two logs apart; zero if it is unknown.
+    pub check: u32,
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "revision {} (entry {}, {})", self.revision, self.index, format_time(self.millis))
+    }
+}
+
+/// Formats milliseconds since 1970 as RFC 3339, in UTC.
+pub fn format_time(millis: u64) -> String {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(MILLIS_MAX));
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+/// Reads a time of RFC 3339, with `Z` or an offset, as milliseconds since 1970. A time without a
+/// zone is `None`, because a guess could be hours off.
+pub fn parse_time(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_uppercase();
+    let (local, offset) = if let Some(local) = text.strip_suffix('Z') {
+        (local, 0)
+    } else {
+        let (local, zone) = text.split_at_checked(text.len().checked_sub(6)?)?;
+        let (sign, zone) = zone.split_at_checked(1)?;
+        let (hours, minutes) = zone.split_once(':')?;
+        let part = |text: &str, end| text.parse::<u8>().ok().filter(|it| *it < end).map(i64::from);
+        let offset = (part(hours, 24)? * 60 + part(minutes, 60)?) * 60_000;
+        (local, [("+", -offset), ("-", offset)].into_iter().find(|(it, _)| *it == sign)?.1)
+    };
+    let time = humantime::parse_rfc3339(&format!("{}Z", local.replace(' ', "T"))).ok()?;
+    let millis = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis();
+    u64::try_from(millis).ok()?.checked_add_signed(offset)
+}
+
+/// The end of the year 9999, after which RFC 3339 has no times.
+const MILLIS_MAX: u64 = 253_402_300_799_999;
+
+/// A file of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// The entry that its commands follow; `None` for a full backup.
+    pub after: Option<u64>,
+    /// Its last entry. The time of a full backup is when it was taken.
+    pub end: Position,
+    /// Whether it is in the format of `age`.
+    pub is_encrypted: bool,
+    /// Its size in the store.
+    pub bytes: u64,
+}
+
+pub(crate) const FULL_FOLDER: &str = "full";
+pub(crate) const LOG_FOLDER: &str = "log";
+
+impl Piece {
+    /// Its path below the history. Names sort by their last entry, so that a store can list those
+    /// after a full backup alone.
+    pub(crate) fn path(&self) -> String {
+        let Position { index, revision, millis, check } = self.end;
+        let stem = format!("{index:020}-r{revision}-t{millis}-c{check:08x}");
+        let age = if self.is_encrypted { ".age" } else { "" };
+        match self.after {
+            None => format!("{FULL_FOLDER}/{stem}.backup{age}"),
+            Some(after) => format!("{LOG_FOLDER}/{stem}-a{after}.log{age}"),
+        }
+    }
+
+    /// Reads a path; `None` for a file of another program.
+    pub(crate) fn parse(path: &str, bytes: u64) -> Option<Self> {
+        let (stem, _) = path.split_once('/')?.1.split_once('.')?;
+        let mut parts = stem.split('-');
+        let index = parts.next()?.parse().ok()?;
+        let mut field = |letter| parts.next()?.strip_prefix(letter);
+        let end = Position {
+            index,
+            revision: field('r')?.parse().ok()?,
+            millis: field('t')?.parse().ok()?,
+            check: u32::from_str_radix(field('c')?, 16).ok()?,
+        };
+        let after = field('a').and_then(|after| after.parse().ok());
+        let pieces = [false, true].map(|is_encrypted| Self { after, end, is_encrypted, bytes });
+        pieces.into_iter().find(|piece| piece.path() == path)
+    }
+}
+
+/// A command, with the position after it.
+pub(crate) struct Record {
+    pub(crate) index: u64,
+    pub(crate) revision: i64,
+    pub(crate) millis: u64,
+    pub(crate) command: Bytes,
+}
+
+/// The bytes of a record besides its command.
+pub(crate) const RECORD_HEADER_BYTES: usize = 32;
+
+impl Record {
+    pub(crate) fn put(out: &mut Vec<u8>, at: Position, command: &[u8]) {
+        out.put_u64_le(at.index);
+        out.put_i64_le(at.revision);
+        out.put_u64_le(at.millis);
+        out.put_u64_le(command.len() as u64);
+        out.put_slice(command);
+    }
+
+    /// Takes the next record; `None` if there is no whole one.
+    pub(crate) fn take(bytes: &mut Bytes) -> Option<Self> {
+        let (index, revision) = (bytes.try_get_u64_le().ok()?, bytes.try_get_i64_le().ok()?);
+        let (millis, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+        let len = usize::try_from(len).ok().filter(|len| *len <= bytes.len())?;
+        Some(Self { index, revision, millis, command: bytes.split_to(len) })
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        let Self { index, revision, millis, .. } = *self;
+        Position { index, revision, millis, check: check_of(&self.command) }
+    }
+}
+
+/// The checksum of a command for a [`Position`], which is never zero.
+pub(crate) fn check_of(command: &[u8]) -> u32 {
+    let check = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, command);
+    u32::try_from(check).unwrap_or_default().max(1)
+}
+
+pub(crate) fn new_digest() -> Digest {
+    Digest::new(CrcAlgorithm::Crc64Nvme)
+}
+
+/// The first bytes of a file with commands. The last of them is the version.
+const MAGIC: &[u8] = b"RAFTLOG\x01";
+
+/// Writes a file with these records. Its checksum includes its path, so a file that was renamed or
+/// copied from another history is refused.
+pub(crate) fn write_log(out: &mut dyn io::Write, path: &str, records: &[Bytes]) -> io::Result<()> {
+    let mut digest = digest_of(path);
+    for part in [MAGIC].into_iter().chain(records.iter().map(|records| &records[..])) {
+        digest.update(part);
+        out.write_all(part)?;
+    }
+    out.write_all(&digest.finalize().to_le_bytes())
+}
+
+/// Checks a file, and returns its records.
+pub(crate) fn read_log(path: &str, mut file: Bytes) -> io::Result<Bytes> {
+    if !file.starts_with(MAGIC) || file.len() < MAGIC.len() + 8 {
+        return Err(io::Error::other("it is cut off, damaged, or of a later version"));
+    }
+    let (mut stored, mut digest) = (file.split_off(file.len() - 8), digest_of(path));
+    digest.update(&file);
+    if stored.get_u64_le() != digest.finalize() {
+        return Err(io::Error::other("its checksum is wrong: it is damaged, or has another name"));
+    }
+    Ok(file.split_off(MAGIC.len()))
+}
+
+/// Leaves out the ending of encrypted files, so that a user can decrypt them in place.
+fn digest_of(path: &str) -> Digest {
+    let mut digest = new_digest();
+    digest.update(path.strip_suffix(".age").unwrap_or(path).as_bytes());
+    digest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Names are in the stores of users, so they must not change.
+    #[test]
+    fn a_name_tells_the_position_and_other_files_are_passed_over() {
+        let end = Position { index: 42, revision: 7, millis: 1000, check: 0xab };
+        let log = Piece { after: Some(30), end, is_encrypted: true, bytes: 5 };
+        let full = Piece { after: None, is_encrypted: false, ..log };
+        assert_eq!(log.path(), "log/00000000000000000042-r7-t1000-c000000ab-a30.log.age");
+        assert_eq!(full.path(), "full/00000000000000000042-r7-t1000-c000000ab.backup");
+        for piece in [log, full] {
+            assert_eq!(Piece::parse(&piece.path(), 5), Some(piece));
+            assert_eq!(Piece::parse(&(piece.path() + ".partial"), 5), None);
+        }
+        assert_eq!(Piece::parse("full/notes.txt", 5), None);
+    }
+
+    #[test]
+    fn a_time_needs_its_zone() {
+        let noon = parse_time("2026-03-01T12:00:00Z").unwrap();
+        assert_eq!(format_time(noon + 5), "2026-03-01T12:00:00.005Z");
+        for text in ["2026-03-01 13:30:00+01:30", "2026-03-01t07:00:00.000-05:00"] {
+            assert_eq!(parse_time(text), Some(noon), "{text}");
+        }
+        for text in ["2026-03-01T12:00:00", "yesterday", "", "2026-03-01T12:00:00+99:00", "äöüäö"]
+        {
+            assert_eq!(parse_time(text), None, "{text}");
+        }
+    }
+}

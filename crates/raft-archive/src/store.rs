@@ -1,0 +1,121 @@
+//! `Store`: a place for files, and the URLs that name one.
+
+#[cfg(feature = "s3")]
+mod bucket;
+#[cfg(feature = "s3")]
+mod client;
+mod directory;
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// Writes the bytes of a file. It is called once.
+pub type Content<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+
+/// A place for files. Paths have `/` between their parts.
+pub trait Store: fmt::Debug + Send + Sync {
+    /// Stores a file durably. It appears whole or not at all.
+    fn put(&self, path: &str, content: Content<'_>) -> io::Result<()>;
+
+    /// Opens a file.
+    fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>>;
+
+    /// The names and sizes of the files in a folder. Those that sort before `from` may be left out.
+    fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>>;
+
+    /// The names of the folders at the top.
+    fn folders(&self) -> io::Result<Vec<String>>;
+
+    /// Deletes files, which need not exist.
+    fn delete(&self, paths: &[String]) -> io::Result<()>;
+}
+
+/// Where backups are: `s3://BUCKET/PREFIX`, `file:///DIRECTORY`, or the path of a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// A directory, which the first backup creates.
+    Directory(PathBuf),
+    /// A bucket with the API of S3. The variables `AWS_…` give endpoint, region and keys.
+    Bucket {
+        /// The name of the bucket.
+        name: String,
+        /// The folder in it; may be empty.
+        prefix: String,
+    },
+}
+
+impl Location {
+    /// Prepares the access to the store, without a request to it.
+    pub fn open(&self) -> io::Result<Arc<dyn Store>> {
+        match self {
+            Self::Directory(path) => Ok(Arc::new(directory::Directory(path.clone()))),
+            #[cfg(feature = "s3")]
+            Self::Bucket { name, prefix } => Ok(Arc::new(bucket::Bucket::open(name, prefix)?)),
+            #[cfg(not(feature = "s3"))]
+            Self::Bucket { .. } => Err(io::Error::other(
+                "this program was built without S3; build it with --features s3",
+            )),
+        }
+    }
+}
+
+impl FromStr for Location {
+    type Err = String;
+
+    /// The error does not repeat the text, which may contain a key.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let expected = "expected s3://BUCKET/PREFIX, file:///DIRECTORY or the path of a directory";
+        match text.split_once("://") {
+            None if text.is_empty() || text.starts_with("s3:") => Err(expected.to_owned()),
+            None => Ok(Self::Directory(text.into())),
+            Some(("file", path)) if path.starts_with('/') => Ok(Self::Directory(path.into())),
+            Some(("s3", rest)) => {
+                let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+                if name.is_empty() || !name.chars().all(is_plain) || prefix.contains('?') {
+                    return Err(format!(
+                        "{expected}; endpoint and keys go into AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID \
+                         and AWS_SECRET_ACCESS_KEY"
+                    ));
+                }
+                Ok(Self::Bucket {
+                    name: name.to_owned(),
+                    prefix: prefix.trim_matches('/').to_owned(),
+                })
+            }
+            Some(_) => {
+                Err(format!("{expected}; the endpoint of a bucket goes into AWS_ENDPOINT_URL"))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(path) => path.display().fmt(f),
+            Self::Bucket { name, prefix } => write!(f, "s3://{name}/{prefix}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_that_could_be_taken_for_a_directory_by_mistake_is_refused() {
+        let read = |text: &str| text.parse::<Location>().map(|location| location.to_string());
+        assert_eq!(read("s3://b/one/two/").unwrap(), "s3://b/one/two");
+        assert_eq!(read("file:///srv/b").unwrap(), "/srv/b");
+        assert_eq!(read("backups").unwrap(), "backups");
+        for text in
+            ["", "s3:/b", "s3://", "s3://key:secret@b", "https://b", "file://b", "s3://b/?x=1"]
+        {
+            assert!(!read(text).unwrap_err().contains("secret"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! `Writer`: continues a history with the commands of a tail, and knows when a full backup is due.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::piece::write_log;
+use crate::{Catalogue, Error, History, Position, Tail};
+
+/// The writer of one leader. It is safe beside those of earlier leaders, because all write
+/// committed commands.
+#[derive(Debug)]
+pub struct Writer {
+    history: History,
+    tail: Tail,
+    /// The last entry in the store.
+    written: u64,
+    /// The commands in the store have no gap from this entry on.
+    unbroken_from: u64,
+    /// The newest full backup.
+    full: Option<Position>,
+    /// The bytes of the commands after it.
+    log_bytes: u64,
+}
+
+/// Why a full backup is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The history has none.
+    First,
+    /// Commands after the newest one are missing.
+    Gap,
+    /// The newest one is as old as the interval.
+    Interval,
+    /// A restore would have too many commands to replay.
+    Log,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::First => "this history had none",
+            Self::Gap => "entries after the last one did not reach the store",
+            Self::Interval => "the interval has passed",
+            Self::Log => "a restore would have replayed too much log",
+        })
+    }
+}
+
+/// A file ends with the chunk that makes it this large, so that a restore needs little memory.
+const PIECE_BYTES: usize = 8 << 20;
+
+impl Writer {
+    /// Continues after the files in `stored`. After they were listed, the caller has applied all
+    /// committed entries up to `applied`, and has taken the [`Tail::position`] `now` there.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Forked`]; the caller has to begin another history.
+    pub fn resume(
+        history: History,
+        stored: &Catalogue,
+        tail: Tail,
+        (applied, now): (u64, Position),
+    ) -> Result<Self, Error> {
+        let full = stored.fulls.last().map(|full| full.end);
+        let end = stored.end().unwrap_or(now);
+        let differs = |ours: Position| {
+            ours.revision != end.revision
+                || ![0, ours.check].contains(&end.check) && ours.check != 0
+        };
+        if end.index > applied
+            || end.revision > now.revision
+            || tail.position_at(end.index).is_some_and(differs)
+        {
+            return Err(Error::Forked(end));
+        }
+        let whole = full.filter(|full| stored.reach(*full).index == end.index);
+        let later =
+            stored.logs.iter().filter(|log| whole.is_some_and(|it| it.index < log.end.index));
+        let log_bytes = later.map(|log| log.bytes).sum();
+        let unbroken_from = whole.unwrap_or(end).index;
+        Ok(Self { history, tail, written: end.index, unbroken_from, full, log_bytes })
+    }
+
+    /// The last entry that is in the store.
+    pub const fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Whether a full backup and the commands after it lead to that entry.
+    pub fn is_restorable(&self) -> bool {
+        self.full.is_some_and(|full| full.index >= self.unbroken_from)
+    }
+
+    /// Stores the commands that were applied since the last call.
+    pub fn write_log(&mut self) -> Result<(), Error> {
+        let (start, chunks) = self.tail.after(self.written);
+        if start.index > self.written {
+            (self.written, self.unbroken_from) = (start.index, start.index);
+        }
+        let (mut records, mut bytes, mut after) = (Vec::<Bytes>::new(), 0, None);
+        for (number, chunk) in chunks.iter().enumerate() {
+            after.get_or_insert(chunk.after);
+            bytes += chunk.records.len();
+            records.push(chunk.records.clone());
+            if bytes >= PIECE_BYTES || number + 1 == chunks.len() {
+                let piece = self.history.piece(after.take(), chunk.end);
+                let path = self.history.path(&piece);
+                self.log_bytes +=
+                    self.history.write(piece, &mut |out| write_log(out, &path, &records))?.bytes;
+                (self.written, bytes) = (chunk.end.index, 0);
+                records.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Why a full backup is due at this time, if one is. An idle cluster needs none.
+    pub fn full_due(&self, millis: u64, interval: Duration, log_bytes_max: u64) -> Option<Cause> {
+        let Some(full) = self.full else { return Some(Cause::First) };
+        // The difference counts in both directions, because a clock may have been set back.
+        let is_old = Duration::from_millis(millis.abs_diff(full.millis)) >= interval;
+        if !self.is_restorable() {
+            Some(Cause::Gap)
+        } else if is_old && self.written > full.index {
+            Some(Cause::Interval)
+        } else {
+            (self.log_bytes > log_bytes_max).then_some(Cause::Log)
+        }
+    }
+
+    /// Notes that [`History::write_full`] has stored the state at this position.
+    pub const fn full_written(&mut self, position: Position) {
+        (self.full, self.log_bytes) = (Some(position), 0);
+    }
+}

@@ -1,0 +1,173 @@
+//! With [`Healing`], the leader repairs its group by the changes that an operator would ask for, so
+//! all checks of `change.rs` apply.
+//!
+//! * It asks a member that has been silent for its report. If another disk of this history answers,
+//!   and the other voters are a quorum, it readmits that disk: one at a time, at a limited rate.
+//! * It gives the vote of a member that stays silent to a spare that keeps up.
+//! * It removes no member, and counts all times anew, because an earlier leader may have been the
+//!   one that was cut off.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use super::Leader;
+use crate::outbox::Outbox;
+use crate::server_state::ServerState;
+use crate::{
+    Change, ChangeRequest, Decision, Healing, NodeId, Notice, Peer, Promotion, Term, Time,
+};
+
+/// What a leader remembers for its repairs.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Healer {
+    silent: BTreeMap<NodeId, Silence>,
+    /// When each member was last readmitted, and how often in a row.
+    readmitted: BTreeMap<NodeId, (Time, u32)>,
+}
+
+/// A member whose recorded disk is out of contact.
+#[derive(Clone, Copy, Debug, Hash)]
+struct Silence {
+    since: Time,
+    /// The nonce with which the leader asks for another disk, once the silence is long enough. Only
+    /// a disk that ran after that can repeat it.
+    nonce: Option<Term>,
+}
+
+/// The interval between readmissions of one member doubles at most this often.
+const DOUBLINGS_MAX: u32 = 4;
+
+impl Leader {
+    /// Notes which members are silent, and asks for their disks. It is called at every heartbeat.
+    pub(super) fn watch_members(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let Some(healing) = state.healing() else { return };
+        let (now, before) = (state.now, core::mem::take(&mut self.healer.silent));
+        for node in state.peers() {
+            if self.progress.get(&node).is_some_and(|it| it.is_recently_active(state)) {
+                continue;
+            }
+            let mut silence =
+                before.get(&node).copied().unwrap_or(Silence { since: now, nonce: None });
+            let is_recorded = state.membership.recorded(node).is_some();
+            if is_recorded && now.since(silence.since) >= healing.readmit_after {
+                let nonce =
+                    *silence.nonce.get_or_insert_with(|| Term::new(state.rng.next_u64() | 1));
+                state.request_report(out, node, nonce);
+            }
+            self.healer.silent.insert(node, silence);
+        }
+        let is_asked = |(node, silence): (&NodeId, &Silence)| silence.nonce.map(|_| *node);
+        if !before.iter().filter_map(is_asked).eq(self.healer.silent.iter().filter_map(is_asked)) {
+            out.notice(Notice::RosterChanged);
+        }
+        let memory = healing.readmit_interval.saturating_mul(4 << DOUBLINGS_MAX);
+        self.healer.readmitted.retain(|_, (at, _)| now.since(*at) < memory);
+    }
+
+    /// Whether the leader wants to hear from another disk of this member. Until then the transport
+    /// refuses one, so that a second process under this id cannot disturb the member.
+    pub(crate) fn asks_for_disk_of(&self, node: NodeId) -> bool {
+        self.healer.silent.get(&node).is_some_and(|silence| silence.nonce.is_some())
+    }
+
+    /// Ends the silence of a member whose replication session begins anew.
+    pub(super) fn forget_silence(&mut self, node: NodeId) {
+        self.healer.silent.remove(&node);
+    }
+
+    /// Readmits the sender of a report, if it is the new disk of a silent member.
+    pub(crate) fn readmit(
+        &mut self,
+        state: &mut ServerState,
+        out: &mut Outbox,
+        from: Peer,
+        nonce: Term,
+    ) {
+        let Peer { node, incarnation } = from;
+        let Some(healing) = state.healing() else { return };
+        let asked = self.healer.silent.get(&node).filter(|silence| silence.nonce == Some(nonce));
+        let Some(silence) = asked.map(|silence| state.now.since(silence.since)) else { return };
+        if !state.is_other_disk(from) || self.is_in_contact(state, node) {
+            return;
+        }
+        let must_wait = !state.may_readmit(from)
+            || !state.membership.has_quorum(|voter| self.is_in_contact(state, voter))
+            || self.is_another_catching_up(state)
+            || self.has_readmitted_lately(state, healing, node);
+        mark!("readmission-waits", must_wait);
+        let request = ChangeRequest::new([Change::Readmit { node, incarnation }]);
+        let Some(mut target) = self.target_membership(state, &request).ok().filter(|_| !must_wait)
+        else {
+            return;
+        };
+        if !state.membership.is_voter(node) {
+            // A learner keeps its plan, because an operator may have taken its vote on purpose.
+            target.promotions.clone_from(&state.membership.promotions);
+        }
+        mark!("readmitted-by-the-leader");
+        let times = self.healer.readmitted.get(&node).map_or(0, |(_, times)| *times);
+        self.healer.readmitted.insert(node, (state.now, times.saturating_add(1)));
+        out.decide(Decision::Readmit { node, incarnation, silence });
+        let next = state.membership.toward(target);
+        self.change(state, out, &next, None);
+    }
+
+    /// Whether a readmitted member is still fetching the log.
+    fn is_another_catching_up(&self, state: &ServerState) -> bool {
+        state.membership.promotions().keys().any(|learner| {
+            state.membership.recorded(*learner).is_some()
+                && !self.healer.silent.contains_key(learner)
+                && !self.keeps_up(*learner)
+        })
+    }
+
+    fn has_readmitted_lately(&self, state: &ServerState, healing: Healing, node: NodeId) -> bool {
+        self.healer.readmitted.iter().any(|(other, (at, times))| {
+            let doublings = if *other == node { DOUBLINGS_MAX.min(*times) } else { 0 };
+            state.now.since(*at) < healing.readmit_interval.saturating_mul(1 << doublings)
+        })
+    }
+
+    /// Gives the vote of a member that has been silent for too long to a spare.
+    pub(super) fn exchange_dead_voter(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let Some(healing) = state.healing().filter(|_| state.votes_left() == 0) else { return };
+        let silences =
+            self.healer.silent.iter().map(|(node, it)| (state.now.since(it.since), *node));
+        let is_dead = |(silence, node): &(Duration, NodeId)| {
+            *silence >= healing.exchange_after && state.membership.is_voter(*node)
+        };
+        let Some((silence, node)) = silences.filter(is_dead).max() else { return };
+        let is_spare = |learner: &NodeId| {
+            state.membership.promotion(*learner) == Promotion::Automatic && self.keeps_up(*learner)
+        };
+        let Some(spare) = state.membership.learners().find(is_spare) else { return };
+        let request =
+            ChangeRequest::new([Change::Demote { node }, Change::Promote { node: spare }]);
+        let Ok(mut target) = self.target_membership(state, &request) else { return };
+        target.promotions.insert(node, Promotion::Automatic);
+        mark!("voter-exchanged");
+        out.decide(Decision::Exchange { node, spare, silence });
+        let next = state.membership.toward(target);
+        self.change(state, out, &next, None);
+    }
+}
+
+impl ServerState {
+    /// The settings of healing, if the group has a history. Without one a leader cannot tell an
+    /// empty disk from one with the data of another group.
+    fn healing(&self) -> Option<Healing> {
+        self.config.healing.filter(|_| self.membership.history().is_some())
+    }
+
+    /// How many more learners may become voters automatically.
+    pub(super) fn votes_left(&self) -> usize {
+        let max = self.config.healing.and_then(|healing| healing.voters_max);
+        max.map_or(usize::MAX, |max| max.saturating_sub(self.membership.voters().len()))
+    }
+
+    /// Whether a learner waits for its promotion, and is not merely a spare.
+    pub(super) fn has_promotions(&self) -> bool {
+        let is_due = |plan: &Promotion| *plan != Promotion::Automatic || self.votes_left() > 0;
+        self.membership.promotions().values().any(is_due)
+    }
+}

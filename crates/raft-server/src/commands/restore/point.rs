@@ -1,0 +1,232 @@
+//! `raftd restore URL`: a point of continuous backups as the state of a new cluster.
+
+use std::io::{self, Read, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use raft_archive::{
+    Archive, History, Identities, Location, Position, Recipients, Replay, Replayed, Target,
+    format_time, parse_time,
+};
+use raft_backup::Backup;
+use raft_kv::{Action, LeaseChange, Proposal};
+use raft_runtime::{EntryId, StateMachine as _};
+use sha2::{Digest as _, Sha256};
+
+use super::{RestoreError, Source};
+use crate::clock;
+use crate::config::go_flags::{Flag, Kind, Parsed};
+use crate::member::state_machine::Machine;
+
+/// Which point of continuous backups is restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The directory or the bucket.
+    pub location: Location,
+    /// The history; it may be left out if there is only one.
+    pub history: Option<String>,
+    /// The point of that history.
+    pub target: Target,
+    /// The file with the private key, for encrypted backups.
+    pub identity: Option<PathBuf>,
+}
+
+const TO_REVISION: Flag = Flag { name: "to-revision", kind: Kind::Value, example: "1200" };
+const TO_TIME: Flag = Flag { name: "to-time", kind: Kind::Value, example: "2026-03-01T12:00:00Z" };
+const HISTORY: Flag =
+    Flag { name: "history", kind: Kind::Value, example: "20260301T120000Z-1f3a9c2e" };
+const IDENTITY: Flag = Flag { name: "identity", kind: Kind::Value, example: "key.txt" };
+
+pub(super) const FLAGS: [Flag; 4] = [TO_REVISION, TO_TIME, HISTORY, IDENTITY];
+
+impl Point {
+    /// Reads the flags, if `source` is a URL or a directory with histories.
+    pub(super) fn read(source: Option<&str>, parsed: &mut Parsed) -> Option<Self> {
+        let Some(source) = source.filter(|it| it.contains("://") || has_histories(Path::new(it)))
+        else {
+            let given = FLAGS.iter().find(|flag| parsed.text(flag.name).is_some())?;
+            parsed.problems.push(format!(
+                "--{} needs the --backup-url of the cluster in the place of a file, and {:?} is no \
+                 directory with backups",
+                given.name,
+                source.unwrap_or_default()
+            ));
+            return None;
+        };
+        let target = match (parsed.text(TO_REVISION.name), parsed.text(TO_TIME.name)) {
+            (None, None) => Ok(Target::Newest),
+            (Some(_), None) => Ok(Target::Revision(parsed.number(&TO_REVISION, 1, (1, i64::MAX)))),
+            (None, Some(text)) => parse_time(text).map(Target::Time).ok_or_else(|| {
+                let example = TO_TIME.example;
+                format!("--to-time {text:?} is invalid: write a time with its zone, as {example}")
+            }),
+            (Some(_), Some(_)) => {
+                Err("--to-revision and --to-time exclude each other; leave out one".into())
+            }
+        };
+        let location = source.parse().map_err(|error| format!("the URL is invalid: {error}"));
+        parsed.problems.extend(target.clone().err().into_iter().chain(location.clone().err()));
+        Some(Self {
+            location: location.ok()?,
+            history: parsed.text(HISTORY.name).map(str::to_owned),
+            target: target.ok()?,
+            identity: parsed.text(IDENTITY.name).map(PathBuf::from),
+        })
+    }
+
+    /// Replays the backups up to this point.
+    pub(super) fn restore(&self) -> Result<Source, RestoreError> {
+        let failed =
+            |cause: String| RestoreError::Backups { location: self.location.to_string(), cause };
+        let keys = self.identity.as_deref().map(read_keys).transpose().map_err(failed)?;
+        let history = self.history().map_err(failed)?;
+        let mut state = Replayer { machine: Machine::default(), shown_at: clock::now() };
+        let replayed = history.restore(self.target, &keys.unwrap_or_default(), &mut state);
+        let (replayed, machine) =
+            (replayed.map_err(|error| failed(error.to_string()))?, state.machine);
+        let at = replayed.at;
+        let mut notes: Vec<_> =
+            replayed.unusable.iter().map(|cause| format!("passed over: {cause}")).collect();
+        notes.extend(caveat(self.target, &replayed).map(str::to_owned));
+        // Members that restore different points get different clusters, and refuse each other.
+        let mut hash = Sha256::new_with_prefix(history.name());
+        hash.update([at.revision.to_le_bytes(), machine.store.digest().to_le_bytes()].concat());
+        let origin = format!("{} in the history {}", format_time(at.millis), history.name());
+        Ok(Source {
+            machine: machine.for_new_cluster(),
+            origin,
+            hash: hash.finalize().into(),
+            notes,
+        })
+    }
+
+    /// The history to restore. It is not guessed among several: the newest may be that of an empty
+    /// cluster, or of a member that was restored a minute ago.
+    fn history(&self) -> Result<History, String> {
+        let store = self.location.open().map_err(|error| error.to_string())?;
+        let all =
+            Archive::new(store, Recipients::default()).histories().map_err(|it| it.to_string())?;
+        let is_wanted = |it: &&History| self.history.as_ref().is_none_or(|name| name == it.name());
+        let names = all.iter().map(History::name).collect::<Vec<_>>().join(", ");
+        match all.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
+            [history] => Ok(history.clone()),
+            _ if all.is_empty() => {
+                Err("there are no backups; give the --backup-url of the cluster".to_owned())
+            }
+            _ => Err(format!(
+                "choose one of the histories {names} with --history; raftctl backup list shows \
+                 what each has"
+            )),
+        }
+    }
+}
+
+/// Why the result may be another state than the operator expects.
+fn caveat(target: Target, replayed: &Replayed) -> Option<&'static str> {
+    match target {
+        Target::Time(_) if replayed.is_newest => {
+            Some("this is the end of the backups: the cluster was idle, or they stopped")
+        }
+        Target::Time(millis) if millis.saturating_sub(replayed.at.millis) > QUIET_MILLIS => Some(
+            "no write has a time just before that one: the cluster was idle, or its writes have \
+             the time of a restart; --to-revision reaches each of them",
+        ),
+        Target::Revision(_) if replayed.may_be_later => Some(
+            "only a full backup has this revision, so it may have later changes to users, roles \
+             and leases",
+        ),
+        Target::Newest | Target::Revision(_) | Target::Time(_) => None,
+    }
+}
+
+const QUIET_MILLIS: u64 = 10_000;
+
+fn has_histories(directory: &Path) -> bool {
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_str().is_some_and(History::is_name))
+}
+
+/// No file of keys is larger.
+const KEY_BYTES_MAX: u64 = 1 << 20;
+
+fn read_keys(path: &Path) -> Result<Identities, String> {
+    let mut bytes = Vec::new();
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(KEY_BYTES_MAX).read_to_end(&mut bytes));
+    let keys = read.map_err(|error| error.to_string()).and_then(|_| Identities::parse(&bytes));
+    keys.map_err(|cause| format!("--identity {}: {cause}", path.display()))
+}
+
+/// The state machine of a member, without a node around it.
+struct Replayer {
+    machine: Machine,
+    shown_at: Instant,
+}
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Replayer {
+    fn show(shown_at: &mut Instant, text: std::fmt::Arguments<'_>) {
+        if shown_at.elapsed() >= PROGRESS_INTERVAL {
+            *shown_at = clock::now();
+            // A closed standard error is no reason to stop.
+            _ = writeln!(io::stderr(), "raftd restore: {text}");
+        }
+    }
+}
+
+impl Replay for Replayer {
+    fn load(&mut self, backup: &mut (dyn Read + Send)) -> io::Result<i64> {
+        self.machine = Machine::default();
+        let input = Metered { input: backup, bytes: 0, shown_at: &mut self.shown_at };
+        let mut backup =
+            Backup::open(input).map_err(|fault| io::Error::other(super::describe_fault(&fault)))?;
+        self.machine.restore(&mut backup).map_err(io::Error::other)?;
+        // The hash of the file comes after the state.
+        while backup.next_chunk().map_err(io::Error::other)?.is_some() {}
+        Ok(self.machine.store.revision())
+    }
+
+    fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String> {
+        let store = self.machine.store.clone();
+        match (until, Proposal::decode(command).map(|proposal| proposal.action)) {
+            (None, _) => {
+                drop(self.machine.apply(EntryId::ZERO, command).map_err(|it| it.to_string())?);
+            }
+            (Some(until), Ok(Action::Lease(LeaseChange::Tick { .. }))) => {
+                store.change(|store| store.expire_leases_until(until));
+            }
+            (Some(until), _) => {
+                let before = store.revision();
+                return Err(format!(
+                    "a mirror wrote revision {until} in one step with others; \
+                     --to-revision={before} restores the state before them"
+                ));
+            }
+        }
+        Ok(store.revision())
+    }
+
+    fn progress(&mut self, at: Position, (done, all): (u64, u64)) {
+        Self::show(
+            &mut self.shown_at,
+            format_args!("{} of {} MiB, at {at}", done >> 20, all >> 20),
+        );
+    }
+}
+
+/// A full backup whose progress is shown while it is read.
+struct Metered<'a> {
+    input: &'a mut (dyn Read + Send),
+    bytes: usize,
+    shown_at: &'a mut Instant,
+}
+
+impl Read for Metered<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = self.input.read(out)?;
+        self.bytes += len;
+        Replayer::show(self.shown_at, format_args!("{} MiB of the full backup", self.bytes >> 20));
+        Ok(len)
+    }
+}

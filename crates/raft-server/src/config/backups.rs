@@ -1,0 +1,72 @@
+//! The settings of continuous backups.
+
+use std::time::Duration;
+
+use raft_archive::{Archive, Location, Recipients, Retention};
+
+use super::addresses::words;
+use super::clients::time;
+use super::flag_table::{Group, WORKING, flag};
+use super::go_flags::Parsed;
+
+/// Where backups go, how often, and how long they stay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupConfig {
+    /// The directory or the bucket.
+    pub location: Location,
+    /// The time between two full backups. Default 1 h.
+    pub interval: Duration,
+    /// The time between two files with commands. Default 3 s.
+    pub log_interval: Duration,
+    /// Which backups are kept. Default three days, and at most 100 full backups.
+    pub retention: Retention,
+    /// The public keys for which they are encrypted. Default none.
+    pub recipients: Recipients,
+}
+
+impl BackupConfig {
+    /// Prepares the access to the store, without a request to it.
+    pub(crate) fn open(&self) -> std::io::Result<Archive> {
+        Ok(Archive::new(self.location.open()?, self.recipients.clone()))
+    }
+}
+
+/// Reads the flags; `None` without `--backup-url`.
+pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option<BackupConfig> {
+    let Some(url) = parsed.text("backup-url").filter(|url| !url.is_empty()) else {
+        let names =
+            WORKING.iter().filter(|row| row.group == Group::Backups).map(|row| row.flag.name);
+        let given = names.filter(|name| parsed.text(name).is_some_and(|text| !text.is_empty()));
+        warnings.extend(given.map(|name| format!("--{name} has no effect without --backup-url")));
+        return None;
+    };
+    let location = url.parse().map_err(|error| format!("--backup-url is invalid: {error}"));
+    let recipients = Recipients::parse(words(parsed.text("backup-recipients").unwrap_or_default()));
+    let recipients = recipients.map_err(|error| format!("--backup-recipients is invalid: {error}"));
+    parsed.problems.extend(location.clone().err().into_iter().chain(recipients.clone().err()));
+    let interval = positive_time(parsed, "backup-interval", Duration::from_hours(1));
+    let log_interval = positive_time(parsed, "backup-log-interval", Duration::from_secs(3));
+    let retention = Retention {
+        count: parsed.number(flag("backup-retention-count"), 100, (0, usize::MAX)),
+        age: time(parsed, "backup-retention-age", Duration::from_hours(72)).unwrap_or_default(),
+    };
+    let (location, recipients) = (location.ok()?, recipients.ok()?);
+    Some(BackupConfig { location, interval, log_interval, retention, recipients })
+}
+
+/// Reads a time for which zero has no meaning.
+pub(super) fn positive_time(
+    parsed: &mut Parsed,
+    name: &'static str,
+    default: Duration,
+) -> Duration {
+    let problems = parsed.problems.len();
+    let read = time(parsed, name, default);
+    if read.is_none() && parsed.problems.len() == problems {
+        let example = flag(name).example;
+        parsed
+            .problems
+            .push(format!("--{name} must be above zero; write for example --{name}={example}"));
+    }
+    read.unwrap_or(default)
+}

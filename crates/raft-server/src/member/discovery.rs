@@ -1,0 +1,132 @@
+//! `--discovery-srv`: the initial members from SRV records, under etcd's names.
+//!
+//! Unlike etcd, a member keeps a record whose target does not resolve yet, so that all members get
+//! the same list, and it asks again until its own record is there.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft_api::discovery::srv_urls;
+use raft_runtime::resolve;
+use tokio::time::{Instant, sleep};
+
+use super::join::{JoinError, LEARN_TIME_MAX};
+use crate::config::{ClusterState, Config, Discovery, Url};
+
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Sets the initial members to those of the records. With `auto`, a member without a record joins
+/// them.
+pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result<(), JoinError> {
+    let (began, mut logged) = (Instant::now(), String::new());
+    loop {
+        let cause = match srv_urls("etcd-server", &records.name, &records.domain).await {
+            Ok(found) => match adopt(config, &found.urls).await {
+                Ok(()) => return Ok(()),
+                Err(cause) => cause,
+            },
+            Err(cause) => cause,
+        };
+        if began.elapsed() > LEARN_TIME_MAX {
+            return Err(JoinError::Discovery { domain: records.domain.clone(), cause });
+        }
+        if cause != logged {
+            tracing::warn!(domain = records.domain, "--discovery-srv: {cause}; asking again");
+            logged = cause;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
+    let urls: Result<Vec<Url>, String> = found.iter().map(|url| Url::parse(url)).collect();
+    let (scheme, mut urls) = (config.peer_scheme(), urls?);
+    // A cluster has one scheme, and a zone may keep the records of both while it changes to TLS.
+    urls.retain(|url| url.scheme() == scheme);
+    urls.sort();
+    urls.dedup();
+    if urls.is_empty() {
+        let service = if scheme.is_tls() { "_etcd-server-ssl" } else { "_etcd-server" };
+        return Err(format!(
+            "there is no SRV record {service}._tcp, which {scheme} peer URLs need"
+        ));
+    }
+    let (mut members, mut unresolved) = (BTreeMap::<String, Vec<Url>>::new(), None);
+    for url in urls {
+        let is_own = is_own(&config.initial_advertise_peer_urls, &url).await;
+        let name = if is_own == Ok(true) { config.name.clone() } else { url.authority() };
+        unresolved = unresolved.or_else(|| is_own.err());
+        members.entry(name).or_default().push(url);
+    }
+    if let Some(own) = members.get(&config.name) {
+        // The id of a member is made of its URLs as the others read them.
+        config.initial_advertise_peer_urls.clone_from(own);
+    } else if unresolved.is_some() || config.initial_cluster_state != ClusterState::Auto {
+        return Err(format!(
+            "cannot find local etcd member {:?} in SRV records {}: {}",
+            config.name,
+            found.join(", "),
+            unresolved.unwrap_or_else(|| "add one for --initial-advertise-peer-urls".to_owned())
+        ));
+    }
+    tracing::info!(members = found.join(","), "found the initial members in SRV records");
+    config.initial_cluster = members;
+    Ok(())
+}
+
+/// Whether a URL is one of this member, by its text or by the addresses that it resolves to.
+async fn is_own(own: &[Url], url: &Url) -> Result<bool, String> {
+    if own.contains(url) {
+        return Ok(true);
+    }
+    let addresses = async |url: &Url| {
+        resolve(&url.authority(), LOOKUP_TIME_MAX).await.map_err(|error| error.to_string())
+    };
+    for own in own.iter().filter(|own| own.port() == url.port()) {
+        let (ours, theirs) = (addresses(own).await?, addresses(url).await?);
+        if theirs.iter().any(|address| ours.contains(address)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn adopted(state: &str, records: &[&str]) -> Result<Config, String> {
+        let flags = [
+            "--name=me",
+            "--discovery-srv=example.org",
+            "--initial-advertise-peer-urls=http://127.0.0.1:1",
+            state,
+        ];
+        let mut config = Config::parse(&flags.map(str::to_owned), &[]).unwrap();
+        let records: Vec<String> = records.iter().map(ToString::to_string).collect();
+        adopt(&mut config, &records).await.map(|()| config)
+    }
+
+    /// A target is not even looked up unless it has the port of this member.
+    #[tokio::test]
+    async fn a_member_finds_itself_by_its_address_and_keeps_targets_that_do_not_resolve() {
+        let records = ["https://a.invalid:2", "http://localhost:1", "http://b.invalid:2"];
+        let config = adopted("--initial-cluster-state=new", &records).await.unwrap();
+        assert_eq!(config.initial_cluster.keys().collect::<Vec<_>>(), ["b.invalid:2", "me"]);
+        assert_eq!(config.member_id(), config.initial_member_ids()["me"]);
+    }
+
+    #[tokio::test]
+    async fn a_member_without_a_record_joins_only_with_auto() {
+        let records = ["http://127.0.0.2:1"];
+        let error = adopted("--initial-cluster-state=new", &records).await.unwrap_err();
+        assert!(
+            error.starts_with("cannot find local etcd member \"me\" in SRV records"),
+            "{error}"
+        );
+        assert!(
+            !adopted("--initial-cluster-state=auto", &records).await.unwrap().is_initial_member()
+        );
+    }
+}

@@ -1,0 +1,317 @@
+//! Backups to a bucket or a directory, and restores to a point.
+
+use std::path::Path;
+use std::process::Output;
+use std::sync::Arc;
+use std::time::Duration;
+
+use age::secrecy::ExposeSecret as _;
+use raft_api::etcdserverpb as pb;
+use raft_archive::parse_time;
+use raft_kv::{RangeRequest, SharedStore};
+use raft_runtime::{Bytes, FileStorage, GroupId, StateMachine as _, Storage as _};
+use raft_server::member::state_machine::Machine;
+use raft_tests::{Client, Cluster, Load, Settings, eventually, http, raftctl, run};
+use serde_json::Value;
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use crate::abuse::metric;
+use crate::bucket::{Bucket, Link};
+use crate::kv::{prefix, put};
+use crate::users::{add_user, lock};
+
+/// Where backups are, and the variables that lead there.
+#[derive(Clone)]
+struct Place(String, Vec<(String, String)>);
+
+impl Place {
+    fn of(bucket: &Bucket) -> Self {
+        Self(bucket.url.clone(), bucket.variables.clone())
+    }
+
+    async fn cluster(&self, members: usize, flags: &[&str]) -> Cluster {
+        let own = [
+            &format!("--backup-url={}", self.0),
+            "--initial-cluster-state=auto",
+            "--bcrypt-cost=4",
+        ];
+        let flags = own.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
+        let variables = vec![self.1.clone(); members];
+        Cluster::start(Settings { members, flags, variables, ..Settings::default() }).await
+    }
+
+    /// The spans that `raftctl backup list` shows.
+    async fn spans(&self) -> Vec<Value> {
+        let mut list = Command::new(raftctl());
+        let listed =
+            list.args(["backup", "list", &self.0, "-w", "json"]).envs(self.1.clone()).output();
+        let listed: Value =
+            serde_json::from_slice(&listed.await.unwrap().stdout).unwrap_or_default();
+        listed["spans"].as_array().cloned().unwrap_or_default()
+    }
+
+    async fn wait_for(&self, revision: i64) -> Value {
+        eventually("the revision is backed up", || async {
+            let last = self.spans().await.pop().unwrap_or_default();
+            if last["toRevision"].as_i64() >= Some(revision) { Ok(last) } else { Err(last) }
+        })
+        .await
+    }
+
+    /// Runs `raftd restore` with the flags of a member, and more.
+    async fn restore(&self, cluster: &Cluster, member: usize, more: &[String]) -> Output {
+        let words = [&["restore".to_owned(), self.0.clone()][..], &cluster.arguments(member), more];
+        let variables: Vec<_> = self.1.iter().map(|(name, value)| (&**name, &**value)).collect();
+        run(&words.concat(), &variables).await
+    }
+
+    /// Restores into a directory of its own, and returns the store in it, or the error.
+    async fn store(&self, cluster: &Cluster, more: &[String]) -> Result<SharedStore, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let more = [more, &[format!("--data-dir={}", dir.path().display())]].concat();
+        let output = self.restore(cluster, 0, &more).await;
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then(|| store_in(dir.path())).ok_or(error)
+    }
+}
+
+fn store_in(dir: &Path) -> SharedStore {
+    let mut storage = FileStorage::open(dir).unwrap();
+    let snapshot = storage.restore(GroupId::ZERO).unwrap().snapshot.unwrap();
+    let source = Arc::new(storage.snapshots().unwrap()).open_source(GroupId::ZERO, snapshot.id);
+    let mut bytes = Bytes::from(source.unwrap().read_all().unwrap());
+    let mut machine = Machine::default();
+    // The runtime writes two bytes before the state.
+    machine.restore(&mut Some(bytes.split_off(2))).unwrap();
+    machine.store
+}
+
+/// Asserts that a restored store is at this revision, and has the keys that the cluster had then.
+async fn assert_equal(store: &SharedStore, live: &Client, revision: i64) {
+    let all =
+        pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..prefix("k/") };
+    let theirs = eventually("the cluster answers", || live.range(all.clone())).await.kvs;
+    let ours =
+        store.range(&RangeRequest { key: b"\0", range_end: b"\0", ..RangeRequest::default() });
+    let ours = ours.unwrap().kvs;
+    assert_eq!((store.revision(), ours.len()), (revision, theirs.len()));
+    for (ours, theirs) in ours.iter().zip(&theirs) {
+        assert_eq!(
+            (
+                &ours.key[..],
+                &ours.value[..],
+                ours.create_revision,
+                ours.mod_revision,
+                ours.version,
+                ours.lease
+            ),
+            (
+                &theirs.key[..],
+                &theirs.value[..],
+                theirs.create_revision,
+                theirs.mod_revision,
+                theirs.version,
+                theirs.lease
+            ),
+        );
+        assert!(ours.lease == 0 || store.lease_keys(ours.lease).contains(&ours.key), "{ours:?}");
+    }
+}
+
+/// Grants leases that expire soon, each with a key.
+async fn lease_keys(client: &Client, ids: std::ops::Range<i64>, ttl: i64) {
+    let grants = ids.clone().map(|id| client.lease_grant(pb::LeaseGrantRequest { id, ttl }));
+    futures_util::future::join_all(grants).await;
+    for lease in ids {
+        // The lease may have expired, or its grant failed in an election.
+        _ = client.put(pb::PutRequest { lease, ..put(&format!("leased/{lease}"), "v") }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let mut cluster =
+        place.cluster(3, &["--backup-interval=3s", "--backup-log-interval=300ms"]).await;
+    place.wait_for(1).await;
+    let (load, mut users) = (Load::start("load/", &cluster.urls(), 2, 16), Vec::new());
+    for round in 0..4 {
+        let leader = cluster.leader().await;
+        let client = cluster.client((leader + 1) % 3);
+        lease_keys(&client, 10 * round + 1..10 * round + 6, 2).await;
+        let name = format!("user{round}");
+        eventually("a user is added", || async {
+            add_user(&client, &name, "secret")
+                .await
+                .or_else(|it| it.message().contains("exists").then_some(()).ok_or(it))
+        })
+        .await;
+        users.push((name, eventually("a write", || client.write("user", "added")).await));
+        bucket.set(Link::Closes);
+        cluster.log(leader).wait_for(cluster.log(leader).len(), "writes go on").await;
+        cluster.kill(leader).await;
+        bucket.set(Link::Works);
+        load.progress(50).await;
+        cluster.restart(leader).await;
+    }
+    load.stop().await;
+    let live = cluster.client(0);
+    let newest = eventually("a write", || live.write("last", "v")).await;
+    assert_eq!(place.wait_for(newest).await["fromRevision"], 1, "there is no gap");
+    let mut random = newest.unsigned_abs();
+    for _ in 0..50 {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        let revision = 1 + (random >> 33).cast_signed() % newest;
+        let store = place.store(&cluster, &[format!("--to-revision={revision}")]).await.unwrap();
+        assert_equal(&store, &live, revision).await;
+        for (name, _) in users.iter().filter(|(_, before)| *before <= revision) {
+            assert!(store.auth().users().any(|user| user == name), "{name} at {revision}");
+        }
+    }
+}
+
+/// The members have the default intervals.
+#[tokio::test(flavor = "multi_thread")]
+async fn after_all_disks_are_lost_the_members_wait_for_a_restore_that_lacks_few_seconds() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let mut cluster = place.cluster(3, &[]).await;
+    lease_keys(&cluster.client(0), 7..8, 600).await;
+    let root = lock(&cluster.client(0)).await;
+    let (began, mut written) = (Instant::now(), Vec::new());
+    let mut ticks = tokio::time::interval(Duration::from_millis(20));
+    while began.elapsed() < Duration::from_secs(12) {
+        ticks.tick().await;
+        written.push((Instant::now(), eventually("a write", || root.write("k", "v")).await));
+    }
+    let lost_at = Instant::now();
+    cluster.kill_all().await;
+    for member in 0..3 {
+        cluster.wipe(member);
+        cluster.launch(member);
+    }
+    for member in 0..3 {
+        cluster.log(member).wait_for(0, &format!("run raftd restore {}", place.0)).await;
+    }
+    assert!(cluster.client(0).write("k", "lost").await.is_err());
+
+    cluster.kill_all().await;
+    for member in 0..3 {
+        cluster.wipe(member);
+        let output = place.restore(&cluster, member, &[]).await;
+        assert!(output.status.success(), "{output:?}");
+    }
+    let old = place.spans().await;
+    (0..3).for_each(|member| cluster.launch(member));
+    let anonymous = cluster.client(0);
+    let root = eventually("root logs in", || anonymous.as_user("root", "top")).await;
+    let revision = root.read_all("k", false).await.unwrap().header.unwrap().revision;
+    let first_lost = written.iter().find(|(_, written)| *written > revision);
+    let missing = first_lost.map(|(at, _)| lost_at - *at).unwrap_or_default();
+    assert!(missing < Duration::from_secs(10), "{missing:?} are missing");
+    assert_eq!(root.read_all("leased/", false).await.unwrap().kvs[0].lease, 7);
+    assert!(anonymous.as_user("ann", "wrong").await.is_err() && anonymous.read("k").await.is_err());
+
+    // The restored cluster begins a history of its own.
+    let has_two =
+        || async { Some(place.spans().await).filter(|it| it.len() == 2).ok_or("not yet") };
+    assert_eq!(eventually("there are two histories", has_two).await[0], old[0]);
+    let error = place.store(&cluster, &[]).await.unwrap_err();
+    assert!(error.contains("choose one of the histories"), "{error}");
+    let history = format!("--history={}", old[0]["history"].as_str().unwrap());
+    assert_eq!(place.store(&cluster, &[history]).await.unwrap().revision(), revision);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_hangs_delays_no_write_and_shows_in_metrics_and_console() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
+    place.wait_for(1).await;
+    bucket.set(Link::Hangs);
+    let (client, mut revision) = (cluster.client(0), 0);
+    while metric(&cluster, "raftd_backup_lag_seconds ").await < 2.0 {
+        revision = client.write("k", "v").await.unwrap();
+    }
+    bucket.set(Link::Closes);
+    cluster.log(0).wait_for(0, "writes go on").await;
+    assert!(metric(&cluster, "raftd_backup_failures_total ").await > 0.0);
+    let state = http(cluster.ports().client(0), "GET", "/console/member").await.unwrap().body;
+    assert!(
+        state.contains("took a full backup of revision 1") && state.contains(" fail: "),
+        "{state}"
+    );
+    bucket.set(Link::Works);
+    assert_eq!(place.wait_for(revision).await["fromRevision"], 1);
+}
+
+/// A full backup of this size goes to the bucket in parts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_store_is_backed_up_and_older_backups_are_pruned() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let mut cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
+    let client = cluster.client(0);
+    for number in 0..18 {
+        client.write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+    }
+    cluster.kill(0).await;
+    cluster
+        .set_flags(0, &["--backup-interval=1ms", "--backup-retention-count=1"].map(str::to_owned));
+    cluster.restart(0).await;
+    cluster.log(0).wait_for(0, "the retention has passed").await;
+    let span = place.wait_for(19).await;
+    assert!(span["fullBackups"] == 1 && span["fromRevision"].as_i64() > Some(1), "{span}");
+    assert_equal(&place.store(&cluster, &[]).await.unwrap(), &cluster.client(0), 19).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
+    let (dir, key) = (tempfile::tempdir().unwrap(), age::pq::Identity::generate());
+    let place = Place(dir.path().join("backups").display().to_string(), Vec::new());
+    let recipient = format!("--backup-recipients={}", key.to_public());
+    let mut cluster = place.cluster(1, &[&recipient, "--backup-log-interval=100ms"]).await;
+    let client = cluster.client(0);
+    place.wait_for(1).await;
+    let before = client.write("k", "a plain value").await.unwrap();
+    let time = place.wait_for(before).await["toTime"].as_str().unwrap().to_owned();
+    assert!(parse_time(&time).is_some());
+    // These leases end in few ticks, each of which makes several revisions.
+    lease_keys(&client, 1..7, 2).await;
+    let newest = eventually("the leases expire", || async {
+        let found = client.read_all("leased/", false).await.unwrap();
+        found.kvs.is_empty().then(|| found.header.unwrap().revision).ok_or("not yet")
+    });
+    let newest = newest.await;
+    assert_eq!(place.wait_for(newest).await["encrypted"], true);
+    let grep = Command::new("grep").args(["-rq", "a plain value", &place.0]).status().await;
+    assert_eq!(grep.unwrap().code(), Some(1));
+
+    let error = place.store(&cluster, &[]).await.unwrap_err();
+    assert!(error.contains("pass the file with its private key as --identity"), "{error}");
+    let file = dir.path().join("key.txt");
+    std::fs::write(&file, format!("\u{feff}# a key\r\n{}\r\n", key.to_string().expose_secret()))
+        .unwrap();
+    let identity = format!("--identity={}", file.display());
+    for revision in newest - 6..=newest {
+        let flags = [identity.clone(), format!("--to-revision={revision}")];
+        assert_equal(&place.store(&cluster, &flags).await.unwrap(), &client, revision).await;
+    }
+    let flags = [identity, format!("--to-time={time}")];
+    assert_equal(&place.store(&cluster, &flags).await.unwrap(), &client, before).await;
+
+    // A cluster that is founded in spite of the backups leaves them as they are.
+    cluster.kill(0).await;
+    let old = place.spans().await;
+    cluster.wipe(0);
+    cluster.set_flags(
+        0,
+        &["--initial-cluster-state=new", "--backup-retention-count=1"].map(str::to_owned),
+    );
+    let lines = cluster.log(0).len();
+    cluster.restart(0).await;
+    cluster.log(0).wait_for(lines, "took a full backup").await;
+    assert_eq!(place.spans().await[0], old[0]);
+}

@@ -1,0 +1,280 @@
+//! A cluster that readmits, adds and exchanges its members, compacts, and says who wrote a key.
+
+use std::time::Duration;
+
+use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::request_op::Request;
+use raft_api::membership::ShowRequest;
+use raft_server::tls::found;
+use raft_tests::{Cluster, Load, Settings, ended, eventually, http, raftctl};
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use crate::dist::stateful_set_flags;
+use crate::kv::{delete, op, put, range, value_is};
+use crate::users::lock;
+
+const SECRET: &str = "--join-secret=sixteen-characters";
+
+/// Starts three members, and gives all places one command line, which lists these three.
+async fn cluster(settings: Settings, flags: &[&str]) -> Cluster {
+    let flags = ["--initial-cluster-state=auto"].iter().chain(flags).map(|it| (*it).to_owned());
+    let mut cluster = Cluster::start(Settings { flags: flags.collect(), ..settings }).await;
+    (3..cluster.len()).for_each(|member| set_flags(&mut cluster, member, &[]));
+    cluster
+}
+
+fn set_flags(cluster: &mut Cluster, member: usize, more: &[&str]) {
+    let first = cluster.arguments(0).into_iter().filter(|it| it.starts_with("--initial-cluster="));
+    let flags: Vec<String> = first.chain(more.iter().map(|it| (*it).to_owned())).collect();
+    cluster.set_flags(member, &flags);
+}
+
+/// Waits until these are the voters, and each of them answers a linearizable read.
+async fn voters_are(cluster: &Cluster, members: &[usize]) {
+    let mut ids: Vec<u64> = members.iter().map(|member| cluster.member_id(*member)).collect();
+    ids.sort_unstable();
+    for client in members.iter().map(|member| cluster.client(*member)) {
+        eventually(&format!("{members:?} vote"), || async {
+            let shown = client.show(ShowRequest {}).await.map_err(|it| it.to_string())?;
+            let voters = shown.members.iter().filter(|it| it.is_voter).map(|it| it.id);
+            (voters.eq(ids.iter().copied()) && !shown.is_joint)
+                .then_some(())
+                .ok_or_else(|| format!("{shown:?}"))
+        })
+        .await;
+    }
+}
+
+/// Starts a member that stays a learner, and waits for the readiness probe of the manifest.
+async fn start_spare(cluster: &mut Cluster, member: usize) {
+    cluster.launch(member);
+    eventually("the spare is ready", || async {
+        let answer =
+            http(cluster.ports().client(member), "GET", "/readyz?exclude=non_learner").await;
+        answer.ok().filter(|answer| answer.status == 200).ok_or("it is not")
+    })
+    .await;
+}
+
+async fn member_command(cluster: &Cluster, words: &[&str]) {
+    let mut command = Command::new(raftctl());
+    let output =
+        command.args(["--endpoints", &cluster.url(0), "member"]).args(words).output().await;
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+}
+
+/// The members have the flags and the timeouts of the manifest, with other addresses.
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::print_stderr, reason = "the manual names these times")]
+async fn the_stateful_set_heals_and_grows_without_an_operator() {
+    let is_local = |flag: &&str| {
+        ["--name=", "--data-dir=", "-urls=", "--initial-cluster="]
+            .iter()
+            .any(|it| flag.contains(it))
+    };
+    let shipped = stateful_set_flags();
+    let flags: Vec<&str> =
+        shipped.iter().map(String::as_str).filter(|flag| !is_local(flag)).collect();
+    let settings =
+        Settings { spares: 3, heartbeat_ms: 100, election_ms: 1000, ..Settings::default() };
+    let mut cluster = cluster(settings, &[&flags[..], &[SECRET]].concat()).await;
+    let load = Load::start("load/", &cluster.urls()[..3], 1, 16);
+    let healed = async |step: &str, began: Instant| {
+        eprintln!("{step}: healed in {:.1?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(30), "{step} took {:?}", began.elapsed());
+        load.progress(20).await;
+    };
+    for member in 0..3 {
+        let began = Instant::now();
+        cluster.kill(member).await;
+        cluster.wipe(member);
+        cluster.restart(member).await;
+        voters_are(&cluster, &[0, 1, 2]).await;
+        healed("a wiped disk", began).await;
+    }
+    let began = Instant::now();
+    (3..5).for_each(|member| cluster.launch(member));
+    voters_are(&cluster, &[0, 1, 2, 3, 4]).await;
+    healed("five members", began).await;
+
+    start_spare(&mut cluster, 5).await;
+    let (dead, began) = (cluster.leader().await, Instant::now());
+    cluster.kill(dead).await;
+    let others: Vec<usize> = (0..6).filter(|member| *member != dead).collect();
+    voters_are(&cluster, &others).await;
+    healed("a dead leader", began).await;
+    let state = http(cluster.ports().client(5), "GET", "/console/state").await.unwrap().body;
+    assert!(state.contains(&format!("giving the vote of {} (", cluster.name(dead))), "{state}");
+
+    start_spare(&mut cluster, dead).await;
+    let history = load.stop().await;
+    for member in 0..6 {
+        history.check(&cluster.client(member)).await;
+    }
+    voters_are(&cluster, &others).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_wiped_disks_of_three_serve_nothing_and_every_log_names_the_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = format!("--backup-url={}", dir.path().display());
+    let mut cluster = cluster(Settings::default(), &[SECRET, &backups]).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    voters_are(&cluster, &[0, 1, 2]).await;
+    for member in 1..3 {
+        cluster.kill(member).await;
+        cluster.wipe(member);
+    }
+    (1..3).for_each(|member| cluster.launch(member));
+    for member in 0..3 {
+        cluster.log(member).wait_for(0, "run raftd recover --data-dir").await;
+    }
+    let clients = [0, 1, 2].map(|member| cluster.client(member));
+    let reads = futures_util::future::join_all(clients.iter().map(|it| it.read("k"))).await;
+    assert!(reads.iter().all(Result::is_err), "{reads:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_with_the_secret_and_returns_only_if_it_was_retired() {
+    let settings = Settings { spares: 1, ..Settings::default() };
+    let mut cluster =
+        cluster(settings, &[SECRET, "--snapshot-count=5", "--snapshot-catchup-entries=0"]).await;
+    for (flag, refusal) in [
+        ("--join-secret=another-long-secret", "it lacks the --join-secret"),
+        ("--initial-cluster-token=other", "another --initial-cluster-token"),
+    ] {
+        set_flags(&mut cluster, 3, &[flag]);
+        cluster.launch(3);
+        cluster.log(3).wait_for(0, refusal).await;
+        cluster.kill(3).await;
+    }
+    set_flags(&mut cluster, 3, &[]);
+    cluster.restart(3).await;
+    voters_are(&cluster, &[0, 1, 2, 3]).await;
+
+    for keeps_disk in [true, false] {
+        cluster.kill(3).await;
+        member_command(&cluster, &["retire", "n4"]).await;
+        if !keeps_disk {
+            cluster.wipe(3);
+        }
+        cluster.launch(3);
+        voters_are(&cluster, &[0, 1, 2, 3]).await;
+    }
+
+    // The removal outlasts snapshots and a restart of all members.
+    member_command(&cluster, &["remove", "n4"]).await;
+    assert_eq!(ended(cluster.process(3)).await.code(), Some(3));
+    for number in 0..20 {
+        cluster.client(0).write("k", &number.to_string()).await.unwrap();
+    }
+    cluster.kill_all().await;
+    cluster.wipe(3);
+    (0..4).for_each(|member| cluster.launch(member));
+    cluster.log(3).wait_for(0, "it was removed from the cluster; to bring it back").await;
+    voters_are(&cluster, &[0, 1, 2]).await;
+    member_command(&cluster, &["add", "n4", "--peer-urls", &cluster.peer_url(3)]).await;
+    voters_are(&cluster, &[0, 1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_while_a_listed_one_is_silent() {
+    let mut cluster = cluster(Settings { spares: 1, ..Settings::default() }, &[SECRET]).await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let list = cluster.arguments(0).into_iter().find(|it| it.starts_with("--initial-cluster="));
+    let list = format!("{},silent=http://{}", list.unwrap(), silent.local_addr().unwrap());
+    cluster.set_flags(3, &[list]);
+    cluster.launch(3);
+    voters_are(&cluster, &[0, 1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_certificate_proves_that_a_member_belongs_and_plaintext_does_not() {
+    let dir = tempfile::tempdir().unwrap();
+    found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+    let settings = Settings { spares: 1, ..Settings::default() };
+    let certified = Settings { certificates: Some(dir.path().to_owned()), ..settings.clone() };
+    let (mut plain, mut certified) = tokio::join!(cluster(settings, &[]), cluster(certified, &[]));
+    plain.launch(3);
+    plain.log(3).wait_for(0, "neither --join-secret nor --peer-trusted-ca-file").await;
+
+    // This member lists itself, as after a change of SRV records.
+    certified.set_flags(3, &[]);
+    certified.launch(3);
+    voters_are(&certified, &[0, 1, 2, 3]).await;
+}
+
+/// Kubernetes writes the revision to a key, and compacts the one that it wrote the time before.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mode_quota_keeps_the_history_that_fits_beside_a_client_that_compacts() {
+    let flags =
+        ["--auto-compaction-mode=quota", "--quota-backend-bytes=4000000"].map(str::to_owned);
+    let cluster =
+        Cluster::start(Settings { members: 1, flags: flags.to_vec(), ..Settings::default() }).await;
+    let (client, value) = (cluster.client(0), "v".repeat(20_000));
+    let noted = client.write("compact_rev_key", "0").await.unwrap();
+    let mut newest = 0;
+    for _ in 0..600 {
+        // Writes that outrun the compaction are refused for a moment.
+        newest = eventually("a write fits", || client.write("k", &value)).await;
+    }
+    cluster.log(0).wait_for(0, "compacted the history before revision").await;
+    let at = |revision| client.range(pb::RangeRequest { revision, ..range("k") });
+    assert!(at(newest - 100).await.is_ok(), "half of the quota is kept");
+
+    let compact = |revision| client.compact(pb::CompactionRequest { revision, physical: false });
+    assert!(compact(noted).await.unwrap_err().message().contains("has been compacted"));
+    assert_eq!(client.range(range("compact_rev_key")).await.unwrap().kvs[0].version, 1);
+    compact(newest - 1).await.unwrap();
+
+    // The keys themselves now have more than the share that a compaction aims at.
+    for key in (0..150).map(|number| format!("key {number}")) {
+        eventually("a key fits", || client.write(&key, &value)).await;
+    }
+    for _ in 0..200 {
+        newest = eventually("a write fits", || client.write("k", &value)).await;
+        assert!(at(newest - 2).await.is_ok(), "the newest history stays");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_audit_line_has_user_address_and_revision_and_never_the_value() {
+    let flags = ["--audit-prefixes=a/,b/", "--bcrypt-cost=4"].map(str::to_owned).to_vec();
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    cluster.client(0).write("a/open", "hidden").await.unwrap();
+    let root = lock(&cluster.client(0)).await;
+    root.write("other", "hidden").await.unwrap();
+    let [taken, skipped] =
+        ["b/taken", "b/skipped"].map(|key| vec![op(Request::RequestPut(put(key, "hidden")))]);
+    let txn =
+        pb::TxnRequest { compare: vec![value_is("other", "x")], success: skipped, failure: taken };
+    root.txn(txn).await.unwrap();
+    root.delete_range(delete("a/absent")).await.unwrap();
+    assert!(cluster.client(0).write("a/refused", "hidden").await.is_err());
+    root.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    root.put(pb::PutRequest { lease: 7, ..put("a/leased", "hidden") }).await.unwrap();
+    root.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
+    root.delete_range(pb::DeleteRangeRequest { range_end: "z".into(), ..delete("0") })
+        .await
+        .unwrap();
+
+    cluster.log(0).wait_for(0, r#""range_end":"z""#).await;
+    let lines = cluster.log(0).lines().into_iter().filter(|line| line.contains(" written"));
+    let shown = lines.map(|line| {
+        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert!(line["from"].as_str().unwrap().starts_with("127.0.0.1:"), "{line}");
+        ["revision", "user", "operation", "key"]
+            .map(|field| line[field].to_string().replace('"', ""))
+            .join(" ")
+    });
+    let expected = [
+        "2 null put a/open",
+        "4 root put b/taken",
+        "5 root put a/leased",
+        "6 root lease revoke a/leased",
+        "7 root delete 0",
+    ];
+    assert_eq!(shown.collect::<Vec<_>>(), expected);
+    assert_eq!(cluster.log(0).find("hidden"), None);
+}
