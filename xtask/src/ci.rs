@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use crate::cargo;
 
-/// Whether the tests are among the steps.
+/// Whether the tests and the model are among the steps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tests {
     /// Run them last.
     Run,
-    /// `.ci/run` runs them itself, so that their summary ends the log.
+    /// `.ci/run` runs them itself, side by side, and the summary of the tests ends the log.
     LeaveToCaller,
 }
 
@@ -42,7 +42,6 @@ const CHECKS: &[Step] = &[
         needs: None,
     },
     step("seeds", &["run", "--quiet", "--locked", "--package", "xtask", "--", "seeds"]),
-    step("model", &["run", "--quiet", "--locked", "--package", "xtask", "--", "model"]),
     step(
         "torture",
         &["run", "--quiet", "--locked", "--package", "xtask", "--", "torture", "--brief"],
@@ -55,7 +54,10 @@ const CHECKS: &[Step] = &[
     },
 ];
 
-const TEST: Step = step("test", &["test", "--workspace"]);
+const LAST: &[Step] = &[
+    step("model", &["run", "--quiet", "--locked", "--package", "xtask", "--", "model"]),
+    step("test", &["test", "--workspace"]),
+];
 
 enum Outcome {
     Passed,
@@ -66,7 +68,7 @@ enum Outcome {
 /// Runs the steps in the repository at `root` and prints a summary.
 pub(crate) fn run(root: &Path, tests: Tests) -> ExitCode {
     let mut results = Vec::new();
-    for step in CHECKS.iter().chain((tests == Tests::Run).then_some(&TEST)) {
+    for step in CHECKS.iter().chain(if tests == Tests::Run { LAST } else { &[] }) {
         println!("== {}: cargo {}", step.name, step.arguments.join(" "));
         let started = now();
         let outcome = step.run(root).unwrap_or_else(|error| {

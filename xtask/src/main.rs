@@ -40,7 +40,8 @@ usage: cargo xtask COMMAND
 
   tidy               check crate edges, file and function sizes, documents
   ci                 format, lints, tidy, docs, dependencies, simulation, all tests
-  ci --without-tests the same without the tests
+  ci --without-tests-and-model
+                     the same without the two steps that .ci/run runs side by side
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
   mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon
@@ -83,7 +84,7 @@ fn main() -> ExitCode {
             done("crates", crates::run(&root(), Some(url)).map(|()| ExitCode::SUCCESS))
         }
         ["ci"] => ci::run(&root(), ci::Tests::Run),
-        ["ci", "--without-tests"] => ci::run(&root(), ci::Tests::LeaveToCaller),
+        ["ci", "--without-tests-and-model"] => ci::run(&root(), ci::Tests::LeaveToCaller),
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             ExitCode::SUCCESS
