@@ -17,7 +17,10 @@ pub enum Error {
         error: io::Error,
     },
     /// A file is encrypted, and no key that was given opens it.
-    #[error("{0} is encrypted: pass the file with its private key as --identity")]
+    #[error(
+        "{0} is encrypted, and no key that was given fits: pass the file with its private key as \
+         --identity"
+    )]
     Key(String),
     /// The backups are not those of this log.
     #[error(

@@ -448,12 +448,13 @@ fn refuse_packed(file: &mut (impl Read + Seek)) -> Result<(), DatabaseError> {
 }
 
 /// Formats in which backup tools keep snapshots: name, offset of the magic, magic and command.
-const PACKED: [(&str, usize, &[u8], &str); 6] = [
+const PACKED: [(&str, usize, &[u8], &str); 7] = [
     ("zip", 0, b"PK\x03\x04", "unzip FILE"),
     ("gzip", 0, b"\x1f\x8b", "gzip -d < FILE > snapshot.db"),
     ("xz", 0, b"\xfd7zXZ\0", "xz -d < FILE > snapshot.db"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd", "zstd -d < FILE > snapshot.db"),
     ("bzip2", 0, b"BZh", "bzip2 -d < FILE > snapshot.db"),
+    ("age", 0, b"age-encryption.org/", "age --decrypt -i KEY FILE > snapshot.db"),
     ("tar", 257, b"ustar", "tar -xf FILE"),
 ];
 

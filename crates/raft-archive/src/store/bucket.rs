@@ -75,13 +75,30 @@ impl Bucket {
         work: impl Future<Output = object_store::Result<T>>,
     ) -> io::Result<T> {
         let limit = STALL_TIME_MAX + super::client::time_to_send(bytes);
-        Ok(self.handle.block_on(async { timeout(limit, work).await })??)
+        self.handle.block_on(async { timeout(limit, work).await })?.map_err(explain)
     }
 
     /// Waits for each item of a stream, so that a long list needs no longer time limit.
     fn collect<T>(&self, mut items: BoxStream<'_, object_store::Result<T>>) -> io::Result<Vec<T>> {
         std::iter::from_fn(|| self.wait(0, items.try_next()).transpose()).collect()
     }
+}
+
+/// The error as one line, which begins with the remedy for the usual mistakes.
+fn explain(error: object_store::Error) -> io::Error {
+    let text = error.to_string().replace('\n', " ");
+    let remedies = [
+        ("NoSuchBucket", "the bucket does not exist; create it, or correct the URL"),
+        ("InvalidAccessKeyId", "the store does not know AWS_ACCESS_KEY_ID; correct it"),
+        ("SignatureDoesNotMatch", "the store refuses AWS_SECRET_ACCESS_KEY; correct it"),
+        ("AccessDenied", "access is denied; let the keys list, read, write and delete there"),
+        ("Connection refused", "the store does not answer; start it, or correct AWS_ENDPOINT_URL"),
+    ];
+    let text = match remedies.into_iter().find(|(sign, _)| text.contains(sign)) {
+        Some((sign, remedy)) => format!("{remedy} ({sign})"),
+        None => text,
+    };
+    io::Error::new(io::Error::from(error).kind(), text)
 }
 
 fn is_endpoint(url: &str) -> bool {

@@ -111,9 +111,21 @@ impl Member {
         self.continuous_backups.as_ref()?.state().objection
     }
 
+    fn is_empty(&self) -> bool {
+        self.raft.metrics().status().last == EntryId::ZERO
+    }
+
     fn why_not_founding(&self, missing: &[NodeId]) -> String {
         if let Some(objection) = self.objection() {
             return objection;
+        }
+        if !self.is_empty() {
+            return format!(
+                "this member was restored and waits for {}: restore all initial members from the \
+                 same backup with the same options, and start them; if a machine is lost, start \
+                 the others once with --initial-cluster-state=new, which needs only a majority",
+                self.names(missing)
+            );
         }
         if missing.is_empty() {
             return "this member is empty, and looks for backups before it founds a cluster"
@@ -272,12 +284,21 @@ fn log_refused_disk(member: &Member, refusal: &str) {
 /// Logs that another cluster answers at the addresses of the peers. This disk may have the only
 /// copy of the data, so the first advice is to correct the addresses.
 fn log_other_cluster(member: &Member, refusal: &str) {
-    if member.config.healing.is_some() && member.raft.metrics().status().last == EntryId::ZERO {
+    let is_founding = |trouble: &Trouble| matches!(trouble, Trouble::WaitingForFounders { .. });
+    if !member.is_empty() && member.raft.troubles().iter().any(is_founding) {
         return tracing::error!(
             refusal,
-            "members of another cluster answer at the addresses of this member's peers, perhaps \
-             since a restore, and this member has no data: to join them, start it with an empty \
-             data directory while they run; otherwise correct the addresses"
+            "a peer of this restored member was not restored, or from another backup or point: \
+             restore all with the same options"
+        );
+    }
+    if member.config.healing.is_some() {
+        return tracing::error!(
+            refusal,
+            "members of another cluster answer at the addresses of this member's peers: if they \
+             were restored and wait for this one, restore it with the same options; if they serve \
+             without it, move its data directory away and start it again; otherwise correct the \
+             addresses"
         );
     }
     tracing::error!(

@@ -174,6 +174,7 @@ async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails
 
 /// The members have the default intervals.
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::print_stderr, reason = "the time shows how much room the limit has")]
 async fn after_all_disks_are_lost_the_members_wait_for_a_restore_that_lacks_few_seconds() {
     let bucket = Bucket::start().await;
     let place = Place::of(&bucket);
@@ -197,19 +198,24 @@ async fn after_all_disks_are_lost_the_members_wait_for_a_restore_that_lacks_few_
     }
     assert!(cluster.client(0).write("k", "lost").await.is_err());
 
-    cluster.kill_all().await;
+    let old = place.spans().await;
     for member in 0..3 {
+        if member == 2 {
+            cluster.log(0).wait_for(0, "this member was restored and waits for").await;
+            cluster.log(2).wait_for(0, "restore it with the same options").await;
+        }
+        cluster.kill(member).await;
         cluster.wipe(member);
         let output = place.restore(&cluster, member, &[]).await;
         assert!(output.status.success(), "{output:?}");
+        cluster.launch(member);
     }
-    let old = place.spans().await;
-    (0..3).for_each(|member| cluster.launch(member));
     let anonymous = cluster.client(0);
     let root = eventually("root logs in", || anonymous.as_user("root", "top")).await;
     let revision = root.read_all("k", false).await.unwrap().header.unwrap().revision;
     let first_lost = written.iter().find(|(_, written)| *written > revision);
     let missing = first_lost.map(|(at, _)| lost_at - *at).unwrap_or_default();
+    eprintln!("the writes of the last {missing:.1?} are missing");
     assert!(missing < Duration::from_secs(10), "{missing:?} are missing");
     assert_eq!(root.read_all("leased/", false).await.unwrap().kvs[0].lease, 7);
     assert!(anonymous.as_user("ann", "wrong").await.is_err() && anonymous.read("k").await.is_err());
@@ -220,6 +226,9 @@ async fn after_all_disks_are_lost_the_members_wait_for_a_restore_that_lacks_few_
     assert_eq!(eventually("there are two histories", has_two).await[0], old[0]);
     let error = place.store(&cluster, &[]).await.unwrap_err();
     assert!(error.contains("choose one of the histories"), "{error}");
+    let absent = Place("s3://absent/cluster".to_owned(), place.1.clone());
+    let error = absent.store(&cluster, &[]).await.unwrap_err();
+    assert!(error.contains("the bucket does not exist"), "{error}");
     let history = format!("--history={}", old[0]["history"].as_str().unwrap());
     assert_eq!(place.store(&cluster, &[history]).await.unwrap().revision(), revision);
 }

@@ -42,8 +42,9 @@ pub(super) const FLAGS: [Flag; 4] = [TO_REVISION, TO_TIME, HISTORY, IDENTITY];
 impl Point {
     /// Reads the flags, if `source` is a URL or a directory with histories.
     pub(super) fn read(source: Option<&str>, parsed: &mut Parsed) -> Option<Self> {
-        let Some(source) = source.filter(|it| it.contains("://") || has_histories(Path::new(it)))
-        else {
+        let Some(source) = source.filter(|it| {
+            it.contains("://") || it.starts_with("s3:/") || has_histories(Path::new(it))
+        }) else {
             let given = FLAGS.iter().find(|flag| parsed.text(flag.name).is_some())?;
             parsed.problems.push(format!(
                 "--{} needs the --backup-url of the cluster in the place of a file, and {:?} is no \
@@ -111,7 +112,9 @@ impl Point {
         match all.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
             [history] => Ok(history.clone()),
             _ if all.is_empty() => {
-                Err("there are no backups; give the --backup-url of the cluster".to_owned())
+                Err("there are no backups right there; give the --backup-url of the cluster as it \
+                     is, with its whole prefix and without the name of a history"
+                    .to_owned())
             }
             _ => Err(format!(
                 "choose one of the histories {names} with --history; raftctl backup list shows \
