@@ -70,7 +70,7 @@ pub fn lower<T: Clone>(
 ///
 /// ```
 /// assert_eq!(raft_sim::shrink::smaller(100), [0, 50, 75, 88, 94, 97, 99]);
-/// assert_eq!(raft_sim::shrink::smaller(0), []);
+/// assert!(raft_sim::shrink::smaller(0).is_empty());
 /// ```
 pub fn smaller(number: u64) -> Vec<u64> {
     let steps = std::iter::successors(Some(number), |step| Some(step / 2));
