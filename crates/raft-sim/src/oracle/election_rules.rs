@@ -300,7 +300,13 @@ impl ElectionRules {
         match &message.body {
             Body::PreVote(_) => {
                 let record = &mut self.nodes[machine_of(node)];
-                if record.pre_vote != Some((term, message.epoch)) {
+                // The requests of a round may wait for a write, and leave after those of the next
+                // round. A process counts its epochs from a random number, so only near ones
+                // compare.
+                let is_known = record.pre_vote.is_some_and(|(_, newest)| {
+                    newest.get().wrapping_sub(message.epoch.get()) < u16::MAX.into()
+                });
+                if !is_known {
                     record.pre_vote = Some((term, message.epoch));
                     record.promised = BTreeSet::from([node]);
                 }
@@ -354,5 +360,29 @@ impl ElectionRules {
             self.timeout
         );
         Err(Failure::on_node("patience (§5.2)", node, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::{Incarnation, Peer, PreVote};
+
+    use super::*;
+
+    #[test]
+    fn pre_votes_that_leave_late_do_not_end_the_round_after_them() {
+        let mut rules = ElectionRules::new(2, [std::time::Duration::from_secs(1); 2], true);
+        let [node, to] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let mut round_after = |epoch| {
+            let from = Peer { node, incarnation: Incarnation::new(1) };
+            let body = Body::PreVote(PreVote { last: EntryId::ZERO });
+            let message = Message { from, to, term: Term::new(2), epoch: Epoch::new(epoch), body };
+            rules.check_sent(&message).unwrap();
+            rules.nodes[0].pre_vote.map(|(_, epoch)| epoch.get())
+        };
+        assert_eq!(round_after(1 << 40), Some(1 << 40));
+        assert_eq!(round_after((1 << 40) - 1), Some(1 << 40));
+        assert_eq!(round_after((1 << 40) + 1), Some((1 << 40) + 1));
+        assert_eq!(round_after(7), Some(7), "another process has begun with another number");
     }
 }
