@@ -22,8 +22,13 @@ use crate::process::scratch;
 use crate::statistics::{Slice, median};
 
 /// The baseline for a group of three.
-pub(crate) const BASELINE: Library =
-    Library { name: "floor", version: env!("CARGO_PKG_VERSION"), open, needs_disk: true };
+pub(crate) const BASELINE: Library = Library {
+    name: "floor",
+    version: env!("CARGO_PKG_VERSION"),
+    open,
+    needs_disk: true,
+    takes_batches: false,
+};
 
 /// Times a sync, a round trip and a checksum, in less than a tenth of a second.
 pub(crate) fn measure(directory: &Path) -> Result<Value, BenchError> {
@@ -154,7 +159,7 @@ impl Cluster for Leader {
             times.record(after - before);
             before = after;
         }
-        Ok(Slice { entries: times.count(), took: before - began, times, cpu: Duration::ZERO })
+        Ok(Slice { entries: times.count(), took: before - began, times, ..Slice::default() })
     }
 }
 

@@ -5,6 +5,7 @@
 //!   empty commands and with commands of 256 bytes.
 //! * `library` writes commands of 256 bytes to real logs and counts them once they are synced. At
 //!   the end it repeats this with nodes in three processes.
+//! * In rows of their own, each client proposes [`BATCH`] commands in one call.
 //!
 //! `docs/evidence/BENCHMARKS.md` explains the rows.
 
@@ -89,6 +90,9 @@ impl Durable {
     }
 }
 
+/// The number of commands in one call, in the rows with batches.
+const BATCH: usize = 64;
+
 fn payload() -> Bytes {
     vec![0x5a; PAYLOAD_BYTES].into()
 }
@@ -124,22 +128,26 @@ impl Options {
                 clients: *clients,
                 length,
                 command: command.clone(),
+                batch: 1,
             };
             commands.iter().map(load)
         });
-        for load in loads {
+        let batches = self.clients.iter().filter(|clients| **clients > BATCH).map(|clients| {
+            ClientLoad { clients: clients / BATCH, length, command: payload(), batch: BATCH }
+        });
+        for load in loads.chain(batches) {
             let clients = load.clients;
             if libraries.is_empty() {
                 rows.extend(alone(&mut *ours, &load, "", Target::None)?);
             }
-            for peer in &libraries {
+            for peer in libraries.iter().filter(|peer| load.batch == 1 || peer.takes_batches) {
                 log_progress(&format!("{} against {}", named(&load), peer.name));
-                let place = place(&format!("{}-{clients}", peer.name));
+                let place = place(&format!("{}-{clients}-{}", peer.name, load.batch));
                 let paired =
                     run_paired(&mut *ours, peer, place.as_deref(), &load, &mut probe, pairs)?;
                 rows.extend(compare(&paired, peer.name, &load, rate(peer.name)));
             }
-            if is_durable && clients == 1 && is_selected(&&BASELINE) {
+            if is_durable && clients * load.batch == 1 && is_selected(&&BASELINE) {
                 log_progress("1 client against the baseline");
                 let place = place(BASELINE.name);
                 let paired =
@@ -175,7 +183,7 @@ impl Options {
         age(&mut *apart, command)?;
         let mut rows = Vec::new();
         for clients in &self.clients {
-            let load = ClientLoad { clients: *clients, length, command: command.clone() };
+            let load = ClientLoad { clients: *clients, length, command: command.clone(), batch: 1 };
             let rate = if *clients == 1024 { Target::AtLeast(400e3) } else { Target::None };
             rows.extend(alone(&mut *apart, &load, " of three processes", rate)?);
         }
@@ -186,8 +194,12 @@ impl Options {
 /// Writes until each log recycles its files. A new file is first filled with zeros, and the peers'
 /// bare file also pays that cost before the measurement.
 fn age(ours: &mut dyn Cluster, command: &Bytes) -> Result<(), BenchError> {
-    let load =
-        ClientLoad { clients: 1024, length: Duration::from_secs(1), command: command.clone() };
+    let load = ClientLoad {
+        clients: 1024,
+        length: Duration::from_secs(1),
+        command: command.clone(),
+        batch: 1,
+    };
     let mut bytes = 0;
     while bytes < AGED_BYTES {
         bytes += ours.run(&load)?.entries * command.len() as u64;
@@ -220,7 +232,8 @@ fn run_paired(
 /// Names a load by its number of clients, and marks it if its commands are empty.
 fn named(load: &ClientLoad) -> String {
     let is_empty = if load.command.is_empty() { ", empty commands" } else { "" };
-    format!("{} clients{is_empty}", load.clients)
+    let batch = if load.batch > 1 { format!(" with {} each", load.batch) } else { String::new() };
+    format!("{} clients{batch}{is_empty}", load.clients)
 }
 
 fn compare(paired: &PairedRun, peer: &'static str, load: &ClientLoad, rate: f64) -> [Row; 3] {
@@ -290,5 +303,5 @@ where
     // The clock stops first, because counting millions of durations takes milliseconds.
     let (took, mut times) = (now() - began, Histogram::default());
     lists.into_iter().flatten().for_each(|took| times.record(took));
-    Ok(Slice { entries: times.count(), took, times, cpu: Duration::ZERO })
+    Ok(Slice { entries: times.count() * load.batch as u64, took, times, ..Slice::default() })
 }

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 use procfs::process::Stat;
 use procfs::{CpuTime, CurrentSI as _, FromRead as _, KernelStats};
 
@@ -53,9 +55,11 @@ impl CpuTicks {
     }
 }
 
-/// The CPU time of these processes since they started.
+/// The CPU time of those processes that still exist. Ticks would be too coarse for a light load.
 pub(crate) fn used_by(processes: &[u32]) -> Duration {
-    duration(ticks_of(processes))
+    let used =
+        |id: &u32| clock_getcpuclockid(Pid::from_raw((*id).try_into().ok()?)).ok()?.now().ok();
+    processes.iter().filter_map(used).map(Duration::from).sum()
 }
 
 fn duration(ticks: u64) -> Duration {

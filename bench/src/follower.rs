@@ -233,7 +233,7 @@ impl Load {
         let (outcome, ()) = tokio::join!(event, sleep(self.length));
         let tally = running.finish(clients).await?;
         let (entries, times) = (tally.answered, tally.times);
-        Ok((Slice { entries, took: self.length, times, cpu: Duration::ZERO }, outcome))
+        Ok((Slice { entries, took: self.length, times, ..Slice::default() }, outcome))
     }
 }
 

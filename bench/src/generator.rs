@@ -154,7 +154,8 @@ impl Running {
         at(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Lets no more calls become due, waits for all answers, and gives the connections back.
+    /// Lets no more calls become due, waits for all answers, and gives the connections back. A call
+    /// that failed is an error, because a refusal is quicker than an answer.
     pub(crate) async fn finish(mut self, generator: &mut Generator) -> Result<Tally, BenchError> {
         drop(self.pacer.take());
         for task in &mut self.tasks {
@@ -162,7 +163,7 @@ impl Running {
             generator.pipelines.push(pipeline.map_err(BenchError::server("answer every call"))?);
         }
         let now = now();
-        Ok(self.with_tally(|tally| std::mem::replace(tally, Tally::new(now))))
+        self.with_tally(|tally| std::mem::replace(tally, Tally::new(now))).without_failures()
     }
 }
 
@@ -186,6 +187,13 @@ impl Tally {
         }
     }
 
+    fn without_failures(self) -> Result<Self, BenchError> {
+        let Self { failed, last_failure, .. } = self;
+        let text = format!("{failed} failed, the last with the gRPC status {last_failure}");
+        let error = BenchError::server("answer every call")(std::io::Error::other(text));
+        if failed == 0 { Ok(self) } else { Err(error) }
+    }
+
     /// Records the success, at `now`, of a call that was due at `due`.
     fn succeed(&mut self, due: Instant, now: Instant) {
         self.times.record(now.saturating_duration_since(due));
@@ -198,5 +206,18 @@ impl Tally {
             self.tenths.resize(tenth + 1, 0);
         }
         self.tenths[tenth] += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_failed_call_fails_the_measurement() {
+        assert!(Tally::new(now()).without_failures().is_ok());
+        let tally = Tally { answered: 1000, failed: 1, last_failure: 14, ..Tally::new(now()) };
+        let error = format!("{:?}", tally.without_failures().unwrap_err());
+        assert!(error.contains("1 failed, the last with the gRPC status 14"), "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! `raft-bench groups`: many Raft groups on three nodes, busy beside dragonboat, and idle.
 //!
 //! * Busy: all nodes are in one process and speak TCP, dragonboat's as well. Clients are spread
-//!   over the groups.
+//!   over the groups. Each number of groups is also compared with one group.
 //! * Idle: three processes each host all groups. The command measures what the groups cost, how
 //!   long a start takes, and how long groups are without a leader after `SIGKILL`.
 
@@ -44,8 +44,9 @@ pub(crate) struct Groups {
     /// Where nodes write, below a directory that is removed at the end.
     #[arg(long, default_value = DIRECTORY)]
     dir: PathBuf,
-    /// Numbers of busy groups. Dragonboat takes many minutes to start thousands.
-    #[arg(long = "groups", value_delimiter = ',', default_values_t = [1, 16, 48, 256])]
+    /// Numbers of busy groups. Dragonboat runs only up to 256, because it takes many minutes to
+    /// start thousands.
+    #[arg(long = "groups", value_delimiter = ',', default_values_t = [1, 16, 48, 256, 4096])]
     busy: Vec<u64>,
     /// Number of clients, spread over the groups.
     #[arg(long, default_value_t = 1024)]
@@ -68,7 +69,8 @@ impl Groups {
             // Dragonboat's logs take gigabytes.
             let place = directory.path().join(groups.to_string());
             std::fs::create_dir(&place).map_err(BenchError::io("create", &place))?;
-            rows.extend(self.compare(*groups, peer.as_deref(), &place)?);
+            let peer = peer.as_deref().filter(|_| *groups <= 256);
+            rows.extend(self.compare(*groups, peer, &place)?);
             std::fs::remove_dir_all(&place).map_err(BenchError::io("remove", &place))?;
         }
         if self.idle > 0 {
@@ -93,12 +95,23 @@ impl Groups {
         let mut ours = busy::open(groups, &directory.join("ours"))?;
         let place = directory.join("dragonboat");
         let mut peer = peer.map(|program| dragonboat::open(program, groups, &place)).transpose()?;
+        let mut one = (groups > 1).then(|| busy::open(1, &directory.join("one"))).transpose()?;
         let mut rows = Vec::new();
         for bytes in &self.bytes {
             let command = Bytes::from(vec![0x5a; *bytes]);
-            let load = ClientLoad { clients: self.clients, length, command };
+            let load = ClientLoad { clients: self.clients, length, command, batch: 1 };
             let name = |what: &str| format!("{groups} groups, {bytes} bytes, {what}");
             ours.run(&load)?;
+            if let Some(one) = &mut one {
+                one.run(&load)?;
+                let mut paired = PairedRun::default();
+                while !paired.is_decided(pairs) {
+                    paired.round(&mut probe, &mut || ours.run(&load), &mut || one.run(&load))?;
+                }
+                let target = Target::AtLeast(if groups <= 256 { 0.33 } else { 0.1 });
+                let name = name("rate by one group");
+                rows.push(Row::compare(name, "1/s", &paired, "one group", Slice::rate, target));
+            }
             let Some(peer) = &mut peer else {
                 let slice = crate::paired_run::with_cpu(&mut || ours.run(&load))?;
                 let row = |what, unit, figure| Row::alone(name(what), unit, figure, Target::None);

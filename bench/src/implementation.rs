@@ -108,6 +108,8 @@ pub struct ClientLoad {
     pub length: Duration,
     /// The command that each of them proposes repeatedly.
     pub command: Bytes,
+    /// How many commands a client proposes in one call.
+    pub batch: usize,
 }
 
 /// Starts three nodes in this process and waits for a leader. With a directory, a command is
@@ -125,6 +127,8 @@ pub struct Library {
     pub open: OpenCluster,
     /// Whether to skip it in memory, where it does not differ from another entry of the list.
     pub needs_disk: bool,
+    /// Whether its clients can propose several commands in one call.
+    pub takes_batches: bool,
 }
 
 /// Another log.

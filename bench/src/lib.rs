@@ -21,7 +21,8 @@
 //! * `implementation.rs` and `members.rs` run the measured systems, and `generator.rs` the clients
 //!   of servers.
 //! * `baseline.rs` measures the limits of the machine, and `paired_run.rs` compares two systems.
-//! * `report.rs` prints results, and `page.rs` makes a page of several.
+//! * `report.rs` prints results, `page.rs` makes a page of several, and `page/figures.rs` writes
+//!   the tables of the documentation.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line speaks")]
 
@@ -104,6 +105,8 @@ enum Command {
     Network(network::Network),
     /// Compares three members of a cluster with three of etcd, under the same clients.
     Server(server::Server),
+    /// Compares three members with three of etcd at a few hundred puts a second.
+    Everyday(server::Everyday),
     /// Measures the time without answers when a leader is killed, stopped or transfers leadership.
     Failover(failover::Failover),
     /// Measures what clients notice of a follower that is dead, slow or behind.
@@ -114,6 +117,8 @@ enum Command {
     Groups(groups::Groups),
     /// Makes one page of the results of other commands.
     Report(page::Page),
+    /// Measures every table of the documentation, and writes the tables.
+    All(page::All),
     /// Is a part of `library`, which starts it.
     #[command(hide = true)]
     Node(cluster::Node),
@@ -140,11 +145,13 @@ impl Cli {
             | Command::Clients(_)
             | Command::Network(_)
             | Command::Server(_)
+            | Command::Everyday(_)
             | Command::Failover(_)
             | Command::Follower(_)
             | Command::Store(_)
             | Command::Groups(_)
             | Command::Report(_)
+            | Command::All(_)
             | Command::Node(_)
             | Command::GroupNode(_) => true,
         }
@@ -180,10 +187,12 @@ impl Cli {
             Command::Clients(clients) => (clients.run()?, clients.json),
             Command::Network(network) => (network.run()?, network.json),
             Command::Server(server) => (server.run()?, server.json),
+            Command::Everyday(everyday) => (everyday.run()?, everyday.json),
             Command::Failover(failover) => (failover.run()?, failover.json),
             Command::Follower(follower) => (follower.run()?, follower.json),
             Command::Store(store) => (store.run()?, store.json),
             Command::Groups(groups) => (groups.run()?, groups.json),
+            Command::All(all) => return all.run(),
             Command::Report(page) => return page.run(),
             Command::Node(node) => return node.run().map(|()| String::new()),
             Command::GroupNode(node) => return node.run().map(|()| String::new()),

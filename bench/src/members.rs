@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raft_supervisor::{Cluster, Member, Ports, Process, agreed_leader};
+use rustix::fs::{fstat, major, minor, syncfs};
 use tempfile::TempDir;
 use tokio::time::interval;
 
@@ -27,7 +28,7 @@ pub(crate) struct Setup {
     /// Leaves etcd out.
     #[arg(long)]
     without_peers: bool,
-    /// The program of etcd. Otherwise the one on the path is taken, or 3.5.1 fetched with pip.
+    /// The program of etcd. Otherwise 3.7.5 is built with Go.
     #[arg(long)]
     etcd: Option<PathBuf>,
     /// Another build of raftd to compare with instead of etcd, to measure a change.
@@ -92,7 +93,7 @@ pub(crate) struct Members {
     /// The TLS port of the first one, if configured.
     pub(crate) tls: SocketAddr,
     /// The ports and the directory. This field is last, so it is dropped after the processes.
-    _leased: (Ports, TempDir),
+    leased: (Ports, TempDir),
 }
 
 /// The leader, and the ids of all members in their order.
@@ -125,7 +126,7 @@ impl Members {
             let mut member = Member::local(place, "http", ports.base(), directory.path());
             // A fast store writes a lot of history between compactions, so the quota is large.
             member.flags =
-                vec!["--quota-backend-bytes=8589934592".into(), "--log-level=error".into()];
+                vec!["--quota-backend-bytes=68719476736".into(), "--log-level=error".into()];
             member
         };
         let processes = Cluster::new("raft-bench", (0..count).map(member).collect());
@@ -135,7 +136,7 @@ impl Members {
             clients: processes.members.iter().map(|member| member.address).collect(),
             processes,
             tls: (Ipv4Addr::LOCALHOST, ports.proxy(0)).into(),
-            _leased: (ports, directory),
+            leased: (ports, directory),
         };
         let more = flags(&members);
         for place in 0..count {
@@ -178,7 +179,11 @@ impl Members {
 
     /// Connects to the member at `place`.
     pub(crate) async fn connect(&self, place: usize) -> std::io::Result<Connection> {
-        Dial { address: self.clients[place], keyring: None }.connect().await
+        self.dial(place).connect().await
+    }
+
+    pub(crate) fn dial(&self, place: usize) -> Dial {
+        Dial { address: self.clients[place], keyring: None }
     }
 
     /// Asks all members until they agree on a leader.
@@ -226,6 +231,23 @@ impl Members {
     /// Returns the CPU time of all members together.
     pub(crate) fn cpu(&self) -> Duration {
         cpu_time::used_by(&self.process_ids())
+    }
+
+    /// Returns the bytes that the device of the members has written, after it got all that waits in
+    /// the cache. Unlike the counters of a process, this includes the journal of the file system.
+    pub(crate) fn written_bytes(&self) -> Result<u64, BenchError> {
+        let path = self.leased.1.path();
+        let read = || {
+            let directory = std::fs::File::open(path)?;
+            syncfs(&directory)?;
+            let device = fstat(&directory)?.st_dev;
+            let device = (major(device).cast_signed(), minor(device).cast_signed());
+            let devices = procfs::diskstats().map_err(std::io::Error::other)?;
+            // The device of some file systems, such as btrfs, is not among these.
+            let found = devices.iter().find(|it| (it.major, it.minor) == device);
+            Ok(found.map_or(0, |found| found.sectors_written * 512))
+        };
+        read().map_err(BenchError::io("count the writes to", path))
     }
 
     /// Returns the resident memory of all members together.

@@ -126,7 +126,7 @@ fn slice(times_us: &Value) -> Slice {
         times.record(Duration::from_micros(us));
     }
     // Puts are due at a steady rate, so what matters is how long each took.
-    Slice { entries: times.count(), took: Duration::ZERO, times, cpu: Duration::ZERO }
+    Slice { entries: times.count(), took: Duration::ZERO, times, ..Slice::default() }
 }
 
 fn rows(what: &str, paired: &PairedRun, gaps: Vec<f64>) -> [Row; 3] {

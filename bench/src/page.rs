@@ -4,6 +4,7 @@
 //! * The page is self-contained: the results are written into `page.html`, whose script draws them.
 //! * `page/markdown.rs` prints the same results as Markdown tables.
 
+mod figures;
 mod markdown;
 
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
+pub(crate) use self::figures::All;
 use self::markdown::Markdown;
 use crate::error::BenchError;
 

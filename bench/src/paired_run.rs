@@ -113,7 +113,7 @@ mod tests {
                 entries: who,
                 took: Duration::ZERO,
                 times: Histogram::default(),
-                cpu: Duration::ZERO,
+                ..Slice::default()
             })
         };
         let mut paired = PairedRun::default();

@@ -265,7 +265,7 @@ mod tests {
     fn slice(ms: u64) -> Slice {
         let mut times = Histogram::default();
         times.record(Duration::from_millis(ms));
-        Slice { entries: 1, took: Duration::from_millis(ms), times, cpu: Duration::ZERO }
+        Slice { entries: 1, took: Duration::from_millis(ms), times, ..Slice::default() }
     }
 
     fn paired_run(pairs: &[(u64, u64)]) -> PairedRun {

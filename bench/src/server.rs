@@ -1,4 +1,5 @@
-//! `raft-bench server`: three processes of `raftd` beside three of etcd, under the same clients.
+//! `raft-bench server` and `everyday`: three processes of `raftd` beside three of etcd, under the
+//! same clients.
 //!
 //! * Both have their defaults, so whatever is acknowledged was synced. Both run all the time and
 //!   are idle while the other is measured.
@@ -17,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use self::stage::{SHARED, Stage, connections};
+use self::stage::{CPU, P50, P99, SHARED, Stage, WRITTEN, WRITTEN_NEW, at_most, connections};
 use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::generator::{KEYS, Request};
@@ -29,7 +30,7 @@ use crate::statistics::median;
 
 /// Compares three members of this system with three of etcd, under the same clients.
 ///
-/// Builds `raftd` if need be, and fetches etcd with pip. Takes about half an hour.
+/// Builds `raftd` and etcd if need be. Takes about half an hour.
 #[derive(Debug, Args)]
 pub(crate) struct Server {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
@@ -66,12 +67,14 @@ impl Server {
     pub(crate) fn run(&self) -> Result<Report, BenchError> {
         let conditions = Conditions::observe(&self.setup.dir)?;
         if self.backups {
-            let rows = stage::backups(&self.setup, &self.scale())?;
+            let rows = stage::backups(&self.setup, &self.scale(), &self.clients)?;
             let (machine, conditions) = conditions.json(&Peers::default());
             return Ok(Report { rows, machine, conditions, time_line: None });
         }
         let mut stage = Stage::open(&self.setup, self.scale())?;
+        stage.start_ceiling(&self.setup)?;
         stage.fill()?;
+        stage.compare_memory(&format!("memory after {} puts", stage.scale.puts));
         let requests = [Request::Put, Request::Get, Request::Stale];
         // `--quick` has five minutes, so it skips stale reads, which have no target for the rate.
         let is_selected = |request: &Request| match self.only {
@@ -83,23 +86,15 @@ impl Server {
             for clients in &self.clients {
                 slower = stage.closed(request, *clients, connections(*clients))?;
             }
-            stage.open_loop(request, self.rate.unwrap_or_else(|| half(slower)))?;
+            let figures = [P50, at_most(P99, 0.25), at_most(CPU, 0.4)];
+            stage.open_loop(request, self.rate.unwrap_or_else(|| half(slower)), &figures)?;
             // With at most `SHARED` clients, each already had its own connection above.
             for clients in self.clients.iter().filter(|clients| **clients > SHARED) {
                 stage.closed(request, *clients, SHARED)?;
             }
         }
-        stage.end();
-        let (machine, mut conditions) = conditions.json(&Peers::default());
-        conditions["versions"]["etcd"] = json!(stage.peer_version);
-        conditions["servers"] = json!("all run all the time, idle while others are measured");
-        conditions["value_bytes"] = json!(PAYLOAD_BYTES);
-        conditions["keys"] = json!(KEYS);
-        conditions["pairs_wanted"] = json!(stage.scale.pairs);
-        conditions["slice_ms"] = json!(stage.scale.slice.as_millis());
-        conditions["quick"] = json!(self.quick);
-        conditions["probe_p50_us"] = json!(median(stage.runner.probe.samples_us.iter().copied()));
-        Ok(Report { rows: stage.rows, machine, conditions, time_line: None })
+        stage.compare_memory("memory at the end");
+        Ok(report(stage, &conditions, self.quick))
     }
 
     const fn scale(&self) -> Scale {
@@ -108,6 +103,60 @@ impl Server {
         }
         Scale { pairs: 8, slice: Duration::from_secs(2), puts: 200_000 }
     }
+}
+
+/// Compares three members with three of etcd at the load that most clusters have.
+///
+/// Puts are due at a steady rate. Builds `raftd` and etcd if need be. Takes about eight minutes.
+#[derive(Debug, Args)]
+pub(crate) struct Everyday {
+    /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Takes a rough measurement: fewer pairs, shorter slices, and only with a new log.
+    #[arg(long)]
+    quick: bool,
+    /// Puts per second.
+    #[arg(long, value_delimiter = ',', default_values_t = [50, 500, 2000])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    rates: Vec<u32>,
+    #[command(flatten)]
+    setup: Setup,
+}
+
+impl Everyday {
+    pub(crate) fn run(&self) -> Result<Report, BenchError> {
+        let conditions = Conditions::observe(&self.setup.dir)?;
+        let (pairs, seconds) = if self.quick { (4, 1) } else { (8, 4) };
+        let scale = Scale { pairs, slice: Duration::from_secs(seconds), puts: KEYS };
+        let mut stage = Stage::open(&self.setup, scale)?;
+        stage.fill()?;
+        for rate in &self.rates {
+            stage.open_loop(Request::Put, *rate, &[at_most(CPU, 0.3), P50, P99, WRITTEN_NEW])?;
+        }
+        if self.quick {
+            return Ok(report(stage, &conditions, self.quick));
+        }
+        stage.age()?;
+        for rate in self.rates.iter().filter(|rate| **rate >= 500) {
+            let written = at_most(WRITTEN, if *rate < 2000 { 1.2 } else { 1.5 });
+            stage.open_loop(Request::Put, *rate, &[written])?;
+        }
+        Ok(report(stage, &conditions, self.quick))
+    }
+}
+
+fn report(stage: Stage, conditions: &Conditions, quick: bool) -> Report {
+    let (machine, mut conditions) = conditions.json(&Peers::default());
+    conditions["versions"]["etcd"] = json!(stage.peer_version);
+    conditions["servers"] = json!("all run all the time, idle while others are measured");
+    conditions["value_bytes"] = json!(PAYLOAD_BYTES);
+    conditions["keys"] = json!(KEYS);
+    conditions["pairs_wanted"] = json!(stage.scale.pairs);
+    conditions["slice_ms"] = json!(stage.scale.slice.as_millis());
+    conditions["quick"] = json!(quick);
+    conditions["probe_p50_us"] = json!(median(stage.runner.probe.samples_us.iter().copied()));
+    Report { rows: stage.rows, machine, conditions, time_line: None }
 }
 
 /// Returns half of `rate`, and at least one call a second.

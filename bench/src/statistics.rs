@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::histogram::Histogram;
 
 /// The measurement of one system in a slice of time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Slice {
     /// Entries that became durable, or were read.
     pub entries: u64,
@@ -15,6 +15,8 @@ pub struct Slice {
     pub times: Histogram,
     /// CPU time of this process, or of the measured servers.
     pub cpu: Duration,
+    /// Bytes that reached the device of the measured servers.
+    pub written: u64,
 }
 
 impl Slice {
@@ -28,6 +30,12 @@ impl Slice {
     #[expect(clippy::cast_precision_loss, reason = "counts of a slice are small")]
     pub(crate) fn cpu_us(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.entries as f64
+    }
+
+    /// Bytes that reached the device, per entry.
+    #[expect(clippy::cast_precision_loss, reason = "counts of a slice are small")]
+    pub(crate) fn written_bytes(&self) -> f64 {
+        self.written as f64 / self.entries as f64
     }
 
     /// Mean time of an append in microseconds: with everything that happened during it.

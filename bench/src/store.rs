@@ -5,6 +5,7 @@
 //! * Clients put at a steady rate while something happens to the store. The latency of a put counts
 //!   from its due time.
 
+mod backups;
 mod clients;
 mod watchers;
 
@@ -19,7 +20,7 @@ use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::clients::Fill;
-use self::clients::{list, pages};
+use self::clients::{VALUE_BYTES, list, pages};
 use self::watchers::Watchers;
 use crate::clock::now;
 use crate::conditions::Conditions;
@@ -27,23 +28,35 @@ use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
 use crate::members::{ETCD, Members, Setup};
+use crate::process::scratch;
 use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
+use crate::statistics::median;
 use crate::wire::{field, number};
 
 /// Compares one member that holds millions of keys with one of etcd.
 ///
-/// Measures memory, start and stop, and what puts take during a backup, a compaction, a
-/// defragmentation and long lists, and while leases end. Builds `raftd` if need be, and fetches
-/// etcd with pip. Takes about six minutes with a million keys.
+/// Measures memory, start, stop and restore, and what puts take during a backup, a compaction, a
+/// defragmentation and long lists, and while leases end. Builds `raftd` and etcd if need be.
+/// Takes about six minutes with a million keys.
 #[derive(Debug, Args)]
 pub(crate) struct Store {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Keys of 30 bytes with values of 100 bytes.
+    /// Keys of 30 bytes.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u32,
+    /// Bytes of a value.
+    #[arg(long, default_value_t = VALUE_BYTES)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=8192))]
+    value_bytes: u16,
+    /// Backups to take.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
+    backups: u8,
+    /// Measures only backups, the restore, the stop and the start.
+    #[arg(long)]
+    only_backups: bool,
     /// Leases that end together, each with a key.
     #[arg(long, default_value_t = 100_000)]
     leases: u32,
@@ -94,6 +107,7 @@ impl Store {
         let rows = ours.into_iter().enumerate().map(|(place, figure)| row(place, figure)).collect();
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["keys"] = json!(self.keys);
+        conditions["value_bytes"] = json!(self.value_bytes);
         conditions["leases"] = json!(self.leases);
         conditions["watches"] = json!(self.watches);
         conditions["puts_per_second"] = json!(self.rate);
@@ -105,16 +119,22 @@ impl Store {
             Members::start_with(name, program, &self.setup.dir, 1, |_| Vec::new()).await?;
         let mut figures = Vec::new();
         // Watches come first, because later they would reuse freed memory and seem to need none.
-        self.watch(&members, &mut figures).await?;
+        if !self.only_backups {
+            self.watch(&members, &mut figures).await?;
+        }
         log_progress(&format!("{name}: writing {} keys", self.keys));
         let began = now();
-        Fill::keys(self.keys).run(&members, 0).await?;
+        Fill { value_bytes: self.value_bytes, ..Fill::keys(self.keys) }.run(&members, 0).await?;
         let rate = f64::from(self.keys) / began.elapsed().as_secs_f64();
         figures.push(("keys written", "1/s", rate, AT_LEAST));
         figures.push(("memory", "MiB", mib(members.resident_bytes()), Target::AtMost(0.5)));
-        self.maintain(&members, &mut figures).await?;
-        self.long_lists(&members, &mut figures).await?;
-        self.end_leases(&members, &mut figures).await?;
+        figures.push(("put p99", "ms", self.puts(&members, nothing()).await?, AT_MOST));
+        self.back_up(&members, &mut figures).await?;
+        if !self.only_backups {
+            self.maintain(&members, &mut figures).await?;
+            self.long_lists(&members, &mut figures).await?;
+            self.end_leases(&members, &mut figures).await?;
+        }
         log_progress(&format!("{name}: stopping and starting"));
         let stopped = members.stop(0).await;
         let began = now();
@@ -124,16 +144,41 @@ impl Store {
         figures.push(("start", "s", began.elapsed().as_secs_f64(), Target::AtMost(0.5)));
         let p99 = self.puts(&members, nothing()).await?;
         figures.push(("put p99, after the start", "ms", p99, Target::None));
+        let directory = scratch(&self.setup.dir)?;
+        let file = directory.path().join("backup.db");
+        backups::save(&members, Some(&file)).await.map_err(BenchError::server("send a backup"))?;
+        drop(members);
+        let took = backups::restore(name, program, &file)?;
+        figures.push(("restore", "s", took.as_secs_f64(), Target::AtMost(0.8)));
         Ok(figures)
     }
 
-    /// Measures reads, and the latency of puts during a backup, a compaction and a defragmentation.
+    /// Takes several backups, because a stall may come in only one of them. They are not saved: on
+    /// the disk of the member, the kernel's writing of the file would hold up the syncs of the log.
+    async fn back_up(
+        &self,
+        members: &Members,
+        figures: &mut Vec<Figure>,
+    ) -> Result<(), BenchError> {
+        let (mut times, mut worst) = (Vec::new(), 0.0_f64);
+        for _ in 0..self.backups {
+            let saved = async { backups::save(members, None).await.map(|took| times.push(took)) };
+            worst = worst.max(self.puts(members, saved).await?);
+            log_progress(&format!("{}: a backup, the worst p99 is {worst:.1} ms", members.name));
+        }
+        let took = median(times.iter().map(Duration::as_secs_f64));
+        figures.push(("backup", "s", took, Target::AtMost(0.8)));
+        figures.push(("put p99, during the worst backup", "ms", worst, AT_MOST));
+        Ok(())
+    }
+
+    /// Measures reads, and the latency of puts during a compaction and a defragmentation.
     async fn maintain(
         &self,
         members: &Members,
         figures: &mut Vec<Figure>,
     ) -> Result<(), BenchError> {
-        log_progress(&format!("{}: reads, backup, compaction, defragmentation", members.name));
+        log_progress(&format!("{}: reads, compaction, defragmentation", members.name));
         let mut client = members.connect(0).await.map_err(BenchError::server("let a client in"))?;
         let everything = [field(1, b"\0"), field(2, b"\0"), number(9, 1)].concat();
         let began = now();
@@ -144,14 +189,6 @@ impl Store {
         let page = page.map_err(BenchError::server("list its keys"))?;
         figures.push(("a page of 500 keys", "ms", page.as_secs_f64() * 1e3, AT_MOST));
 
-        let calm = self.puts(members, nothing()).await?;
-        figures.push(("put p99", "ms", calm, AT_MOST));
-        let backup = async {
-            let mut client = members.connect(0).await?;
-            client.read_all("/etcdserverpb.Maintenance/Snapshot", &[], |_| {}).await
-        };
-        let p99 = self.puts(members, backup).await?;
-        figures.push(("put p99, during a backup", "ms", p99, AT_MOST));
         let compaction = async { members.compact().await.map_err(io::Error::other) };
         let p99 = self.puts(members, compaction).await?;
         figures.push(("put p99, during a compaction", "ms", p99, AT_MOST));

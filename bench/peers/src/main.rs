@@ -25,14 +25,20 @@ fn main() -> ExitCode {
         open: raft_log::open,
         open_concurrent: None,
     };
-    let library =
-        |name, package, open| Library { name, version: version(package), open, needs_disk: false };
+    let library = |name, package, open| Library {
+        name,
+        version: version(package),
+        open,
+        needs_disk: false,
+        takes_batches: false,
+    };
     let openraft = library("openraft", "openraft", openraft::open);
     let raft_rs = library("raft-rs", "raft", raft_rs::open);
     let omnipaxos = library("omnipaxos", "omnipaxos", omnipaxos::open);
+    let omnipaxos = Library { takes_batches: true, ..omnipaxos };
     let with_checksums =
         library("omnipaxos with checksums", "omnipaxos", omnipaxos::open_with_checksums);
-    let with_checksums = Library { needs_disk: true, ..with_checksums };
+    let with_checksums = Library { needs_disk: true, takes_batches: true, ..with_checksums };
     let libraries = vec![openraft, raft_rs, omnipaxos, with_checksums];
     let peers = Peers { libraries, raft_engine: Some(raft_engine), raft_log: Some(raft_log) };
     Cli::from_arguments().run(&peers)

@@ -32,6 +32,8 @@ impl Entry for Command {
 enum Input {
     Message(Message<Command>),
     Propose(Command, oneshot::Sender<()>),
+    /// Several commands, with one answer when the last of them is decided.
+    ProposeAll(Vec<Command>, oneshot::Sender<()>),
     /// Whether this node leads, and may take proposals.
     IsLeader(Sender<bool>),
     Stop,
@@ -48,9 +50,10 @@ struct Node {
     inbox: Receiver<Input>,
     others: Vec<Sender<Input>>,
     disk: Option<Disk>,
-    /// Proposals since the last batch, with the clients that wait for them.
+    /// Proposals since the last batch, and the clients that wait, each with the place of
+    /// its last proposal.
     proposed: Vec<Command>,
-    proposers: Vec<oneshot::Sender<()>>,
+    proposers: Vec<(usize, oneshot::Sender<()>)>,
     /// The clients that wait for entries, by index.
     waiting: VecDeque<(usize, oneshot::Sender<()>)>,
     outgoing: Vec<Message<Command>>,
@@ -74,7 +77,11 @@ impl Node {
                     }
                     Input::Propose(command, answer) => {
                         self.proposed.push(command);
-                        self.proposers.push(answer);
+                        self.proposers.push((self.proposed.len(), answer));
+                    }
+                    Input::ProposeAll(commands, answer) => {
+                        self.proposed.extend(commands);
+                        self.proposers.push((self.proposed.len(), answer));
                     }
                     Input::IsLeader(answer) => drop(answer.send(self.is_leader())),
                     Input::Stop => return,
@@ -124,9 +131,10 @@ impl Node {
         }
         let batch = PaxosMsg::ProposalForward(std::mem::take(&mut self.proposed));
         let batch = PaxosMessage { from: self.id, to: self.id, msg: batch };
-        let first = self.paxos.get_accepted_idx() + 1;
+        let before = self.paxos.get_accepted_idx();
         self.paxos.handle_incoming(Message::SequencePaxos(batch));
-        self.waiting.extend((first..).zip(self.proposers.drain(..)));
+        self.waiting
+            .extend(self.proposers.drain(..).map(|(place, answer)| (before + place, answer)));
     }
 
     /// Sends entries before the local sync, which is safe because their acknowledgements are
@@ -254,9 +262,14 @@ fn start(directory: Option<&Path>, has_checksums: bool) -> Result<Box<dyn Cluste
 impl Cluster for Group {
     fn run(&mut self, load: &ClientLoad) -> Result<Slice, BenchError> {
         let (leader, command) = (self.leader.clone(), Command(load.command.clone()));
+        let batch = load.batch;
         self.clients.block_on(drive(load, move || {
             let (answer, answered) = oneshot::channel();
-            let sent = leader.send(Input::Propose(command.clone(), answer));
+            let sent = leader.send(if batch == 1 {
+                Input::Propose(command.clone(), answer)
+            } else {
+                Input::ProposeAll(vec![command.clone(); batch], answer)
+            });
             async move {
                 sent.map_err(|_| fault("the leader ended"))?;
                 answered.await.map_err(fault)

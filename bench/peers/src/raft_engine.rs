@@ -133,12 +133,7 @@ impl ConcurrentLog for ConcurrentEngine {
                     appender.join().unwrap_or_else(|panic| resume_unwind(panic));
                 times.add(&found?);
             }
-            Ok(Slice {
-                entries: times.count(),
-                took: now() - began,
-                times,
-                cpu: std::time::Duration::ZERO,
-            })
+            Ok(Slice { entries: times.count(), took: now() - began, times, ..Slice::default() })
         })
     }
 

@@ -76,6 +76,16 @@ pub(crate) fn ours(error: impl std::error::Error + Send + Sync + 'static) -> Ben
 impl Cluster for Ours {
     fn run(&mut self, load: &ClientLoad) -> Result<Slice, BenchError> {
         let (leader, command) = (self.leader.clone(), load.command.clone());
+        if load.batch > 1 {
+            let commands = std::iter::repeat_n(command, load.batch);
+            return self.clients.block_on(drive(load, move || {
+                let (leader, commands) = (leader.clone(), commands.clone());
+                async move {
+                    let mut results = leader.propose_all(commands).await.into_iter();
+                    results.try_for_each(|result| result.map(drop)).map_err(ours)
+                }
+            }));
+        }
         self.clients.block_on(drive(load, move || {
             let (leader, command) = (leader.clone(), command.clone());
             async move { leader.propose(command).await.map(drop).map_err(ours) }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raft_runtime::{FileStorage, GroupHost, GroupId, Host, Raft, RaftConfig};
+use raft_runtime::{FileStorage, GroupHost, GroupId, Raft, RaftConfig};
 use raft_supervisor::Ports;
 use tokio::runtime::Runtime;
 
@@ -22,27 +22,26 @@ struct Busy {
     _ports: Ports,
 }
 
-/// Starts a node, which waits for groups.
-pub(super) fn host(
+/// Starts a node with the groups on its disk.
+pub(super) async fn host(
     id: u64,
     directory: &Path,
     addresses: &[SocketAddr],
 ) -> Result<GroupHost, BenchError> {
     let own = addresses[usize::try_from(id).expect("one of three") - 1];
     let storage = FileStorage::open(directory.join(id.to_string()))?;
-    let config = RaftConfig::join_at(id, own.to_string());
-    Host::builder(config).storage(storage).start_host().map_err(ours)
+    let builder = GroupHost::builder(RaftConfig::join_at(id, own.to_string())).storage(storage);
+    builder.start_groups(|group| group.state_machine(Count::default())).await.map_err(ours)
 }
 
-/// Starts a group on a node.
-pub(super) fn start(
+/// Creates and starts the groups on all nodes.
+pub(super) async fn create(
     host: &GroupHost,
-    group: u64,
+    groups: u64,
     addresses: &[SocketAddr],
-) -> Result<Raft, BenchError> {
-    let group = GroupId::new(group);
-    host.create(group, (1..).zip(addresses.iter().map(ToString::to_string))).map_err(ours)?;
-    host.group(group).state_machine(Count::default()).start().map_err(ours)
+) -> Result<(), BenchError> {
+    let members = (1..).zip(addresses.iter().map(ToString::to_string));
+    host.create_groups((1..=groups).map(GroupId::new), members).await.map_err(ours)
 }
 
 /// The addresses of three nodes.
@@ -55,15 +54,13 @@ pub(super) fn open(groups: u64, directory: &Path) -> Result<Box<dyn Cluster>, Be
     let clients = Runtime::new().map_err(ours)?;
     let ports = Ports::lease();
     let addresses = addresses(&ports);
-    let hosts = (1..=3).map(|id| host(id, directory, &addresses));
+    let hosts = (1..=3).map(|id| clients.block_on(host(id, directory, &addresses)));
     let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
-    let mut members = Vec::new();
-    for group in 1..=groups {
-        let nodes = hosts.iter().map(|host| start(host, group, &addresses));
-        members.push(nodes.collect::<Result<Vec<_>, _>>()?);
-    }
+    clients.block_on(create(&hosts[0], groups, &addresses))?;
     let mut leaders = Vec::new();
-    for nodes in members {
+    for group in (1..=groups).map(GroupId::new) {
+        let nodes: Option<Vec<_>> = hosts.iter().map(|host| host.raft(group)).collect();
+        let nodes = nodes.ok_or_else(|| ours(std::io::Error::other("a group did not start")))?;
         clients.block_on(nodes[0].propose("")).map_err(ours)?;
         let leader = nodes[0].leader();
         let leads = |node: &&Raft| Some(node.id()) == leader;

@@ -101,7 +101,7 @@ fn parse(line: &str, cpu: Duration) -> Option<Slice> {
         let time = Duration::from_micros(microseconds.parse().ok()?);
         (0..count.parse().ok()?).for_each(|_: u64| times.record(time));
     }
-    Some(Slice { entries, took, times, cpu })
+    Some(Slice { entries, took, times, cpu, written: 0 })
 }
 
 impl Drop for Dragonboat {

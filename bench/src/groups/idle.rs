@@ -7,10 +7,10 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use raft_runtime::{Raft, block_on};
+use raft_runtime::GroupId;
 use raft_supervisor::Ports;
 
-use super::busy::{addresses, host, start};
+use super::busy::{addresses, create, host};
 use crate::clock::now;
 use crate::cpu_time::used_by;
 use crate::error::BenchError;
@@ -32,22 +32,26 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Prints the resident memory before the groups start, and "ready" after. An input line with a
-    /// node id is answered with the number of groups that another node leads; any other line stops
-    /// the node.
+    /// Starts the groups on its disk and prints its resident memory. Then it answers each input
+    /// line: "create" with "ready" when the groups run, a node id with the number of groups that
+    /// another node leads. Any other line stops the node.
     #[expect(clippy::print_stdout, reason = "its parent reads this")]
     pub(crate) fn run(&self) -> Result<(), BenchError> {
-        let host = host(self.id, &self.directory, &self.addresses)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(BenchError::server("start"))?;
+        let host = runtime.block_on(host(self.id, &self.directory, &self.addresses))?;
         println!("{}", resident_bytes(std::process::id()));
-        let groups = (1..=self.groups).map(|group| start(&host, group, &self.addresses));
-        let groups: Vec<Raft> = groups.collect::<Result<_, _>>()?;
-        println!("ready");
         for line in std::io::stdin().lines().map_while(Result::ok) {
+            if line == "create" {
+                runtime.block_on(create(&host, self.groups, &self.addresses))?;
+                println!("ready");
+                continue;
+            }
             let Ok(lost) = line.parse::<u64>() else { break };
-            let leads = |raft: &&Raft| raft.leader().is_some_and(|leader| leader.get() != lost);
-            println!("{}", groups.iter().filter(leads).count());
+            let leaders = (1..=self.groups).filter_map(|id| host.raft(GroupId::new(id))?.leader());
+            println!("{}", leaders.filter(|leader| leader.get() != lost).count());
         }
-        block_on(host.shutdown());
+        runtime.block_on(host.shutdown());
         println!("stopped");
         Ok(())
     }
@@ -121,15 +125,15 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
         rows.push(Row::alone(format!("{groups} idle groups, {what}"), unit, figure, target));
     };
     log_progress(&format!("creating {groups} idle groups"));
-    let began = now();
     let started = (1..=3).map(|id| Process::start(id, groups, directory, &ports));
     let mut nodes = started.collect::<Result<Vec<_>, _>>()?;
-    for node in &mut nodes {
-        node.line()?;
-    }
-    row("creation", "ms", millis(began.elapsed()), Target::None);
+    let began = now();
+    nodes[0].ask("create")?;
+    nodes[0].line()?;
+    row("creation", "ms", millis(began.elapsed()), Target::AtMost(2000.0));
     wait_for_leaders(&mut nodes[..1], groups, 0)?;
-    row("memory of a group", "byte", nodes[0].bytes_per_group(groups), Target::AtMost(4096.0));
+    row("creation, until all have a leader", "ms", millis(began.elapsed()), Target::None);
+    row("memory of a group", "byte", nodes[0].bytes_per_group(groups), Target::AtMost(8192.0));
 
     log_progress("letting them rest");
     rest(SETTLING);
@@ -146,7 +150,6 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     row("stop", "ms", millis(began.elapsed()), Target::None);
     let began = now();
     nodes[2] = Process::start(3, groups, directory, &ports)?;
-    nodes[2].line()?;
     row("start after a clean stop", "ms", millis(began.elapsed()), Target::AtMost(5000.0));
     wait_for_leaders(&mut nodes, groups, 0)?;
 

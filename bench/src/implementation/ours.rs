@@ -5,7 +5,6 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Barrier;
 use std::thread;
-use std::time::Duration;
 
 use raft_core::{
     Base, ClusterId, Entry, EntryId, GroupId, HardState, Identity, Incarnation, Index, Membership,
@@ -129,7 +128,7 @@ impl ConcurrentLog for OursConcurrent {
             for appender in appenders {
                 times.add(&appender.join().unwrap_or_else(|panic| resume_unwind(panic)));
             }
-            Ok(Slice { entries, took, times, cpu: Duration::ZERO })
+            Ok(Slice { entries, took, times, ..Slice::default() })
         })
     }
 

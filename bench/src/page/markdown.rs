@@ -1,5 +1,4 @@
-//! Tables as GitHub shows them, in the form of those in `docs/evidence/BENCHMARKS.md`. What is
-//! missing in a result is left out.
+//! All rows of results as tables in Markdown. What is missing in a result is left out.
 
 use core::fmt;
 
@@ -62,23 +61,23 @@ fn line(f: &mut fmt::Formatter<'_>, row: &Value, is_compared: bool) -> fmt::Resu
     writeln!(f)
 }
 
-fn number(value: &Value) -> f64 {
+pub(super) fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// Escapes text so that it neither ends a cell nor is read as markup.
-fn cell(text: &str) -> String {
+pub(super) fn cell(text: &str) -> String {
     let escaped = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&quot;"), ('\'', "&#39;")];
     let marks = escaped.into_iter().chain([('|', "\\|"), ('\n', " ")]);
     marks.fold(text.into(), |text: String, (mark, shown)| text.replace(mark, shown))
 }
 
 /// Formats a number with three digits, and with `k` or `M` if it is large.
-fn short(number: f64) -> String {
+pub(super) fn short(number: f64) -> String {
     let digits = |number: f64| {
         let places = match number.abs() {
             large if large >= 99.95 => return format!("{number:.0}"),

@@ -59,7 +59,7 @@ impl Stage<'_> {
     }
 
     fn load(&self, clients: usize, bytes: usize) -> ClientLoad {
-        ClientLoad { clients, length: self.slice, command: vec![0x5a; bytes].into() }
+        ClientLoad { clients, length: self.slice, command: vec![0x5a; bytes].into(), batch: 1 }
     }
 
     fn measure(

@@ -1,6 +1,7 @@
 //! The comparisons of `raft-bench server`, and their rows.
 
 use std::path::Path;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -23,7 +24,8 @@ pub(super) struct Stage {
     pub(super) peer_version: Option<String>,
     ours: System,
     peer: Option<System>,
-    ceiling: System,
+    /// The server that answers at once, if it takes part.
+    ceiling: Option<System>,
 }
 
 /// Runs slices of load against one system, or against two in turn.
@@ -58,21 +60,37 @@ impl Stage {
             peer = Some(start(other.name, &other.program)?);
             peer_version = other.version;
         }
-        let ceiling = setup.program("raft-tests", "ceiling")?;
-        let ceiling = Members::start_with("ceiling", &ceiling, dir, 1, |_| Vec::new());
-        let ceiling = System::new(runtime.block_on(ceiling)?);
         let runner = Runner { runtime, probe: Probe::new(dir)?, pairs: scale.pairs };
-        Ok(Self { scale, rows: Vec::new(), runner, peer_version, ours, peer, ceiling })
+        Ok(Self { scale, rows: Vec::new(), runner, peer_version, ours, peer, ceiling: None })
     }
 
-    /// Writes every key, and compares the resident memory after `scale.puts` puts.
+    /// Adds the ceiling to the systems.
+    pub(super) fn start_ceiling(&mut self, setup: &Setup) -> Result<(), BenchError> {
+        let program = setup.program("raft-tests", "ceiling")?;
+        let started = Members::start_with("ceiling", &program, &setup.dir, 1, |_| Vec::new());
+        self.ceiling = Some(System::new(self.runner.runtime.block_on(started)?));
+        Ok(())
+    }
+
+    /// Makes `scale.puts` puts, which write every key.
     pub(super) fn fill(&mut self) -> Result<(), BenchError> {
         let calls = self.scale.puts;
         for system in [&mut self.ours].into_iter().chain(&mut self.peer) {
             log_progress(&format!("{calls} puts for {}", system.members.name));
             self.runner.runtime.block_on(system.fill(calls))?;
         }
-        self.compare_memory(&format!("memory after {calls} puts"));
+        Ok(())
+    }
+
+    /// Puts until a snapshot has freed the first segments of our log, as in a cluster that has run
+    /// for some minutes. A new log also fills its files with zeros.
+    pub(super) fn age(&mut self) -> Result<(), BenchError> {
+        let (pace, length) = (Pace::Open { rate: 2000 }, Duration::from_secs(55));
+        let load = Load { request: Request::Put, pace, length, connections: APART };
+        for system in [&mut self.ours].into_iter().chain(&mut self.peer) {
+            log_progress(&format!("{} writes until its log goes round", system.members.name));
+            self.runner.alone(system, load)?;
+        }
         Ok(())
     }
 
@@ -88,8 +106,11 @@ impl Stage {
         let name = format!("{} by {clients} over {connections}", request.name());
         log_progress(&name);
         let slower = self.measure(&name, load, &targets(request, clients))?;
-        if clients == CEILING_CLIENTS && request != Request::Stale {
-            let paired = self.runner.run_paired(&mut self.ours, &mut self.ceiling, load)?;
+        if let Some(ceiling) = &mut self.ceiling
+            && clients == CEILING_CLIENTS
+            && request != Request::Stale
+        {
+            let paired = self.runner.run_paired(&mut self.ours, ceiling, load)?;
             let share = Target::AtLeast(if request == Request::Put { 0.6 } else { 0.7 });
             let what = format!("{name}, rate");
             self.rows.push(Row::compare(what, "1/s", &paired, "ceiling", Slice::rate, share));
@@ -98,13 +119,17 @@ impl Stage {
     }
 
     /// Measures an open loop, in which calls are due at a steady rate.
-    pub(super) fn open_loop(&mut self, request: Request, rate: u32) -> Result<(), BenchError> {
+    pub(super) fn open_loop(
+        &mut self,
+        request: Request,
+        rate: u32,
+        figures: &[Figure],
+    ) -> Result<(), BenchError> {
         let (pace, length) = (Pace::Open { rate }, self.scale.slice);
         let load = Load { request, pace, length, connections: APART };
         let name = format!("{}, {rate} a second over {APART}", request.name());
         log_progress(&name);
-        let figures = [P50, (P99.0, P99.1, P99.2, Target::AtMost(0.25)), CPU];
-        self.measure(&name, load, &figures).map(drop)
+        self.measure(&name, load, figures).map(drop)
     }
 
     /// Adds a row per figure, beside the peer if there is one. Returns the slower system's rate.
@@ -127,25 +152,7 @@ impl Stage {
         Ok(slice.rate())
     }
 
-    /// Compares memory again, and reports the number of failed calls.
-    pub(super) fn end(&mut self) {
-        self.compare_memory("memory at the end");
-        for system in [&self.ours].into_iter().chain(&self.peer) {
-            let name = system.members.name;
-            #[expect(clippy::cast_precision_loss, reason = "there are few, if any")]
-            let failed = system.failed as f64;
-            let what = format!("calls that failed, of {name}");
-            self.rows.push(Row::alone(what, "", failed, Target::AtMost(0.0)));
-            if system.failed > 0 {
-                log_progress(&format!(
-                    "{name}: the last error has the status {}",
-                    system.last_failure
-                ));
-            }
-        }
-    }
-
-    fn compare_memory(&mut self, name: &str) {
+    pub(super) fn compare_memory(&mut self, name: &str) {
         let ours = self.ours.resident_mib();
         let what = name.to_owned();
         self.rows.push(match &self.peer {
@@ -159,7 +166,11 @@ impl Stage {
 }
 
 /// Compares puts to members that write backups into a directory with puts to members that do not.
-pub(super) fn backups(setup: &Setup, scale: &Scale) -> Result<Vec<Row>, BenchError> {
+pub(super) fn backups(
+    setup: &Setup,
+    scale: &Scale,
+    clients: &[usize],
+) -> Result<Vec<Row>, BenchError> {
     let (dir, raftd) = (&setup.dir, setup.raftd()?);
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
@@ -170,17 +181,15 @@ pub(super) fn backups(setup: &Setup, scale: &Scale) -> Result<Vec<Row>, BenchErr
     let mut without = System::new(runtime.block_on(Members::start("no backups", &raftd, dir))?);
     let (mut runner, mut rows) =
         (Runner { runtime, probe: Probe::new(dir)?, pairs: scale.pairs }, Vec::new());
-    for clients in [1, 256] {
+    for &clients in clients {
         // A slice has several uploads, so that few of them fall into the slice of the other side.
         let (pace, length) = (Pace::Closed { clients }, 4 * scale.slice);
         let load = Load { request: Request::Put, pace, length, connections: SHARED };
         let name = format!("put by {clients} with backups");
         log_progress(&name);
         let paired = runner.run_paired(&mut with, &mut without, load)?;
-        let figures: [Figure; 2] = [
-            ("rate", "1/s", Slice::rate, Target::AtLeast(0.95)),
-            (P99.0, P99.1, P99.2, Target::AtMost(1.5)),
-        ];
+        let figures: [Figure; 3] =
+            [("rate", "1/s", Slice::rate, Target::AtLeast(0.95)), at_most(P99, 1.5), CPU];
         rows.extend(figures.map(|(figure, unit, compute, target)| {
             Row::compare(format!("{name}, {figure}"), unit, &paired, "no backups", compute, target)
         }));
@@ -221,16 +230,26 @@ impl Runner {
 }
 
 /// A figure of a slice: its name, its unit, what it is, and what the ratio should be.
-type Figure = (&'static str, &'static str, fn(&Slice) -> f64, Target);
+pub(super) type Figure = (&'static str, &'static str, fn(&Slice) -> f64, Target);
 
-const P50: Figure = ("p50", "us", Slice::p50_us, Target::None);
-const P99: Figure = ("p99", "us", Slice::p99_us, Target::None);
-const CPU: Figure = ("processors per call", "us", Slice::cpu_us, Target::None);
+pub(super) const P50: Figure = ("p50", "us", Slice::p50_us, Target::None);
+pub(super) const P99: Figure = ("p99", "us", Slice::p99_us, Target::None);
+pub(super) const CPU: Figure = ("processors per call", "us", Slice::cpu_us, Target::None);
+
+pub(super) const WRITTEN: Figure =
+    ("to the device per call", "byte", Slice::written_bytes, Target::None);
+pub(super) const WRITTEN_NEW: Figure =
+    ("to the device with a new log", "byte", Slice::written_bytes, Target::None);
+
+/// The figure with an upper bound for its ratio.
+pub(super) const fn at_most((name, unit, compute, _): Figure, ratio: f64) -> Figure {
+    (name, unit, compute, Target::AtMost(ratio))
+}
 
 /// Returns the figures of a closed loop, with their targets.
 fn targets(request: Request, clients: usize) -> [Figure; 4] {
-    let is_put = request == Request::Put;
-    let at_most = |ratio| if is_put { Target::AtMost(ratio) } else { Target::None };
+    let of_puts =
+        |figure, ratio| if request == Request::Put { at_most(figure, ratio) } else { figure };
     let (puts, gets) = match clients {
         ..64 => (2.0, 4.0),
         64..256 => (5.0, 5.0),
@@ -242,13 +261,8 @@ fn targets(request: Request, clients: usize) -> [Figure; 4] {
         Request::Get => Target::AtLeast(gets),
         Request::Stale => Target::None,
     };
-    let p50 = if clients == 1 { at_most(0.5) } else { Target::None };
-    [
-        ("rate", "1/s", Slice::rate, rate),
-        (P50.0, P50.1, P50.2, p50),
-        (P99.0, P99.1, P99.2, at_most(0.25)),
-        (CPU.0, CPU.1, CPU.2, at_most(0.2)),
-    ]
+    let p50 = if clients == 1 { of_puts(P50, 0.5) } else { P50 };
+    [("rate", "1/s", Slice::rate, rate), p50, of_puts(P99, 0.25), of_puts(CPU, 0.2)]
 }
 
 /// Returns one connection per client, up to a limit, and at least one per member.

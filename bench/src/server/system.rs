@@ -5,16 +5,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::error::BenchError;
-use crate::generator::{Generator, Pace, Request, Tally};
+use crate::generator::{Generator, Pace, Request};
 use crate::members::Members;
 use crate::statistics::Slice;
 
 pub(super) struct System {
     pub(super) members: Members,
     clients: Generator,
-    /// Calls that were answered with an error, and the status of the last.
-    pub(super) failed: u64,
-    pub(super) last_failure: u32,
 }
 
 /// What clients do for a while.
@@ -31,7 +28,7 @@ const FILLING: usize = 9;
 
 impl System {
     pub(super) fn new(members: Members) -> Self {
-        Self { members, clients: Generator::default(), failed: 0, last_failure: 0 }
+        Self { members, clients: Generator::default() }
     }
 
     /// Opens this number of new connections for the clients.
@@ -44,31 +41,23 @@ impl System {
     pub(super) async fn fill(&mut self, calls: u32) -> Result<(), BenchError> {
         self.connect(FILLING).await?;
         let running = self.clients.begin(Request::Put, Pace::Count { calls }, Duration::ZERO);
-        let tally = running.finish(&mut self.clients).await?;
-        self.count_failures(&tally);
-        Ok(())
+        running.finish(&mut self.clients).await.map(drop)
     }
 
     /// Measures a load. Calls still in flight at its end count for latencies, but not for rates.
     pub(super) async fn slice(&mut self, load: Load) -> Result<Slice, BenchError> {
         let Load { request, pace, length, .. } = load;
-        let before = self.members.cpu();
+        let (written, before) = (self.members.written_bytes()?, self.members.cpu());
         let running = self.clients.begin(request, pace, length);
         sleep(length).await;
         let cpu = self.members.cpu().saturating_sub(before);
         let tally = running.finish(&mut self.clients).await?;
-        self.count_failures(&tally);
+        let written = self.members.written_bytes()? - written;
+        // Operators compact every few minutes, so that work is no part of a slice.
         if request == Request::Put && self.members.is_cluster() {
             self.members.compact().await?;
         }
-        Ok(Slice { entries: tally.answered, took: length, times: tally.times, cpu })
-    }
-
-    const fn count_failures(&mut self, tally: &Tally) {
-        self.failed += tally.failed;
-        if tally.failed > 0 {
-            self.last_failure = tally.last_failure;
-        }
+        Ok(Slice { entries: tally.answered, took: length, times: tally.times, cpu, written })
     }
 
     #[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]

@@ -11,14 +11,16 @@ use crate::clock::now;
 use crate::connection::Connection;
 use crate::error::BenchError;
 use crate::members::Members;
+use crate::payloads::random;
 use crate::wire::{bytes_of, field, number, number_of};
 
 /// Keys to write, many in a transaction.
 #[derive(Clone, Copy)]
 pub(crate) struct Fill {
-    count: u32,
+    pub(super) count: u32,
+    pub(super) value_bytes: u16,
     /// When the lease of each key ends, if it has one of its own.
-    end: Option<Instant>,
+    pub(super) end: Option<Instant>,
 }
 
 /// Clients that write at the same time.
@@ -27,17 +29,21 @@ const CLIENTS: u32 = 32;
 /// Keys in a transaction; etcd allows 128.
 const KEYS: u32 = 100;
 
-/// Bytes of a value.
-const VALUE_BYTES: usize = 100;
+/// A transaction has to fit into one frame, and a put needs this many bytes beside its value.
+const FRAME_BYTES: u32 = 16_000;
+const KEY_BYTES: u32 = 50;
+
+/// Bytes of a value, unless a flag says otherwise.
+pub(super) const VALUE_BYTES: u16 = 100;
 
 impl Fill {
     pub(crate) const fn keys(count: u32) -> Self {
-        Self { count, end: None }
+        Self { count, value_bytes: VALUE_BYTES, end: None }
     }
 
     /// Writes keys that each have a lease which expires at `end`.
     pub(super) const fn leases(count: u32, end: Instant) -> Self {
-        Self { count, end: Some(end) }
+        Self { count, value_bytes: VALUE_BYTES, end: Some(end) }
     }
 
     /// Writes through the member at that place.
@@ -56,9 +62,10 @@ impl Fill {
 
     /// Writes the keys that fall to one client.
     async fn write(self, mut connection: Connection, client: u32) -> io::Result<()> {
-        let mut first = client * KEYS;
+        let keys = (FRAME_BYTES / (u32::from(self.value_bytes) + KEY_BYTES)).min(KEYS);
+        let (mut first, mut state) = (client * keys, client.into());
         while first < self.count {
-            let numbers = first..(first + KEYS).min(self.count);
+            let numbers = first..(first + keys).min(self.count);
             let mut puts = Vec::new();
             for key in numbers {
                 let lease = match self.end {
@@ -66,10 +73,13 @@ impl Fill {
                     None => 0,
                 };
                 let name = if lease == 0 { name_of(key) } else { leased(key) };
-                puts.extend(put(&name, lease));
+                // Values are random, so that a store gains nothing by compressing them.
+                let words = std::iter::repeat_with(|| random(&mut state).to_le_bytes());
+                let value: Vec<u8> = words.flatten().take(self.value_bytes.into()).collect();
+                puts.extend(put(&name, &value, lease));
             }
             connection.call("/etcdserverpb.KV/Txn", &puts).await?;
-            first += CLIENTS * KEYS;
+            first += CLIENTS * keys;
         }
         Ok(())
     }
@@ -94,8 +104,8 @@ fn leased(key: u32) -> String {
 }
 
 /// A put as a part of a transaction.
-pub(super) fn put(key: &str, lease: u64) -> Vec<u8> {
-    let mut put = [field(1, key.as_bytes()), field(2, &[b'v'; VALUE_BYTES])].concat();
+pub(super) fn put(key: &str, value: &[u8], lease: u64) -> Vec<u8> {
+    let mut put = [field(1, key.as_bytes()), field(2, value)].concat();
     if lease > 0 {
         put.extend(number(3, lease));
     }
@@ -140,7 +150,7 @@ pub(super) async fn list(members: &Members, keys: u32) -> io::Result<()> {
         }
         bytes += part.len();
     }
-    if bytes < keys as usize * VALUE_BYTES {
+    if bytes < keys as usize * name_of(0).len() {
         return Err(io::Error::other(format!("a list of {keys} keys has only {bytes} bytes")));
     }
     Ok(())

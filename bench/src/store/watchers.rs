@@ -74,7 +74,7 @@ impl Watchers {
         let mut writer = members.connect(0).await?;
         for first in (0..keys).step_by(EVENTS as usize) {
             let names = (first..(first + EVENTS).min(keys)).map(name_of);
-            let puts: Vec<u8> = names.flat_map(|name| put(&name, 0)).collect();
+            let puts: Vec<u8> = names.flat_map(|name| put(&name, &[b'v'; 100], 0)).collect();
             writer.call("/etcdserverpb.KV/Txn", &puts).await?;
         }
         while let Some(stream) = reading.join_next().await {

@@ -139,5 +139,5 @@ fn slice(
     }
     let entries = times.count() * batch as u64;
     log.compact()?;
-    Ok(Slice { entries, took: before - began, times, cpu: Duration::ZERO })
+    Ok(Slice { entries, took: before - began, times, ..Slice::default() })
 }

@@ -138,12 +138,7 @@ impl Long {
         let log = open(&self.directory)?;
         let took = now() - began;
         drop(log);
-        Ok(Slice {
-            entries: self.entries,
-            took,
-            times: Histogram::default(),
-            cpu: std::time::Duration::ZERO,
-        })
+        Ok(Slice { entries: self.entries, took, times: Histogram::default(), ..Slice::default() })
     }
 
     /// Times one read of all entries.
@@ -155,12 +150,7 @@ impl Long {
             let (name, expected) = (self.name, self.entries);
             return Err(BenchError::Short { name, expected, found });
         }
-        Ok(Slice {
-            entries: found,
-            took,
-            times: Histogram::default(),
-            cpu: std::time::Duration::ZERO,
-        })
+        Ok(Slice { entries: found, took, times: Histogram::default(), ..Slice::default() })
     }
 }
 

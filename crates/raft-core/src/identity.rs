@@ -20,6 +20,7 @@ mod removal;
 pub(crate) mod report;
 mod trouble;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 
@@ -57,7 +58,8 @@ pub(crate) struct Replica {
     session: Option<FollowedLeader>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
-    known: BTreeMap<NodeId, Known>,
+    /// The values are boxed, because a map has room for eleven and a host has thousands of maps.
+    known: BTreeMap<NodeId, Box<Known>>,
     asked_at: BTreeMap<NodeId, Time>,
     /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
     /// a term or entries, or a leader refused the handshake.
@@ -189,7 +191,10 @@ impl Replica {
     }
 
     fn known_of(&self, peer: Peer) -> Option<&Known> {
-        self.known.get(&peer.node).filter(|known| known.incarnation == peer.incarnation)
+        self.known
+            .get(&peer.node)
+            .map(Box::as_ref)
+            .filter(|known| known.incarnation == peer.incarnation)
     }
 }
 
@@ -294,7 +299,7 @@ impl ServerState {
     #[cold]
     fn recheck(&mut self, out: &mut Outbox) {
         let mut peers = self.peers();
-        peers.retain(|peer| self.replica.known.get(peer).is_some_and(Known::has_other_data));
+        peers.retain(|peer| self.replica.known.get(peer).is_some_and(|it| it.has_other_data()));
         let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
         self.replica.recheck_at = (!peers.is_empty()).then_some(next);
         for peer in peers {
@@ -489,7 +494,7 @@ impl ServerState {
         if known.has_other_data() {
             replica.recheck_at.get_or_insert(self.now);
         }
-        replica.known.insert(node, known);
+        replica.known.insert(node, Box::new(known));
     }
 
     /// Whether this replica may replace its log by that of the reporter.

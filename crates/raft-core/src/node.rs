@@ -122,6 +122,14 @@ impl RaftNode {
         self.state.server.declined_at = None;
     }
 
+    /// Tells whether the host is short of processor time. A leader with an
+    /// [idle interval](RaftConfig::with_idle_heartbeat_interval) then sends heartbeats only three
+    /// times in an election timeout, because those of thousands of groups would leave no time for
+    /// commands.
+    pub fn set_overloaded(&mut self, is_overloaded: bool) {
+        self.state.server.is_overloaded = is_overloaded;
+    }
+
     /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.
     pub fn allow_founding(&mut self) {
         if let Some(rule @ Founding::OnRequest) = &mut self.state.server.config.founding {

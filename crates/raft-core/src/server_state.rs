@@ -62,6 +62,8 @@ pub(crate) struct ServerState {
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Whether the host wants this node not to lead.
     pub(crate) avoids_leading: bool,
+    /// Whether the host of this node is short of processor time.
+    pub(crate) is_overloaded: bool,
     /// When this node first left an election to the others, since it last heard a leader.
     pub(crate) declined_at: Option<Time>,
     /// The latest time that the host passed in.
@@ -120,6 +122,7 @@ impl ServerState {
             has_disk_space: true,
             uses_reserve: None,
             avoids_leading: false,
+            is_overloaded: false,
             declined_at: None,
             now,
             epoch,

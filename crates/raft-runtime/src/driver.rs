@@ -6,6 +6,7 @@ pub(crate) mod disk_thread;
 pub(crate) mod executor;
 pub(crate) mod group_loop;
 pub(crate) mod isolated_source;
+pub(crate) mod load;
 pub(crate) mod log_limit;
 pub(crate) mod peers;
 pub(crate) mod pool;

@@ -4,5 +4,6 @@ pub(crate) mod change_codec;
 pub(crate) mod events;
 pub(crate) mod membership;
 pub(crate) mod propose;
+mod propose_all;
 pub(crate) mod raft;
 pub(crate) mod session;

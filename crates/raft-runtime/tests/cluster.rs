@@ -212,3 +212,51 @@ async fn each_stage_of_a_proposal_is_measured() {
     }
     stop(nodes).await;
 }
+
+/// Each answer is the value before, so the answers show the order in which commands were applied.
+/// The commands are proposed before there is a leader, and are more than fit into one part.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_are_proposed_together_are_applied_once_and_in_order() {
+    let network = Loopback::network();
+    let start = |id| {
+        let builder = Raft::builder(RaftConfig::new(id, (1..=3).filter(|it| *it != id).collect()));
+        let builder = builder.storage(MemoryStorage::new()).transport(network.join());
+        let builder = builder.operation_timeout(Duration::from_mins(1));
+        builder.state_machine(InMemoryStateMachine::new()).start().unwrap()
+    };
+    let nodes: Vec<Raft> = (1..=3).map(start).collect();
+    for (key, node) in nodes.iter().enumerate() {
+        let results = node.propose_all((1..=5000).map(|value| format!("{key}\0{value}"))).await;
+        let expected = std::iter::once(String::new()).chain((1..5000).map(|it| it.to_string()));
+        assert_eq!(results, expected.map(|before| Ok(before.into())).collect::<Vec<_>>());
+        assert_eq!((node.metrics().waiting(), node.metrics().pending_proposals()), (0, 0));
+    }
+    assert_eq!(nodes[0].propose_all(Vec::<String>::new()).await, []);
+    stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_several_commands_has_its_own_result() {
+    let nodes = group(&Loopback::network(), 1);
+    let too_large = vec![b'x'; usize::try_from(config(1, 1).limits.command_bytes_max).unwrap() + 1];
+    let commands = [b"key\0first".to_vec(), too_large, b"key\0last".to_vec()];
+    let results = nodes[0].propose_all(commands).await;
+    assert!(matches!(results[1], Err(WriteError::TooLarge { .. })), "{:?}", results[1]);
+    assert_eq!([&results[0], &results[2]], [&Ok("".into()), &Ok("first".into())]);
+
+    nodes[0].shutdown().await;
+    let stopped = Err(WriteError::Stopped { accepted: false });
+    assert_eq!(nodes[0].propose_all(["a\0b", "c\0d"]).await, [stopped.clone(), stopped]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_without_a_leader_are_not_applied_and_leave_nothing_behind() {
+    let alone = start(&Loopback::network(), 1, 3).with_timeout(Duration::from_millis(100));
+    for result in alone.propose_all(["a\0b", "c\0d"]).await {
+        assert_ne!(result.unwrap_err().outcome(), Outcome::Applied);
+    }
+    // The future is dropped after its first poll.
+    drop(tokio::time::timeout(Duration::ZERO, alone.propose_all(["a\0b", "c\0d"])).await);
+    assert_eq!((alone.metrics().waiting(), alone.metrics().pending_proposals()), (0, 0));
+    alone.shutdown().await;
+}

@@ -113,7 +113,7 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
     node.propose("key\0before").await.expect("there is room");
 
     free.store(1 << 20, Ordering::Relaxed);
-    // The free space is checked after each write, so at most a few more proposals are accepted.
+    // The free space is checked after every 64 small writes, so few more proposals are accepted.
     let mut taken = 0;
     let error = loop {
         match node.propose("key\0meanwhile").await {

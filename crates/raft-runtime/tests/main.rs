@@ -11,6 +11,7 @@ mod groups;
 mod healing;
 mod hosts;
 mod identity;
+mod idle_writes;
 mod membership;
 mod sessions;
 mod snapshots;

@@ -259,14 +259,14 @@ impl ServerState {
         }
         // A peer that was just restored lacks nothing until a leader has committed more.
         let is_past_origin = self.commit_index() > self.origin().index;
+        let known = self.replica.known.iter().map(|(node, known)| (node, &**known));
         let is_lost = |(node, known): &(&NodeId, &Known)| {
             let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
             let is_empty = (known.extent == Extent::default() || known.may_found && is_past_origin)
                 && known.accepts_history;
             is_empty && !is_recorded && self.membership.is_voter(**node)
         };
-        let lost: Vec<NodeId> =
-            self.replica.known.iter().filter(is_lost).map(|(node, _)| *node).collect();
+        let lost: Vec<NodeId> = known.filter(is_lost).map(|(node, _)| *node).collect();
         (!lost.is_empty() && !self.membership.has_quorum(|node| !lost.contains(&node)))
             .then_some(lost)
     }

@@ -176,10 +176,10 @@ impl Tail {
     fn piece_of(&self, index: Index) -> usize {
         let is_before = |piece: &Entries| first_of(piece).plus(piece.len() as u64) <= index;
         // Most callers want the newest entries, and each look at a piece costs a cache miss.
-        let newest = self.pieces.len().saturating_sub(NEWEST_PIECES);
-        if newest == 0 || is_before(&self.pieces[newest - 1]) {
-            return newest
-                + self.pieces.range(newest..).take_while(|piece| is_before(piece)).count();
+        for (number, piece) in self.pieces.iter().enumerate().rev().take(NEWEST_PIECES) {
+            if first_of(piece) <= index {
+                return number + usize::from(is_before(piece));
+            }
         }
         self.pieces.partition_point(is_before)
     }

@@ -164,3 +164,16 @@ fn an_idle_learner_votes_once_its_leader_is_overdue() {
     let sent = learner.hears(3, 1, Body::PreVote(PreVote { last: at(2, 1) }));
     assert_eq!(sent[0].body, Body::PreVoteResponse(PreVoteResponse { granted: true }));
 }
+
+#[test]
+fn an_overloaded_leader_sends_three_heartbeats_in_an_election_timeout() {
+    let mut leader = leading(1);
+    let longest = Bench::config(1, 3).election_timeout_min / 3;
+    for (is_overloaded, interval) in [(true, longest), (false, HEARTBEAT)] {
+        leader.raft.set_overloaded(is_overloaded);
+        let sent = leader.times_out();
+        answer(&mut leader, &sent);
+        let wait = wait(&leader);
+        assert!(wait <= interval && wait > interval / 16 * 15, "{wait:?}");
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! * One thread owns the storage. Storage that never blocks, such as memory, has no thread: the
 //!   main loop does its jobs.
+//! * A node with one group and little to do writes on its host thread (`disk_thread/loan.rs`).
 //! * Each group has one write at a time. All writes that wait are written together, with one sync.
 //! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
 //!   ones: a follower that catches up does not slow the leader's clients.
@@ -9,17 +10,21 @@
 //! * If the disk is full, a write waits for space. All other errors are final: nothing is retried,
 //!   and the node stops.
 
+mod loan;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raft_core::{Base, Entry, Envelope, GroupId, Index, Load, Persist, SnapshotId, Time};
+use raft_core::{Base, Entry, Envelope, GroupId, Load, Persist, SnapshotId, Time};
 use raft_net::Transport;
-use raft_storage::{Storage, StorageError, write};
+use raft_storage::{Storage, StorageError, Written, write};
 
+use self::loan::Loan;
 use crate::clock::Clock;
+use crate::driver::executor::Executor;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::{Registry, guarded};
 use crate::driver::snapshot_thread::{self, SnapshotAccess};
@@ -61,6 +66,13 @@ pub(crate) struct Disk {
     worker: Mutex<WorkerMode>,
 }
 
+/// The limit of the log, and what a [`Loan`] needs to know of its node.
+pub(crate) struct DiskSettings<'a> {
+    pub(crate) log_limit: LogLimit,
+    pub(crate) executor: &'a Executor,
+    pub(crate) heartbeat_interval: Duration,
+}
+
 /// Which thread does the jobs.
 enum WorkerMode {
     /// The thread that submits a job does it, because the storage never blocks.
@@ -72,6 +84,7 @@ enum WorkerMode {
 struct Shared {
     jobs: Queue<Job>,
     is_inline: bool,
+    loan: Option<Loan>,
     /// Set when the handle waits for the end of the thread: a write stops waiting for space then.
     is_stopping: AtomicBool,
     has_reserve: AtomicBool,
@@ -84,9 +97,15 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a write on a full disk is tried again.
 const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Minimum interval between checks of the free space during writes. No disk is fast enough to fill
-/// the reserve within it.
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// During writes, the free space is checked after this time, or after [`SPACE_CHECK_BYTES`].
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A thousandth of the usual reserve, and 64 writes of a page each.
+const SPACE_CHECK_BYTES: u64 = 256 << 10;
+
+/// The host thread does only writes of at most this many entries and bytes, because it has other
+/// things to do while more arrive.
+const SMALL_WRITE: (usize, u64) = (4, 16 << 10);
 
 /// The wait of a thread without work; it is long, so that idle wake-ups cost nothing.
 const IDLE: Duration = Duration::from_hours(1);
@@ -98,12 +117,15 @@ impl Disk {
         transport: Arc<dyn Transport>,
         snapshots: SnapshotAccess,
         clock: Clock,
-        log_limit: LogLimit,
+        DiskSettings { log_limit, executor, heartbeat_interval }: DiskSettings<'_>,
     ) -> std::io::Result<Self> {
         let is_inline = storage.is_instant();
+        // A write must not hold up other groups, or other nodes that share the thread.
+        let executor = executor.downgrade().filter(|_| !is_inline && !registry.is_host);
         let shared = Arc::new(Shared {
             jobs: Queue::new(),
             is_inline,
+            loan: executor.map(|executor| Loan::new(executor, heartbeat_interval)),
             is_stopping: AtomicBool::new(false),
             has_reserve: AtomicBool::new(true),
             state: Arc::new(DiskState {
@@ -112,19 +134,21 @@ impl Disk {
                 moved: Mutex::default(),
             }),
         });
-        let next_space_check = Time::ZERO;
-        let worker = Worker {
+        let worker = Box::new(Worker {
             storage,
             snapshots,
             shared: Arc::clone(&shared),
             registry,
             transport,
             clock,
-            next_space_check,
+            next_space_check: (Time::ZERO, 0),
             log_limit,
-        };
+            write_time: Duration::ZERO,
+            has_written: false,
+            has_failed: false,
+        });
         let worker = if is_inline {
-            WorkerMode::Inline(Box::new(worker))
+            WorkerMode::Inline(worker)
         } else {
             let builder = std::thread::Builder::new().name("raft-disk".into());
             WorkerMode::Thread(builder.spawn(move || {
@@ -174,6 +198,16 @@ impl Disk {
         }
     }
 
+    /// Like [`Executor::run`], and does the writes that are left to this thread.
+    pub(crate) fn run_with_writes<T: Send + 'static>(
+        &self,
+        executor: &Executor,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        let Some(loan) = &self.shared.loan else { return executor.run(task) };
+        loan.run(executor, executor.handle().spawn(task)).expect("the task is never aborted")
+    }
+
     pub(crate) fn state(&self) -> Arc<DiskState> {
         Arc::clone(&self.shared.state)
     }
@@ -202,9 +236,18 @@ impl GroupDisk {
         self.disk.shared.is_inline
     }
 
-    pub(crate) fn write(&self, persist: Persist) {
+    /// Submits a write. With `is_idle`, the host thread has the time to do it.
+    pub(crate) fn write(&self, persist: Persist, is_idle: bool) {
         self.submitter.inputs.begin_write();
-        self.disk.submit(Job::Write(Arc::clone(&self.submitter), persist));
+        let left = match &self.disk.shared.loan {
+            Some(loan) if is_idle && is_small(&persist) && self.submitter.appends(&persist) => {
+                loan.begin(&self.submitter, persist)
+            }
+            Some(_) | None => Some(persist),
+        };
+        if let Some(persist) = left {
+            self.disk.submit(Job::Write(Arc::clone(&self.submitter), persist));
+        }
     }
 
     pub(crate) fn load(&self, load: Load) {
@@ -235,9 +278,7 @@ fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
             false
         }
         Job::Write(submitter, persist) => {
-            let last = Some(submitter.last.load(Ordering::Relaxed)).filter(|last| *last > 0);
-            let may_overtake = only_appends(persist, last.map(Index::new));
-            !is_held && (may_overtake || !loading.contains(&submitter.group))
+            !is_held && (submitter.appends(persist) || !loading.contains(&submitter.group))
         }
         Job::Use(_) | Job::Stop => {
             is_held = true;
@@ -250,11 +291,27 @@ fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
     due.filter_map(write).collect()
 }
 
-/// Whether a write only appends entries after `last`, the end of the log.
-fn only_appends(persist: &Persist, last: Option<Index>) -> bool {
-    let first = persist.entries().first();
-    let is_behind = |first: &Entry| last.is_some_and(|last| first.id.index > last);
-    persist.base().is_none() && first.is_none_or(is_behind)
+fn is_small(persist: &Persist) -> bool {
+    let entries = persist.entries();
+    entries.len() <= SMALL_WRITE.0
+        && entries.iter().map(|entry| entry.payload.cost()).sum::<u64>() <= SMALL_WRITE.1
+}
+
+impl Submitter {
+    /// Whether a write only appends entries after the end of the log. It may overtake loads then.
+    fn appends(&self, persist: &Persist) -> bool {
+        let last = self.last.load(Ordering::Relaxed);
+        let is_behind = |first: &Entry| last > 0 && first.id.index.get() > last;
+        persist.base().is_none() && persist.entries().first().is_none_or(is_behind)
+    }
+}
+
+/// Writes that are durable, and whose groups do not know that yet.
+struct Writes {
+    submitters: Vec<Arc<Submitter>>,
+    bases: Vec<Option<SnapshotId>>,
+    written: Vec<Written>,
+    at: Time,
 }
 
 struct Worker {
@@ -265,18 +322,36 @@ struct Worker {
     registry: Arc<Registry>,
     transport: Arc<dyn Transport>,
     clock: Clock,
-    /// Time of the next check of the free space.
-    next_space_check: Time,
+    /// The time, and the count of written bytes, at which the free space is checked next.
+    next_space_check: (Time, u64),
     log_limit: LogLimit,
+    /// The time of the slowest write, which fades by a sixteenth with each later one.
+    write_time: Duration,
+    /// Whether there was a write since the disk thread last went to sleep.
+    has_written: bool,
+    /// Whether a write on the host thread has failed.
+    has_failed: bool,
 }
 
 impl Worker {
-    fn run(mut self) {
+    fn run(mut self: Box<Self>) {
+        let shared = Arc::clone(&self.shared);
         let mut wait = self.check_free_space();
         let mut jobs = Vec::new();
         loop {
             let mut new = Vec::new();
-            self.shared.jobs.take(&mut new, if jobs.is_empty() { wait } else { Duration::ZERO });
+            let may_lend = std::mem::take(&mut self.has_written) && self.is_quick();
+            match &shared.loan {
+                _ if !jobs.is_empty() => shared.jobs.take(&mut new, Duration::ZERO),
+                Some(loan) if may_lend => {
+                    self =
+                        loan.during(self, || shared.jobs.take(&mut new, wait.min(loan.time_max)));
+                }
+                Some(_) | None => shared.jobs.take(&mut new, wait),
+            }
+            if self.has_failed {
+                break;
+            }
             jobs.append(&mut new);
             match self.run_batch(&mut jobs) {
                 Ok((true, due)) => {
@@ -326,10 +401,12 @@ impl Worker {
     /// the next check if nothing is written.
     fn check_free_space(&mut self) -> Duration {
         let now = self.clock.now();
-        if now < self.next_space_check {
-            return self.next_space_check.since(now);
+        let written = self.storage.stats().bytes_written;
+        let (due_at, due_bytes) = self.next_space_check;
+        if now < due_at && written < due_bytes {
+            return due_at.since(now);
         }
-        self.next_space_check = now.after(SPACE_CHECK_INTERVAL);
+        self.next_space_check = (now.after(SPACE_CHECK_INTERVAL), written + SPACE_CHECK_BYTES);
         let has_room = self.storage.has_room();
         let has_reserve = has_room || self.storage.has_reserve();
         if self.shared.has_reserve.swap(has_reserve, Ordering::Relaxed) != has_reserve {
@@ -364,7 +441,7 @@ impl Worker {
                 Err(StorageError::Full { .. })
                     if !self.shared.is_stopping.load(Ordering::Relaxed) =>
                 {
-                    self.next_space_check = Time::ZERO;
+                    self.next_space_check.0 = Time::ZERO;
                     self.check_free_space();
                     std::thread::park_timeout(FULL_RETRY_INTERVAL);
                 }
@@ -374,24 +451,50 @@ impl Worker {
     }
 
     fn write(&mut self, writes: Vec<(Arc<Submitter>, Persist)>) -> Result<(), StorageError> {
-        let bases: Vec<_> = writes.iter().map(|(_, persist)| snapshot_of(persist)).collect();
-        for (submitter, persist) in &writes {
-            if let Some(last) = persist.entries().last() {
-                submitter.last.store(last.id.index.get(), Ordering::Relaxed);
-            }
-        }
         let (submitters, batch): (Vec<_>, Vec<_>) = writes
             .into_iter()
             .map(|(submitter, persist)| (Arc::clone(&submitter), (submitter.group, persist)))
             .unzip();
+        let began = self.clock.now();
         self.wait_for_space(&batch)?;
+        let writes = self.persist(submitters, batch, began)?;
+        self.report(writes);
+        let moved = &self.shared.state.moved;
+        let more = self.log_limit.move_some(&mut *self.storage, &self.registry)?;
+        if !more.is_empty() {
+            moved.lock().extend(more);
+        }
+        Ok(())
+    }
+
+    fn persist(
+        &mut self,
+        submitters: Vec<Arc<Submitter>>,
+        batch: Vec<(GroupId, Persist)>,
+        began: Time,
+    ) -> Result<Writes, StorageError> {
+        let bases: Vec<_> = batch.iter().map(|(_, persist)| snapshot_of(persist)).collect();
+        for (submitter, (_, persist)) in submitters.iter().zip(&batch) {
+            if let Some(last) = persist.entries().last() {
+                submitter.last.store(last.id.index.get(), Ordering::Relaxed);
+            }
+        }
         let written = write(&mut *self.storage, batch)?;
         let at = self.clock.now();
+        self.write_time = at.since(began).max(self.write_time / 16 * 15);
+        self.has_written = true;
         let compacted = submitters.iter().zip(&bases).filter(|(_, base)| base.is_some());
         let compacted = compacted.map(|(submitter, _)| submitter.group);
         let moved = &self.shared.state.moved;
         self.log_limit.check(&*self.storage, compacted, &self.registry, &mut moved.lock());
         *self.shared.state.stats.lock() = self.storage.stats();
+        Ok(Writes { submitters, bases, written, at })
+    }
+
+    /// Sends the promises of writes, and passes the receipts to their groups. It does not call
+    /// the storage, which may block, because the host thread does this inside its runtime.
+    fn report(&self, writes: Writes) {
+        let Writes { submitters, bases, written, at } = writes;
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
                 // The log starts from this snapshot now, so older ones can be deleted.
@@ -405,10 +508,5 @@ impl Worker {
             }
             submitter.inputs.end_write(Input::Persisted(written.persisted, at));
         }
-        let more = self.log_limit.move_some(&mut *self.storage, &self.registry)?;
-        if !more.is_empty() {
-            moved.lock().extend(more);
-        }
-        Ok(())
     }
 }

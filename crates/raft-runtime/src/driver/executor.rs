@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::{Arc, Weak};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -38,9 +39,18 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[derive(Debug)]
 pub(crate) enum Executor {
     /// A runtime for this node. Dropping it ends all its tasks.
-    Own(Option<Runtime>),
+    Own(Option<Arc<Runtime>>),
     /// A runtime shared by nodes of the same process, which another thread drives.
     Shared(Handle),
+}
+
+/// A reference to the runtime of a node that does not keep it alive.
+pub(crate) struct WeakExecutor(Weak<Runtime>);
+
+impl WeakExecutor {
+    pub(crate) fn upgrade(&self) -> Option<Executor> {
+        self.0.upgrade().map(|runtime| Executor::Own(Some(runtime)))
+    }
 }
 
 impl Executor {
@@ -48,8 +58,18 @@ impl Executor {
     pub(crate) fn new(home: Option<Handle>) -> io::Result<Self> {
         match home {
             Some(home) => Ok(Self::Shared(home)),
-            None => Ok(Self::Own(Some(Builder::new_current_thread().enable_all().build()?))),
+            None => Ok(Self::own(Builder::new_current_thread().enable_all().build()?)),
         }
+    }
+
+    pub(crate) fn own(runtime: Runtime) -> Self {
+        Self::Own(Some(Arc::new(runtime)))
+    }
+
+    /// A reference through which another thread can drive the runtime; `None` if it is shared.
+    pub(crate) fn downgrade(&self) -> Option<WeakExecutor> {
+        let Self::Own(runtime) = self else { return None };
+        runtime.as_ref().map(|runtime| WeakExecutor(Arc::downgrade(runtime)))
     }
 
     /// Runs `work` in the context of the runtime: tasks that it spawns run there.
@@ -69,12 +89,15 @@ impl Executor {
         task: impl Future<Output = T> + Send + 'static,
     ) -> T {
         // The task is spawned like the others, because waking it then needs no system call.
-        let task = self.handle().spawn(task);
-        let ended = match self {
-            Self::Own(runtime) => runtime.as_ref().expect(RUNTIME_EXISTS).block_on(task),
-            Self::Shared(home) => home.block_on(task),
-        };
-        ended.expect("the task is never aborted")
+        self.block_on(self.handle().spawn(task)).expect("the task is never aborted")
+    }
+
+    /// Waits for a future. Meanwhile this thread drives the runtime, unless another one does.
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        match self {
+            Self::Own(runtime) => runtime.as_ref().expect(RUNTIME_EXISTS).block_on(future),
+            Self::Shared(home) => home.block_on(future),
+        }
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -90,7 +113,7 @@ const RUNTIME_EXISTS: &str = "it is taken when this is dropped";
 impl Drop for Executor {
     fn drop(&mut self) {
         if let Self::Own(runtime) = self
-            && let Some(runtime) = runtime.take()
+            && let Some(runtime) = runtime.take().and_then(Arc::into_inner)
         {
             // This does not wait for DNS lookups that are still in progress.
             runtime.shutdown_background();

@@ -73,6 +73,8 @@ pub(crate) struct GroupLoop {
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Peers whose connection was lost, each with the time at which the core is notified.
     pub(crate) lost: Vec<(Time, NodeId)>,
+    /// Whether the host thread was short of time when this iteration began.
+    pub(crate) is_loaded: bool,
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
     /// The message of the panic that stopped the node.
@@ -125,6 +127,7 @@ impl GroupLoop {
             let wait = until.min(awaited_until).since(self.clock.now());
             self.inputs.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
+            self.is_loaded = self.registry.load.is_high(now);
             let mut later = Vec::new();
             let mut reads = Vec::new();
             if now >= self.shared.tickets.due() {
@@ -166,6 +169,7 @@ impl GroupLoop {
             let due = self.node.deadline();
             if now >= due.at {
                 self.note_late_heartbeat(due, now);
+                self.node.set_overloaded(self.is_loaded);
                 self.node.handle_timeout(now);
                 if self.node.is_removed() {
                     return Err(Halted::Removed);
@@ -452,7 +456,7 @@ impl GroupLoop {
         while self.disk.is_ready()
             && let Some(persist) = self.node.take_persist()
         {
-            self.disk.write(persist);
+            self.disk.write(persist, !self.is_loaded);
         }
         while let Some(job) = self.node.take_apply() {
             match job {
@@ -629,12 +633,16 @@ impl GroupLoop {
         self.registry.update_peer_list(&*self.transport, self.group, self.node.peer_list());
     }
 
+    /// Answers the callers of proposals that were still queued when the loop ended.
+    pub(crate) fn refuse_queued(&self, left: Vec<Proposal>) {
+        let refused = Err(Refusal::Stopped { accepted: false });
+        self.shared.tickets.close(left.into_iter().map(|left| (left.ticket, refused.clone())));
+    }
+
     /// Answers all callers after the last job was done. `left` has the proposals that were still
     /// queued.
     pub(crate) fn end(&mut self, left: Vec<Proposal>, reason: &str) {
-        // Proposals that are still queued were not accepted.
-        let refused = Err(Refusal::Stopped { accepted: false });
-        self.shared.tickets.close(left.into_iter().map(|left| (left.ticket, refused.clone())));
+        self.refuse_queued(left);
         self.end_transfers(|_| Err(TransferError::Stopped));
         self.end_snapshots(&Err(SnapshotError::Io("the node stopped".into())));
         self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));

@@ -40,7 +40,7 @@ impl Pool {
     pub(crate) fn new(host: Handle) -> io::Result<Self> {
         let mut runtime = Builder::new_current_thread();
         runtime.thread_name("raft-apply").max_blocking_threads(THREADS_MAX);
-        let runtime = Executor::Own(Some(runtime.build()?));
+        let runtime = Executor::own(runtime.build()?);
         let free = Arc::new(Semaphore::new(THREADS));
         Ok(Self(Arc::new(Threads { runtime, host, free, progress: Arc::default() })))
     }

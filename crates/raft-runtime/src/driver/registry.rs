@@ -12,6 +12,7 @@ use raft_net::{InboundHandler, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
 
+use crate::driver::load::Load;
 use crate::driver::peers::{Members, Peers};
 use crate::driver::running::Running;
 use crate::error::Halted;
@@ -32,6 +33,7 @@ pub(crate) struct Registry {
     /// Whether the node is a host of many groups.
     pub(crate) is_host: bool,
     pub(crate) peers: Mutex<Peers>,
+    pub(crate) load: Load,
     /// Gets the groups that do not run here although a leader replicates to this node.
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// Gets the groups that are split off, each with the old group.

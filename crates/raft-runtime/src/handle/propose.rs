@@ -163,13 +163,29 @@ impl Raft {
     ) -> Result<Response, WriteError> {
         let result =
             self.submit_until_deadline(refused, payload, requested_at, may_be_applied).await;
-        result.map_err(|error| match (&error, self.node.shared.refusal()) {
+        result.map_err(|error| self.explained(error))
+    }
+
+    /// Names the cause of an error if the other members refuse this node.
+    pub(super) fn explained(&self, error: WriteError) -> WriteError {
+        match (&error, self.node.shared.refusal()) {
             (
                 WriteError::NoLeader | WriteError::Transferring | WriteError::TimedOut { .. },
                 Some(reason),
             ) => WriteError::NotAdmitted { reason },
             _ => error,
-        })
+        }
+    }
+
+    /// The error of a proposal that could be retried, and is not.
+    pub(super) fn not_applied(&self, refusal: &Refusal) -> WriteError {
+        if *refusal == Refusal::Overloaded {
+            WriteError::Overloaded
+        } else if *refusal == Refusal::TryAgain && self.leader().is_some() {
+            WriteError::Transferring
+        } else {
+            WriteError::NoLeader
+        }
     }
 
     async fn submit_until_deadline(
@@ -218,18 +234,13 @@ impl Raft {
             let is_dropped = refusal == Refusal::Dropped;
             let is_full = refusal == Refusal::Overloaded && self.waits_for_admission;
             if !(is_full || is_dropped && is_repeatable)
-                && let Some(error) = self.refused(&refusal, &payload, may_be_applied)
+                && let Some(error) = self.refused(&refusal, payload.bytes().len(), may_be_applied)
             {
                 return Err(error);
             }
             may_be_applied |= is_dropped;
             if !self.wait_for_leader(deadline).await {
-                let is_led = refusal == Refusal::TryAgain && self.leader().is_some();
-                let not_applied = match is_led {
-                    _ if is_full => WriteError::Overloaded,
-                    true => WriteError::Transferring,
-                    false => WriteError::NoLeader,
-                };
+                let not_applied = self.not_applied(&refusal);
                 return Err(if may_be_applied { WriteError::Dropped } else { not_applied });
             }
             began = Instant::now();
@@ -238,10 +249,10 @@ impl Raft {
 
     /// The error of a refused proposal; `None` if it can be retried. `may_be_applied` is set if
     /// the outcome of an earlier attempt is unknown, whatever became of this one.
-    fn refused(
+    pub(super) fn refused(
         &self,
         refusal: &Refusal,
-        payload: &Payload,
+        bytes: usize,
         may_be_applied: bool,
     ) -> Option<WriteError> {
         let error = match *refusal {
@@ -249,9 +260,7 @@ impl Raft {
                 return None;
             }
             Refusal::NotLeader { leader } => WriteError::NotLeader { leader },
-            Refusal::TooLarge { max } => {
-                WriteError::TooLarge { bytes: payload.bytes().len() as u64, max }
-            }
+            Refusal::TooLarge { max } => WriteError::TooLarge { bytes: bytes as u64, max },
             Refusal::Overloaded => WriteError::Overloaded,
             Refusal::StorageFull => WriteError::StorageFull,
             Refusal::Dropped => WriteError::Dropped,

@@ -602,7 +602,7 @@ impl<'a> PendingRequest<'a> {
     fn leave(&mut self) -> Option<&'a Running> {
         let node = self.node.take()?;
         if self.is_proposal {
-            node.inputs.caller_left();
+            node.inputs.callers_left(1);
         }
         Some(node)
     }

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::driver::executor::Executor;
-use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::Registry;
 use crate::error::{Halted, StartError};
 use crate::handle::raft::Raft;
@@ -146,11 +145,9 @@ impl Builder {
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
         let (opened, transport) = self.open(&mut *storage)?;
         let (stored, config) = (storage.groups(), &self.settings.config);
-        let log_limit =
-            LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade());
         let registry = Arc::new(Registry::of_host());
         let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, log_limit)?;
+            Resources::start(opened, storage, transport, registry, self.inbox, config)?;
         GroupHost::run(resources, executor, self.settings, stored)
     }
 }

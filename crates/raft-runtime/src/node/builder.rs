@@ -13,7 +13,6 @@ use tokio::sync::{oneshot, watch};
 
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
-use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
@@ -205,10 +204,8 @@ impl Builder {
         let group = new_queue(GroupId::ZERO, &registry);
         registry.add(group.id, Arc::clone(&group.inputs));
         registry.update_peer_list(&*transport, group.id, recovered.node.peer_list());
-        // A single group limits its log with its own snapshots.
-        let log_limit = LogLimit::new(u64::MAX, false);
         let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, log_limit)?;
+            Resources::start(opened, storage, transport, registry, self.inbox, &settings.config)?;
         let (raft, group, ended) = resources.group(group, recovered, &settings);
         resources.registry.started(GroupId::ZERO, &raft.node, None);
         resources
@@ -277,7 +274,12 @@ fn run(
 ) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
     let (sender, result) = oneshot::channel();
     spawn_host(move || {
-        let (group, outcome) = executor.run(group.run_guarded());
+        let (group, outcome) = resources.disk.run_with_writes(&executor, async {
+            let (group, outcome) = group.run_guarded().await;
+            // The host thread may hang in a write, and new callers must not wait for it.
+            group.refuse_queued(group.inputs.close());
+            (group, outcome)
+        });
         let end = close_group(group, outcome, |group| {
             resources.stop(executor, || group.application.stop(Duration::MAX));
         });

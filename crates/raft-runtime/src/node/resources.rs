@@ -5,14 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use raft_core::{GroupId, Identity, RaftNode, Time};
+use raft_core::{GroupId, Identity, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
 use raft_storage::{Applier, SnapshotManager, Storage};
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
-use crate::driver::disk_thread::Disk;
+use crate::driver::disk_thread::{Disk, DiskSettings};
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
 use crate::driver::log_limit::LogLimit;
@@ -67,7 +67,7 @@ impl Resources {
         transport: Arc<dyn Transport>,
         registry: Arc<Registry>,
         inbox: InboxLimits,
-        log_limit: LogLimit,
+        config: &RaftConfig,
     ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
         let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
@@ -76,13 +76,23 @@ impl Resources {
             .enter(|| transport.start(opened.identity, inbox))
             .map_err(StartError::Transport)?;
         let access = SnapshotAccess { manager: Arc::clone(&opened.manager), jobs: Jobs::new() };
+        let log_limit = if registry.is_host {
+            LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade())
+        } else {
+            // A single group limits its log with its own snapshots.
+            LogLimit::new(u64::MAX, false)
+        };
         let disk = Disk::start(
             storage,
             Arc::clone(&registry),
             Arc::clone(&transport),
             access.clone(),
             opened.clock,
-            log_limit,
+            DiskSettings {
+                log_limit,
+                executor: &executor,
+                heartbeat_interval: config.heartbeat_interval,
+            },
         )
         .map_err(system)?;
         let pool = Pool::new(executor.handle().clone()).map_err(system)?;
@@ -166,6 +176,7 @@ impl Resources {
             heartbeat_interval: timeouts.retry_interval,
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
+            is_loaded: false,
             pause: None,
             panic: None,
             running: Arc::clone(&running),

@@ -121,6 +121,18 @@ pub(crate) struct AdmissionPermit<'a> {
     added: u64,
 }
 
+impl AdmissionPermit<'_> {
+    /// Counts the admitted bytes as those of several proposals.
+    pub(crate) fn for_proposals(mut self, count: u64) -> Self {
+        let more = count.saturating_sub(1) << COUNT_SHIFT;
+        for admission in std::iter::once(self.admission).chain(self.admission.node.as_deref()) {
+            admission.pending.fetch_add(more, Ordering::SeqCst);
+        }
+        self.added += more;
+        self
+    }
+}
+
 impl Drop for AdmissionPermit<'_> {
     fn drop(&mut self) {
         self.admission.release(self.added);

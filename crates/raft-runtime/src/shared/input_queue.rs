@@ -22,6 +22,7 @@
 //! the core).
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -30,7 +31,7 @@ use std::time::Duration;
 use raft_core::{AppendResult, Body};
 use raft_net::TransportEvent;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::lock::Mutex;
 use crate::shared::input::{Input, Proposal};
@@ -80,7 +81,26 @@ pub(crate) struct Batch {
     pub(crate) inputs: Vec<Input>,
     /// Whether the next proposals wait for the callers of these.
     pub(crate) is_awaited: bool,
+    timer: Timer,
 }
+
+/// The timer of a main loop. Most iterations postpone the deadline, so the timer is set again only
+/// when it fires too early.
+#[derive(Debug, Default)]
+struct Timer(Option<Pin<Box<Sleep>>>);
+
+impl Timer {
+    fn poll_until(&mut self, deadline: Instant, context: &mut Context<'_>) -> Poll<()> {
+        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if sleep.deadline() > deadline || sleep.is_elapsed() && sleep.deadline() < deadline {
+            sleep.as_mut().reset(deadline);
+        }
+        sleep.as_mut().poll(context)
+    }
+}
+
+/// A loop without a deadline iterates this often.
+const WAIT_MAX: Duration = Duration::from_hours(24);
 
 /// The queued proposals. Aligned, so that callers share no cache line with the main loop.
 #[derive(Debug)]
@@ -167,13 +187,21 @@ impl InputQueue {
 
     /// Adds a proposal. Returns `false` and drops it if the queue is closed.
     fn propose(&self, proposal: Proposal) -> bool {
+        self.propose_all([proposal])
+    }
+
+    /// Like `propose`, for several proposals.
+    pub(crate) fn propose_all(&self, new: impl IntoIterator<Item = Proposal>) -> bool {
         let mut proposals = self.proposals.lock();
         if proposals.is_closed {
             return false;
         }
-        let (before, after) = (proposals.bytes, proposals.bytes + proposal.payload.cost());
-        proposals.bytes = after;
-        proposals.waiting.push(proposal);
+        let before = proposals.bytes;
+        for proposal in new {
+            proposals.bytes += proposal.payload.cost();
+            proposals.waiting.push(proposal);
+        }
+        let after = proposals.bytes;
         drop(proposals);
         if before == 0 || (before..after).contains(&HELD_BYTES_MAX) {
             let mut inner = self.inner.lock();
@@ -183,10 +211,11 @@ impl InputQueue {
         true
     }
 
-    /// Records that the caller of a proposal has its result or has stopped waiting.
-    pub(crate) fn caller_left(&self) {
-        let less = |callers: usize| callers.checked_sub(1);
-        if self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) == Ok(1) {
+    /// Records that the callers of this many proposals have their results or have stopped waiting.
+    pub(crate) fn callers_left(&self, count: usize) {
+        let less = |callers: usize| (callers > 0).then(|| callers.saturating_sub(count));
+        let before = self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        if before.is_ok_and(|before| before <= count) {
             let mut inner = self.inner.lock();
             inner.has_callers = false;
             wake(inner);
@@ -260,7 +289,12 @@ impl InputQueue {
             yield_now().await;
         } else {
             // After a timeout the batch may be empty.
-            let _ = timeout(wait_max, poll_fn(|context| self.poll_work(context))).await;
+            let deadline = Instant::now() + wait_max.min(WAIT_MAX);
+            poll_fn(|context| match self.poll_work(context) {
+                Poll::Pending => taken.timer.poll_until(deadline, context),
+                Poll::Ready(()) => Poll::Ready(()),
+            })
+            .await;
         }
         let mut inner = self.inner.lock();
         std::mem::swap(&mut inner.inputs, &mut taken.inputs);
@@ -459,12 +493,12 @@ mod tests {
         let (queue, patient) = (InputQueue::new(), Interest { awaits_callers: true, ..LEADER });
         assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
         assert_eq!(taken(&queue, patient), Some(2));
-        queue.caller_left();
+        queue.callers_left(1);
         queue.propose(proposal(10));
         assert_eq!(taken(&queue, patient), None);
         let timer_only = taken(&queue, Interest { answers: 0, ..patient });
         assert_eq!(timer_only, Some(0), "a turn for something else leaves them");
-        queue.caller_left();
+        queue.callers_left(1);
         queue.propose(proposal(10));
         assert_eq!(taken(&queue, patient), Some(2));
 

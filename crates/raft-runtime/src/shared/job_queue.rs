@@ -8,7 +8,7 @@
 //!
 //! Queues are unbounded; the producers limit their items (limits of the core).
 
-use std::sync::{Condvar, PoisonError};
+use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::lock::Mutex;
@@ -42,12 +42,21 @@ impl<T> Queue<T> {
             return false;
         }
         inner.items.push(item);
+        self.wake_and_unlock(inner);
+        true
+    }
+
+    /// Wakes the consumer if it sleeps.
+    pub(crate) fn wake(&self) {
+        self.wake_and_unlock(self.inner.lock());
+    }
+
+    fn wake_and_unlock(&self, mut inner: MutexGuard<'_, Inner<T>>) {
         let was_asleep = std::mem::take(&mut inner.is_asleep);
         drop(inner);
         if was_asleep {
             self.woken.notify_one();
         }
-        true
     }
 
     /// Closes the queue and returns the remaining items.

@@ -148,43 +148,46 @@ impl Tickets {
     /// Opens a ticket for a caller that waits until `deadline`. `None` if two million requests of
     /// the shard are pending.
     pub(crate) fn open(&self, deadline: Time, waker: Waker) -> Option<Ticket> {
+        let (own, mut slots) = self.own_shard(1, deadline)?;
+        Some(slots.open(own, deadline, waker))
+    }
+
+    /// Opens several tickets for one caller, which then calls [`poll_all`](Self::poll_all).
+    pub(crate) fn open_all(&self, count: usize, deadline: Time) -> Option<Vec<Ticket>> {
+        let (own, mut slots) = self.own_shard(count, deadline)?;
+        Some((0..count).map(|_| slots.open(own, deadline, Waker::noop().clone())).collect())
+    }
+
+    /// Locks the shard of this thread for more tickets with this deadline, if they fit.
+    fn own_shard(&self, count: usize, deadline: Time) -> Option<(usize, MutexGuard<'_, Slots>)> {
         let own = OWN_SHARD.with(|shard| *shard);
-        let mut slots = self.shards[own].lock();
-        let number = slots.free.pop().unwrap_or(slots.all.len());
-        if number >= NO_SLOT {
-            return None;
-        }
-        if number == slots.all.len() {
-            let uses = slots.uses;
-            slots.all.push(Slot { uses, state: SlotState::Free });
-        }
-        let slot = &mut slots.all[number];
-        slot.uses = (slot.uses + 1) % (1 << USE_BITS);
-        slot.state = SlotState::Waiting(waker, deadline);
+        let slots = self.shards[own].lock();
         let due = &self.due.0[own];
         if deadline.as_nanos() < due.load(Ordering::Relaxed) {
             due.store(deadline.as_nanos(), Ordering::Release);
         }
-        Some(ticket(own, number, slot.uses))
+        (slots.all.len() - slots.free.len() + count <= NO_SLOT).then_some((own, slots))
     }
 
     /// Polls the result of a ticket, and closes the ticket once it is ready.
     pub(crate) fn poll(&self, ticket: Ticket, context: &Context<'_>) -> Poll<RequestResult> {
         let mut slots = self.shard_of(ticket).lock();
-        let slot = slots.find(ticket).expect("only its caller gives a ticket back");
-        if let SlotState::Waiting(waker, _) = &mut slot.state {
-            waker.clone_from(context.waker());
+        if slots.waits(ticket, context) { Poll::Pending } else { Poll::Ready(slots.result(ticket)) }
+    }
+
+    /// Polls the tickets of one call of [`open_all`](Self::open_all), and closes them once all are
+    /// ready. Only the last one that is pending wakes the caller.
+    pub(crate) fn poll_all(
+        &self,
+        all: &[Ticket],
+        context: &Context<'_>,
+    ) -> Poll<Vec<RequestResult>> {
+        let Some(first) = all.first() else { return Poll::Ready(Vec::new()) };
+        let mut slots = self.shard_of(*first).lock();
+        if all.iter().rev().any(|ticket| slots.waits(*ticket, context)) {
             return Poll::Pending;
         }
-        match slots.leave(ticket) {
-            SlotState::Answered(id, bytes) => {
-                Poll::Ready(Ok(Response { id, bytes, age: Duration::ZERO }))
-            }
-            SlotState::Done(ended) => Poll::Ready(*ended),
-            SlotState::Waiting(..) | SlotState::Free => {
-                unreachable!("a caller waits or was answered")
-            }
-        }
+        Poll::Ready(all.iter().map(|ticket| slots.result(*ticket)).collect())
     }
 
     /// Stores results and wakes the callers. Results of closed tickets are dropped.
@@ -285,6 +288,34 @@ impl Shard {
 }
 
 impl Slots {
+    fn open(&mut self, shard: usize, deadline: Time, waker: Waker) -> Ticket {
+        let number = self.free.pop().unwrap_or(self.all.len());
+        if number == self.all.len() {
+            self.all.push(Slot { uses: self.uses, state: SlotState::Free });
+        }
+        let slot = &mut self.all[number];
+        slot.uses = (slot.uses + 1) % (1 << USE_BITS);
+        slot.state = SlotState::Waiting(waker, deadline);
+        ticket(shard, number, slot.uses)
+    }
+
+    /// Whether a ticket has no result yet; the result then wakes the task of this context.
+    fn waits(&mut self, ticket: Ticket, context: &Context<'_>) -> bool {
+        let slot = self.find(ticket).expect("only its caller gives a ticket back");
+        let SlotState::Waiting(waker, _) = &mut slot.state else { return false };
+        waker.clone_from(context.waker());
+        true
+    }
+
+    /// Closes a ticket that has its result.
+    fn result(&mut self, ticket: Ticket) -> RequestResult {
+        match self.leave(ticket) {
+            SlotState::Answered(id, bytes) => Ok(Response { id, bytes, age: Duration::ZERO }),
+            SlotState::Done(ended) => *ended,
+            SlotState::Waiting(..) | SlotState::Free => unreachable!("its caller was answered"),
+        }
+    }
+
     /// The slot of a ticket; `None` if the ticket is closed.
     fn find(&mut self, ticket: Ticket) -> Option<&mut Slot> {
         let slot = self.all.get_mut(slot_number(ticket))?;

@@ -175,6 +175,9 @@ impl Simulation {
         let process = self.machines[machine].process_mut().expect("it was looked at above");
         let was = self.group.election_rules.before(id, process.raft.state(), now);
         let before = process.raft.status().role;
+        // Each machine is overloaded for a third of the time, in spells of four election timeouts.
+        let spell = now.as_nanos() / (4 * self.parameters.election_max_ns());
+        process.raft.set_overloaded((spell + id.get()).is_multiple_of(3));
         process.raft.handle_timeout(now);
         let after = process.raft.status().role;
         // A node that may not campaign, or has a stalled disk, waits for another timeout.

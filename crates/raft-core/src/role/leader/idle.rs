@@ -40,12 +40,13 @@ impl Leader {
     pub(super) fn next_heartbeat(&self, state: &mut ServerState) -> Time {
         let usual = state.config.heartbeat_interval;
         let Some(idle) = state.config.idle_interval() else { return state.now.after(usual) };
+        let longest = usual.max(state.config.election_timeout_min / 3);
         let interval = match self.idle.rounds {
+            0 if state.is_overloaded => longest,
             // While rounds are unanswered the interval grows, because more heartbeats would only
             // delay the responses further.
             0 => {
                 let unanswered = u32::try_from(self.rounds.len()).unwrap_or(u32::MAX);
-                let longest = usual.max(state.config.election_timeout_min / 3);
                 usual.saturating_mul(unanswered.saturating_sub(1).max(1)).min(longest)
             }
             // A random first interval spreads out groups that became idle at the same time.

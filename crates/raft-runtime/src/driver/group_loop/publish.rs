@@ -12,6 +12,9 @@ use crate::telemetry::event_log::Event;
 /// Interval for publishing the status while the node is active.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The interval on a host that is short of time, where most iterations would publish otherwise.
+const LOADED_STATUS_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Bytes of the newest entries that a node keeps in memory while it does not lead. A follower sends
 /// no entries, and loads older ones from its disk if it becomes leader.
 const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
@@ -27,7 +30,9 @@ impl GroupLoop {
         self.shared.leader.store(leader, Ordering::Release);
         let now = self.clock.now();
         if changed || now >= self.status_at {
-            self.status_at = now.after(STATUS_INTERVAL);
+            let is_rare = self.is_loaded && self.registry.is_host;
+            self.status_at =
+                now.after(if is_rare { LOADED_STATUS_INTERVAL } else { STATUS_INTERVAL });
             let own_max =
                 if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
             self.node.limit_log_cache(self.registry.log_cache_bytes_max().min(own_max));

@@ -1,0 +1,151 @@
+//! Many proposals of one caller, with one future and one wake-up for all of them.
+
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use raft_core::{Payload, Ticket};
+use raft_storage::seal_command;
+use tokio::time::{Instant, timeout_at};
+
+use crate::driver::running::Running;
+use crate::error::WriteError;
+use crate::handle::raft::Raft;
+use crate::shared::input::{Input, Proposal};
+use crate::shared::pending::{Refusal, RequestResult};
+
+/// Commands are proposed in parts of at most this many, and of about [`PART_BYTES`], so that one
+/// caller does not fill the queues of the node.
+const PART_COMMANDS: usize = 4096;
+
+const PART_BYTES: u64 = 1 << 20;
+
+impl Raft {
+    /// Proposes commands, and returns their results in the same order. That takes less processor
+    /// time than a call of [`propose`](Self::propose) for each.
+    ///
+    /// The commands are no transaction: each has its own entry and its own result, and commands of
+    /// other callers may come between them. Those that are applied are applied in the given order.
+    /// So a command that a full queue refuses is not tried again if a later one was accepted. The
+    /// time limit holds for the whole call.
+    ///
+    /// ```
+    /// # use raft_runtime::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let raft = Raft::builder(RaftConfig::new(1, vec![]))
+    /// #     .storage(MemoryStorage::new())
+    /// #     .state_machine(InMemoryStateMachine::new())
+    /// #     .transport(Loopback::network().join())
+    /// #     .start()?;
+    /// for result in raft.propose_all(["color\0blue", "size\0large"]).await {
+    ///     result?;
+    /// }
+    /// # raft.shutdown().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn propose_all(
+        &self,
+        commands: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> impl Future<Output = Vec<Result<Bytes, WriteError>>> + Send {
+        self.submit_all(commands.into_iter().map(Into::into).collect())
+    }
+
+    async fn submit_all(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes, WriteError>> {
+        let deadline = self.deadline();
+        let mut results = Vec::with_capacity(commands.len());
+        let error = loop {
+            let left = &commands[results.len()..];
+            if left.is_empty() {
+                return results;
+            }
+            let Some(mut answers) = self.attempt(left, deadline).await else {
+                break WriteError::Overloaded;
+            };
+            // Only the commands at the end are proposed again, because any other would then be
+            // applied after a later one.
+            let ended = answers.iter().rposition(|answer| !may_pass(answer)).map_or(0, |at| at + 1);
+            let passing = answers.split_off(ended).pop().and_then(Result::err);
+            results.extend(answers.into_iter().zip(left).map(|(answer, command)| match answer {
+                Ok(answered) => {
+                    self.node.timeouts.sampling.log_answered(self.node.id, answered.id);
+                    Ok(answered.bytes)
+                }
+                Err(refusal) => {
+                    let error = self.refused(&refusal, command.len(), false);
+                    Err(self.explained(error.unwrap_or_else(|| self.not_applied(&refusal))))
+                }
+            }));
+            match passing {
+                Some(refusal) if !self.wait_for_leader(deadline).await => {
+                    break self.explained(self.not_applied(&refusal));
+                }
+                None if Instant::now() >= deadline => break WriteError::Overloaded,
+                Some(_) | None => {}
+            }
+        };
+        results.resize(commands.len(), Err(error));
+        results
+    }
+
+    /// Proposes the first of the commands, at least one. `None` if too many proposals are pending.
+    async fn attempt(&self, commands: &[Bytes], deadline: Instant) -> Option<Vec<RequestResult>> {
+        let (node, clock) = (&*self.node, self.node.metrics.clock);
+        let mut payloads = Vec::with_capacity(commands.len().min(PART_COMMANDS));
+        let admission = &node.shared.admission;
+        let (mut bytes, bytes_max) = (0, PART_BYTES.min(admission.usage().bytes_max));
+        for command in commands.iter().take(PART_COMMANDS) {
+            let payload: Payload = seal_command(command.clone());
+            bytes += payload.cost();
+            payloads.push(payload);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        let permit = match admission.try_enter(bytes) {
+            Some(permit) => permit,
+            None => timeout_at(deadline, admission.enter(bytes)).await.ok()?,
+        };
+        let _permit = permit.for_proposals(payloads.len() as u64);
+        let tickets =
+            node.shared.tickets.open_all(payloads.len(), clock.at(deadline.into_std()))?;
+        let mut pending = Pending { node, tickets, is_answered: false };
+        let (requested_at, leader_term) = (clock.now(), self.leader_term);
+        let proposals = payloads.into_iter().zip(&pending.tickets);
+        let proposals = proposals.map(|(payload, &ticket)| Proposal {
+            payload,
+            ticket,
+            requested_at,
+            leader_term,
+        });
+        if !node.inputs.propose_all(proposals) {
+            return Some(vec![Err(Refusal::Stopped { accepted: false }); pending.tickets.len()]);
+        }
+        let tickets = &node.shared.tickets;
+        let answers = poll_fn(|context| tickets.poll_all(&pending.tickets, context)).await;
+        pending.is_answered = true;
+        Some(answers)
+    }
+}
+
+/// Whether a command was not applied for a reason that may pass.
+const fn may_pass(answer: &RequestResult) -> bool {
+    matches!(answer, Err(Refusal::TryAgain | Refusal::NoLeader | Refusal::Overloaded))
+}
+
+/// Proposals that wait for their results. Dropping them removes their state from the main loop.
+struct Pending<'a> {
+    node: &'a Running,
+    tickets: Vec<Ticket>,
+    is_answered: bool,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.node.inputs.callers_left(self.tickets.len());
+        if !self.is_answered {
+            self.tickets.retain(|ticket| self.node.shared.tickets.forget(*ticket));
+            self.node.inputs.extend(self.tickets.iter().copied().map(Input::Forget));
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! A node with little to do writes on its host thread: what that costs, and what happens if the
+//! disk stalls, fails or fills up during such a write.
+
+use std::io::{self, IoSlice};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use raft_runtime::{
+    Consistency, FileOptions, FileStorage, Halted, InMemoryStateMachine, Outcome, Raft, RaftConfig,
+    RoleName,
+};
+use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, MemoryDisk, OpenMode};
+use tokio::time::{Interval, MissedTickBehavior, interval};
+
+/// What happens to the next write of the host thread, and to all writes after it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trap {
+    Stall,
+    Fail,
+    Panic,
+    Full,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Calls {
+    trap: Option<Trap>,
+    is_trapped: bool,
+    host_writes: u64,
+    host_syncs: u64,
+    other_syncs: u64,
+    space_checks: u64,
+}
+
+/// A disk in memory, which is quick on any machine, and counts its calls.
+#[derive(Clone, Default)]
+struct Watched(Arc<(MemoryDisk, Mutex<Calls>, Condvar)>);
+
+struct WatchedFile(Box<dyn DiskFile>, Watched);
+
+fn is_host() -> bool {
+    std::thread::current().name() == Some("raft-host")
+}
+
+impl Watched {
+    fn calls(&self) -> MutexGuard<'_, Calls> {
+        self.0.1.lock().unwrap()
+    }
+
+    fn is_trapped(&self, trap: Trap) -> bool {
+        let mut calls = self.calls();
+        calls.is_trapped |= calls.trap == Some(trap) && is_host();
+        calls.is_trapped && calls.trap == Some(trap)
+    }
+
+    fn mend(&self) {
+        self.calls().trap = None;
+        self.0.2.notify_all();
+    }
+}
+
+impl Disk for Watched {
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        self.0.0.create_directory(path)
+    }
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+        Ok(Box::new(WatchedFile(self.0.0.open(path, mode)?, self.clone())))
+    }
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.0.list(directory)
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.0.rename(from, to)
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.0.remove(path)
+    }
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.0.0.sync_directory(directory)
+    }
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.0.0.lock(path)
+    }
+    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
+        self.calls().space_checks += 1;
+        Ok(1 << 40)
+    }
+    fn total_bytes(&self, directory: &Path) -> io::Result<u64> {
+        self.free_bytes(directory)
+    }
+}
+
+impl DiskFile for WatchedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.0.read_at(buffer, offset)
+    }
+    fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        self.1.calls().host_writes += u64::from(is_host());
+        self.0.write_at(buffers, offset)
+    }
+    fn sync_data(&mut self) -> io::Result<()> {
+        assert!(!self.1.is_trapped(Trap::Panic), "the driver of the disk has a bug");
+        if self.1.is_trapped(Trap::Fail) {
+            return Err(io::Error::other("the disk is broken"));
+        }
+        if self.1.is_trapped(Trap::Stall) {
+            drop(self.1.0.2.wait_while(self.1.calls(), |calls| calls.trap.is_some()).unwrap());
+        }
+        let mut calls = self.1.calls();
+        *(if is_host() { &mut calls.host_syncs } else { &mut calls.other_syncs }) += 1;
+        Ok(())
+    }
+    fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
+        let mut calls = self.1.calls();
+        if calls.trap == Some(Trap::Full) {
+            // The first refusal is of zeros for later writes; one of these then finds no space.
+            calls.is_trapped |= is_host();
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.0.allocate_zeroed(bytes)
+    }
+    fn bytes(&self) -> io::Result<u64> {
+        self.0.bytes()
+    }
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Starts nodes that speak TCP, so that each has a host thread of its own. The leader is first.
+async fn start(count: u64) -> Vec<(Raft, Watched)> {
+    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    let addresses: Vec<_> = listeners.into_iter().map(|it| it.local_addr().unwrap()).collect();
+    let start = |id| {
+        let config = RaftConfig::new(id, vec![])
+            .with_addresses((1..).zip(addresses.iter().map(ToString::to_string)))
+            .with_heartbeat_interval(Duration::from_millis(100))
+            .with_election_timeout(Duration::from_secs(1), Duration::from_secs(2));
+        let (disk, environment) = (Watched::default(), Environment::system().unwrap());
+        let options = FileOptions::default().with_segment_bytes(4 << 20);
+        let storage = FileStorage::open_with(Arc::new(disk.clone()), environment, "/", options);
+        let builder = Raft::builder(config).storage(storage.unwrap());
+        (builder.state_machine(InMemoryStateMachine::new()).start().unwrap(), disk)
+    };
+    let mut nodes: Vec<_> = (1..=count).map(start).collect();
+    for (node, _) in &nodes {
+        node.propose("key\0first").await.unwrap();
+    }
+    let leader = nodes[0].0.leader();
+    nodes.sort_by_key(|(node, _)| Some(node.id()) != leader);
+    nodes
+}
+
+/// A rate at which nodes have time to spare, also in a debug build.
+fn light_load() -> Interval {
+    let mut load = interval(Duration::from_millis(10));
+    load.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    load
+}
+
+/// Proposes, without waiting for answers, until a write of the host thread runs into the trap.
+async fn run_into(trap: Trap, (node, disk): &(Raft, Watched)) {
+    disk.calls().trap = Some(trap);
+    let mut load = light_load();
+    while !disk.calls().is_trapped {
+        load.tick().await;
+        let node = node.clone();
+        tokio::spawn(async move { node.propose("key\0trapped").await });
+    }
+}
+
+async fn stop(nodes: Vec<(Raft, Watched)>) {
+    for (node, _) in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// The least that a command needs is a write and a sync on each member, and entries, an
+/// acknowledgement and the commit index between the leader and each follower. A pause of the
+/// machine passes writes to the disk thread for a while, so one undisturbed series is enough.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_command_costs_each_member_one_write_and_one_sync_and_no_other_thread() {
+    const COMMANDS: u64 = 10;
+    let (nodes, mut load) = (start(3).await, light_load());
+    let leader = &nodes[0].0;
+    let sent = || leader.metrics().network().peers.values().map(|it| it.sent.messages).sum::<u64>();
+    let mut seen = Vec::new();
+    for _ in 0..300 {
+        let before = sent();
+        for (_, disk) in &nodes {
+            *disk.calls() = Calls::default();
+        }
+        for _ in 0..COMMANDS {
+            load.tick().await;
+            leader.propose("key\0value").await.unwrap();
+        }
+        for (node, _) in &nodes {
+            node.wait_applied(leader.applied_index()).await.unwrap();
+        }
+        seen = nodes.iter().map(|(_, disk)| *disk.calls()).collect();
+        let is_least = |calls: &Calls| {
+            (calls.host_writes, calls.host_syncs, calls.other_syncs) == (COMMANDS, COMMANDS, 0)
+                && calls.space_checks <= 2
+        };
+        // The series lasts for one heartbeat, or two.
+        if seen.iter().all(is_least) && sent() - before <= 2 * (2 * COMMANDS + 2) {
+            return stop(nodes).await;
+        }
+    }
+    panic!("no series had the least cost; the last had {seen:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_host_thread_hangs_in_a_write_serves_and_steps_down() {
+    let nodes = start(3).await;
+    let ((leader, disk), (follower, _)) = (&nodes[0], &nodes[1]);
+    run_into(Trap::Stall, &nodes[0]).await;
+    while follower.propose("key\0meanwhile").await.is_err() {}
+    // The main loop of the old leader has to run for this, and the disk still hangs.
+    let follows = |status: &raft_runtime::Status| {
+        status.role == RoleName::Follower && status.leader.is_some()
+    };
+    leader.status().wait_for(follows).await.unwrap();
+    disk.mend();
+    while leader.propose("other\0after").await.is_err() {}
+    assert_eq!(leader.read(Consistency::Linearizable, "other").await.unwrap(), "after");
+    stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_or_a_panic_in_a_write_of_the_host_thread_stops_the_node() {
+    for trap in [Trap::Fail, Trap::Panic] {
+        let nodes = start(1).await;
+        run_into(trap, &nodes[0]).await;
+        let halted = nodes[0].0.stopped().await.unwrap_err();
+        assert_eq!(matches!(halted, Halted::Storage(_)), trap == Trap::Fail, "{halted}");
+        assert_eq!(matches!(halted, Halted::Panicked("disk")), trap == Trap::Panic, "{halted}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_finds_the_disk_full_waits_for_space_and_not_for_ever_at_a_shutdown() {
+    for is_mended in [true, false] {
+        let (nodes, mut load) = (start(1).await, light_load());
+        let (node, disk) = &nodes[0];
+        run_into(Trap::Full, &nodes[0]).await;
+        let hasty = node.with_timeout(Duration::from_millis(500));
+        let error = loop {
+            load.tick().await;
+            if let Err(error) = hasty.propose("key\0waiting").await {
+                break error;
+            }
+        };
+        assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+        if is_mended {
+            disk.mend();
+            while node.propose("key\0after").await.is_err() {}
+        }
+        stop(nodes).await;
+    }
+}
