@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufWriter, ErrorKind, Read};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,9 +25,9 @@ impl Store for Directory {
         create_durably(folder)?;
         let partial = folder.join(format!("{:x}.{PARTIAL}", RandomState::new().hash_one(&path)));
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-        let mut out = BufWriter::with_capacity(64 << 10, file);
+        let mut out = BufWriter::with_capacity(64 << 10, Paced { file, unsynced: 0 });
         let written = content(&mut out)
-            .and_then(|()| out.into_inner()?.sync_all())
+            .and_then(|()| out.into_inner()?.file.sync_all())
             .and_then(|()| fs::rename(&partial, &path));
         if written.is_err() {
             // The disk may be full, and the first error is the one to report.
@@ -37,7 +37,8 @@ impl Store for Directory {
     }
 
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
-        Ok(Box::new(io::BufReader::with_capacity(256 << 10, File::open(self.0.join(path))?)))
+        let file = ReadOnce(File::open(self.0.join(path))?);
+        Ok(Box::new(io::BufReader::with_capacity(256 << 10, file)))
     }
 
     fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>> {
@@ -68,6 +69,49 @@ impl Store for Directory {
             }
         }
         Ok(())
+    }
+}
+
+/// A file that is synced in steps while it is written. On the disk of a member, one sync at the end
+/// would hold up the syncs of the log for as long as the whole file takes.
+struct Paced {
+    file: File,
+    unsynced: usize,
+}
+
+const PACE_BYTES: usize = 1 << 20;
+
+impl Write for Paced {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced == PACE_BYTES {
+            self.file.sync_data()?;
+            self.unsynced = 0;
+        }
+        let written = self.file.write(&bytes[..bytes.len().min(PACE_BYTES - self.unsynced)])?;
+        self.unsynced += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A file whose pages leave the cache when it is closed. Each file is read back once, and the next
+/// one then gets the same memory instead of displacing that of the log.
+struct ReadOnce(File);
+
+impl Read for ReadOnce {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl Drop for ReadOnce {
+    fn drop(&mut self) {
+        // The kernel may refuse the advice, which costs only memory.
+        _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 
