@@ -242,6 +242,7 @@ impl<R: Read + Seek> Database<R> {
             return Err(damaged(number, format!("{further} further pages belong to it")));
         }
         let rest = len - HEADER_BYTES as u64;
+        bytes.reserve_exact(usize::try_from(rest).unwrap_or_default());
         self.file.by_ref().take(rest).read_to_end(&mut bytes)?;
         let found = u64_at(&bytes, 0).unwrap_or_default();
         if found != number {

@@ -9,7 +9,9 @@
 //!   Its node waits, and never begins with an empty log.
 
 use core::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use raft_core::{
     Base, EntryId, FatalError, GroupId, HardState, HistoryId, Identity, Index, Membership, Persist,
@@ -17,6 +19,7 @@ use raft_core::{
 };
 
 use crate::applier::framed_alone;
+use crate::snapshot::Cache;
 use crate::{Applier, SnapshotManager, Storage, StorageError};
 
 /// The id of the entry that stands for the initial state: the first entry of the first term.
@@ -86,10 +89,15 @@ pub fn bootstrap_group(
     membership: &Membership,
     machine: &dyn StateMachine,
 ) -> Result<(SnapshotMeta, Persist), BootstrapError> {
-    let membership = &membership.clone().restored_from(checksum(machine)?, FIRST);
     let state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
-    let mut source = framed_alone(state);
-    first_write(manager, group, membership, &mut source).map_err(BootstrapError::Snapshot)
+    let counts = Arc::new(Mutex::new(ByteCounts([0; 256])));
+    let mut source = framed_alone(Box::new(Counted { state, counts: Arc::clone(&counts) }));
+    let membership = || {
+        let history = counts.lock().unwrap_or_else(PoisonError::into_inner).checksum();
+        membership.clone().restored_from(history, FIRST)
+    };
+    let snapshot = manager.build_with(group, FIRST, membership, &mut source, Cache::Bypassed);
+    snapshot.map(begin_with).map_err(BootstrapError::Snapshot)
 }
 
 /// Writes the first snapshot of a group. Returns it, and the write with which the log begins.
@@ -99,10 +107,13 @@ pub(crate) fn first_write(
     membership: &Membership,
     data: &mut dyn SnapshotSource,
 ) -> Result<(SnapshotMeta, Persist), SnapshotError> {
-    let snapshot = manager.build_of(group, FIRST, membership, data)?;
+    manager.build_of(group, FIRST, membership, data).map(begin_with)
+}
+
+fn begin_with(snapshot: SnapshotMeta) -> (SnapshotMeta, Persist) {
     let state = HardState { term: FIRST.term, commit: FIRST.index, ..HardState::default() };
     let base = Some(Base::Installed(snapshot.clone()));
-    Ok((snapshot, Persist::unnumbered(state, base, Vec::new())))
+    (snapshot, Persist::unnumbered(state, base, Vec::new()))
 }
 
 /// Writes the state and the sessions of `applier` as a snapshot with which a group begins another
@@ -134,19 +145,69 @@ pub fn begin_history(
     Ok([Base::Installed(snapshot), Base::Created(note)].map(write))
 }
 
-/// The checksum of the snapshot of a state, with its length. The order of the bytes does not count,
+/// How often each byte occurs in the snapshot of a state. The order of the bytes does not count,
 /// because equal hash maps write their entries in different orders.
-fn checksum(machine: &dyn StateMachine) -> Result<HistoryId, BootstrapError> {
-    let mut state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
-    let mut counts = [0_u64; 256];
-    while let Some(chunk) = state.next_chunk().map_err(BootstrapError::Snapshot)? {
-        for byte in &chunk {
-            counts[usize::from(*byte)] += 1;
+struct ByteCounts([u64; 256]);
+
+impl ByteCounts {
+    fn add(&mut self, bytes: &[u8]) {
+        // With one table, each of a run of equal bytes would wait for the count of the one before.
+        let mut tables = [[0_u64; 256]; 4];
+        let (words, rest) = bytes.as_chunks::<4>();
+        for word in words {
+            for (table, byte) in tables.iter_mut().zip(word) {
+                table[usize::from(*byte)] += 1;
+            }
+        }
+        for byte in rest {
+            self.0[usize::from(*byte)] += 1;
+        }
+        for table in &tables {
+            self.0.iter_mut().zip(table).for_each(|(count, more)| *count += more);
         }
     }
-    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
-    for count in counts {
-        digest.update(&count.to_le_bytes());
+
+    /// The checksum of the counts, with their sum.
+    fn checksum(&self) -> HistoryId {
+        let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+        for count in self.0 {
+            digest.update(&count.to_le_bytes());
+        }
+        HistoryId::new(u128::from(digest.finalize()) << 64 | u128::from(self.0.iter().sum::<u64>()))
     }
-    Ok(HistoryId::new(u128::from(digest.finalize()) << 64 | u128::from(counts.iter().sum::<u64>())))
+}
+
+/// Counts the bytes of a state while it is written, so that it is encoded only once.
+struct Counted {
+    state: Box<dyn SnapshotSource>,
+    counts: Arc<Mutex<ByteCounts>>,
+}
+
+impl SnapshotSource for Counted {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        let chunk = self.state.next_chunk()?;
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.add(chunk.as_deref().unwrap_or_default());
+        Ok(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members that different versions have restored must get the same history.
+    #[test]
+    fn every_byte_is_counted_however_the_chunks_are_cut() {
+        let bytes: Vec<u8> = (0..1000_u32).map(|at| (at * at / 7).to_le_bytes()[0]).collect();
+        let mut expected = [0; 256];
+        for byte in &bytes {
+            expected[usize::from(*byte)] += 1;
+        }
+        for len in [1, 3, 4, 7, 1000] {
+            let mut counts = ByteCounts([0; 256]);
+            bytes.chunks(len).for_each(|chunk| counts.add(chunk));
+            assert_eq!(counts.0, expected);
+        }
+    }
 }

@@ -316,9 +316,9 @@ impl FileStorage {
         // The log may be on a file system of its own.
         [&self.root, &self.root.join("wal")].into_iter().all(|directory| {
             let free = self.disk.free_bytes(directory).unwrap_or(u64::MAX);
-            let total = self.disk.total_bytes(directory).unwrap_or(u64::MAX);
-            let needed = (RESERVE_SEGMENTS * self.options.segment_bytes).min(total / RESERVE_SHARE);
-            free.saturating_add(wal.filled_bytes()) >= needed / divisor
+            let has = |needed: u64| free.saturating_add(wal.filled_bytes()) >= needed / divisor;
+            has(RESERVE_SEGMENTS * self.options.segment_bytes)
+                || has(self.disk.total_bytes(directory).unwrap_or(u64::MAX) / RESERVE_SHARE)
         })
     }
 }

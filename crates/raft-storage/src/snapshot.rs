@@ -30,6 +30,7 @@ use raft_core::{
 
 pub use self::compression::SnapshotCompression;
 use self::compression::decompress;
+pub(crate) use self::files::Cache;
 use self::files::{Writer, failed, read_file, read_verified, write_file};
 use self::manifest::{ChunkMeta, Manifest};
 pub use self::receive::Receiver;
@@ -339,14 +340,26 @@ impl SnapshotManager {
         membership: &Membership,
         source: &mut dyn SnapshotSource,
     ) -> Result<SnapshotMeta, SnapshotError> {
+        self.build_with(group, last_included, || membership.clone(), source, Cache::Used)
+    }
+
+    /// As [`build_of`](Self::build_of), with a membership that is known once the source has ended.
+    pub(crate) fn build_with(
+        &self,
+        group: GroupId,
+        last_included: EntryId,
+        membership: impl FnOnce() -> Membership,
+        source: &mut dyn SnapshotSource,
+        cache: Cache,
+    ) -> Result<SnapshotMeta, SnapshotError> {
         if !self.names().building.insert(group) {
             let text = format!("another snapshot of group {group} is being built");
             return Err(SnapshotError::Io(text));
         }
         let building = Building { manager: self, group };
         let data = self.directory.join(format!("{group}.data.building"));
-        let built = self.write_data(source, &data).and_then(|(chunks, digest)| {
-            let (membership, compression) = (membership.clone(), self.compression);
+        let built = self.write_data(source, &data, cache).and_then(|(chunks, digest)| {
+            let (membership, compression) = (membership(), self.compression);
             let manifest =
                 Manifest { group, last_included, membership, compression, chunks, digest };
             self.publish_built(manifest, &data)
@@ -369,10 +382,11 @@ impl SnapshotManager {
         &self,
         source: &mut dyn SnapshotSource,
         data: &Path,
+        cache: Cache,
     ) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
         let file = self.disk.open(data, OpenMode::Create);
         let file = file.map_err(|error| failed("create", data, &error))?;
-        let mut writer = Writer::new(file, data.into(), self.compression);
+        let mut writer = Writer::new(file, data.into(), self.compression, cache);
         while let Some(bytes) = source.next_chunk()? {
             writer.write(&bytes)?;
         }

@@ -14,7 +14,8 @@ use raft_core::{
 
 use crate::{SnapshotManager, StorageError};
 
-/// One disk, one identity, many groups. Blocking: a host gives it a thread.
+/// One disk, one identity, many groups. Blocking: a host calls it from one thread at a time, which
+/// need not be the same each time.
 ///
 /// `contract` (feature `contract`) tests every rule stated here.
 pub trait Storage: Send {

@@ -140,19 +140,19 @@ fn a_group_keeps_the_segments_it_needs() {
     assert_eq!(storage.restore(GROUPS[1]).unwrap().tail, quiet);
 }
 
-/// However much a snapshot covers at once, four files wait for later, and the others are removed.
+/// However much a snapshot covers at once, eight files wait for later, and the others are removed.
 #[test]
-fn at_most_four_files_wait() {
+fn at_most_eight_files_wait() {
     let (disk, mut storage) = fresh();
-    for index in 1..=100 {
+    for index in 1..=200 {
         append(&mut storage, index).unwrap();
     }
     let before = files(&disk, "00-").len();
-    assert!(before > 15, "{before} segments");
-    compact(&mut storage, 100, 99).unwrap();
-    for index in 101..=110 {
+    assert!(before > 30, "{before} segments");
+    compact(&mut storage, 200, 199).unwrap();
+    for index in 201..=210 {
         append(&mut storage, index).unwrap();
-        assert!(files(&disk, "free-").len() <= 4, "{:?}", files(&disk, "free-"));
+        assert!(files(&disk, "free-").len() <= 8, "{:?}", files(&disk, "free-"));
     }
     assert!(files(&disk, "00-").len() < 6, "{:?}", files(&disk, "00-"));
     let stats = storage.stats();

@@ -20,9 +20,10 @@ use super::segment::{WalFile, free_path};
 use crate::StorageError;
 use crate::disk::{Disk, DiskFile, OpenMode};
 
-/// At most this many files are kept for later; more are removed. Snapshots free several segments at
-/// a time, and a log needs them one by one.
-const FILES_MAX: usize = 4;
+/// At most this many files are kept for later; more are removed. Between two snapshots, 100,000
+/// entries that come one by one take a page each, which is seven segments. With fewer files, the
+/// log would fill new ones with zeros for ever.
+const FILES_MAX: usize = 8;
 
 /// The free files. The longest one is used next.
 pub(super) struct FreeList {

@@ -18,11 +18,21 @@ fn checksum(bytes: &[u8]) -> Checksum {
     Checksum::new(crc32_iscsi(bytes))
 }
 
+/// Whether a snapshot stays in the page cache while it is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cache {
+    Used,
+    /// The disk writes each chunk while the next one is encoded, and its pages are used again. A
+    /// restore is faster that way, and needs memory for its state only once.
+    Bypassed,
+}
+
 /// Cuts a stream into chunks and writes them.
 pub(super) struct Writer {
     file: Box<dyn DiskFile>,
     path: PathBuf,
     compression: SnapshotCompression,
+    cache: Cache,
     buffer: Vec<u8>,
     chunks: Vec<ChunkMeta>,
     hasher: Sha256,
@@ -56,10 +66,11 @@ impl Writer {
         file: Box<dyn DiskFile>,
         path: PathBuf,
         compression: SnapshotCompression,
+        cache: Cache,
     ) -> Self {
         let (buffer, chunks) = (Vec::with_capacity(CHUNK_BYTES), Vec::new());
         let (hasher, periodic_sync) = (Sha256::new(), PeriodicSync::default());
-        Self { file, path, compression, buffer, chunks, hasher, periodic_sync }
+        Self { file, path, compression, cache, buffer, chunks, hasher, periodic_sync }
     }
 
     pub(super) fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
@@ -93,6 +104,9 @@ impl Writer {
         };
         write_all(self.file.as_mut(), &mut [IoSlice::new(stored)], chunk_meta.offset)
             .map_err(|error| failed("write", &self.path, &error))?;
+        if self.cache == Cache::Bypassed {
+            self.file.drop_cache().map_err(|error| failed("write", &self.path, &error))?;
+        }
         self.periodic_sync
             .wrote(self.file.as_mut(), chunk_meta.len.into())
             .map_err(|error| failed("sync", &self.path, &error))?;
