@@ -13,3 +13,4 @@ pub(crate) mod pool;
 pub(crate) mod registry;
 pub(crate) mod running;
 pub(crate) mod snapshot_thread;
+pub(crate) mod turns;

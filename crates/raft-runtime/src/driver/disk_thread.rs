@@ -107,6 +107,9 @@ const SPACE_CHECK_BYTES: u64 = 256 << 10;
 /// things to do while more arrive.
 const SMALL_WRITE: (usize, u64) = (4, 16 << 10);
 
+/// The time for which consecutive uses of the storage may delay the next write.
+const USES_TIME: Duration = Duration::from_millis(1);
+
 /// The wait of a thread without work; it is long, so that idle wake-ups cost nothing.
 const IDLE: Duration = Duration::from_hours(1);
 
@@ -280,7 +283,9 @@ fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
         Job::Write(submitter, persist) => {
             !is_held && (submitter.appends(persist) || !loading.contains(&submitter.group))
         }
-        Job::Use(_) | Job::Stop => {
+        // Its caller waits for it, so no write in the queue depends on it.
+        Job::Use(_) => false,
+        Job::Stop => {
             is_held = true;
             false
         }
@@ -367,14 +372,19 @@ impl Worker {
         }
     }
 
-    /// Does the writes and one other job, so that the loads of one group do not starve while other
-    /// groups write. Returns `false` after `Stop`, and the time until the storage has work due.
+    /// Does the writes and the next other job, so that the loads of one group do not starve while
+    /// others write. Returns `false` after `Stop`, and the time until the storage has work due.
     fn run_batch(&mut self, jobs: &mut Vec<Job>) -> Result<(bool, Option<Duration>), StorageError> {
         let writes = take_writes(jobs);
         if !writes.is_empty() {
             self.write(writes)?;
         }
         let is_running = if jobs.is_empty() { true } else { self.work(jobs.remove(0))? };
+        // A sync for each group that starts would take longer than the starts.
+        let until = self.clock.now().after(USES_TIME);
+        while is_running && matches!(jobs.first(), Some(Job::Use(_))) && self.clock.now() < until {
+            self.work(jobs.remove(0))?;
+        }
         Ok((is_running, self.storage.idle()?))
     }
 

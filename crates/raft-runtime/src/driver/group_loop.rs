@@ -37,6 +37,7 @@ use crate::driver::disk_thread::GroupDisk;
 use crate::driver::registry::{Registry, Warning, log_connection};
 use crate::driver::running::Running;
 use crate::driver::snapshot_thread::{self, GroupQueue, Jobs};
+use crate::driver::turns::Turn;
 use crate::error::{Halted, TransferError};
 use crate::shared::group_state::Shared;
 use crate::shared::input::{Input, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
@@ -75,6 +76,8 @@ pub(crate) struct GroupLoop {
     pub(crate) lost: Vec<(Time, NodeId)>,
     /// Whether the host thread was short of time when this iteration began.
     pub(crate) is_loaded: bool,
+    /// Set while a timeout waits for those of other groups.
+    pub(crate) turn: Option<Turn>,
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
     /// The message of the panic that stopped the node.
@@ -123,7 +126,8 @@ impl GroupLoop {
             self.pull();
 
             let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
-            let until = lost.min(self.node.deadline().at).min(self.shared.tickets.due());
+            let due = if self.turn.is_some() { Time::NEVER } else { self.node.deadline().at };
+            let until = lost.min(due).min(self.shared.tickets.due());
             let wait = until.min(awaited_until).since(self.clock.now());
             self.inputs.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
@@ -167,7 +171,8 @@ impl GroupLoop {
             }
             // Timeouts are handled after all queued inputs, which may contain a heartbeat.
             let due = self.node.deadline();
-            if now >= due.at {
+            let turn = self.turn.take();
+            if now >= due.at && self.has_turn(turn) {
                 self.note_late_heartbeat(due, now);
                 self.node.set_overloaded(self.is_loaded);
                 self.node.handle_timeout(now);
@@ -176,6 +181,15 @@ impl GroupLoop {
                 }
             }
         }
+    }
+
+    /// Whether the timeout that is due may be handled now. Otherwise it waits for its turn.
+    fn has_turn(&mut self, awaited: Option<Turn>) -> bool {
+        if self.registry.is_host && self.node.state().leader() != Some(self.node.id()) {
+            let turn = awaited.unwrap_or_else(|| self.registry.turns.join(&self.inputs));
+            self.turn = turn.unless_granted();
+        }
+        self.turn.is_none()
     }
 
     /// Describes which inputs have to wake the loop in its current state.

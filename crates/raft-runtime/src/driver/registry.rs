@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use crate::driver::load::Load;
 use crate::driver::peers::{Members, Peers};
 use crate::driver::running::Running;
+use crate::driver::turns::Turns;
 use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
 use crate::shared::input::{Input, panic_message};
@@ -34,6 +35,7 @@ pub(crate) struct Registry {
     pub(crate) is_host: bool,
     pub(crate) peers: Mutex<Peers>,
     pub(crate) load: Load,
+    pub(crate) turns: Turns,
     /// Gets the groups that do not run here although a leader replicates to this node.
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// Gets the groups that are split off, each with the old group.

@@ -8,6 +8,7 @@ use raft_core::{
     EntryId, GroupId, Membership, NodeId, Persist, RaftConfig, RaftNode, Restored, StateMachine,
 };
 use raft_storage::{LogState, Storage, bootstrap_group};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::error::{OperationError, StartError};
@@ -16,12 +17,13 @@ use crate::host::requests::{Create, Request, decode_groups};
 use crate::host::survey::Introductions;
 use crate::node::resources::Opened;
 
-/// Maximum number of groups in one request, whose size is limited.
-const GROUPS_MAX: usize = 50_000;
+/// The number of groups that are created at a time. With more, one member would be far ahead of the
+/// others, and its groups would keep asking for them.
+const GROUPS_MAX: usize = 256;
 
 impl GroupHost {
-    /// Creates groups on all of these members, with one sync on each, and starts them. Call it on
-    /// any node. It waits for members that do not answer, without a time limit.
+    /// Creates groups on all of these members, with one sync for hundreds, and starts them. Call it
+    /// on any node. It waits for members that do not answer, without a time limit.
     ///
     /// A group is left alone if one of the members knows that it has begun, also if it has moved to
     /// other nodes since. So the call can be repeated, and a node that has lost its disk does not
@@ -56,14 +58,28 @@ impl GroupHost {
     async fn ask_all(&self, request: &mut Create) -> Result<(), OperationError> {
         let mut silent: Vec<NodeId> = request.members.keys().copied().collect();
         // If all groups have begun here, no other node has to answer.
-        silent.sort_by_key(|node| *node != self.id());
+        let own = silent.extract_if(.., |node| request.only_asks && *node == self.id()).collect();
+        self.ask_until_answered(request, own).await?;
+        self.ask_until_answered(request, silent).await
+    }
+
+    /// Asks the nodes at the same time, because a group that runs on one of them keeps asking the
+    /// others until it runs there, too.
+    async fn ask_until_answered(
+        &self,
+        request: &mut Create,
+        mut silent: Vec<NodeId>,
+    ) -> Result<(), OperationError> {
         for round in 0_u64.. {
+            if request.groups.is_empty() {
+                break;
+            }
+            let (mut asked, limit) = (JoinSet::new(), self.inner.settings.operation_timeout);
             for node in std::mem::take(&mut silent) {
-                if request.groups.is_empty() {
-                    return Ok(());
-                }
-                let limit = self.inner.settings.operation_timeout;
-                let answer = self.ask(node, &Request::Create(request.clone()), limit).await;
+                let (host, request) = (self.clone(), Request::Create(request.clone()));
+                asked.spawn(async move { (node, host.ask(node, &request, limit).await) });
+            }
+            for (node, answer) in asked.join_all().await {
                 match answer.and_then(|answer| decode_groups(answer).ok()) {
                     Some(Ok(begun)) => request.groups.retain(|id| !begun.contains(id)),
                     Some(Err(reason)) => return Err(OperationError::Failed { node, reason }),

@@ -177,6 +177,7 @@ impl Resources {
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             is_loaded: false,
+            turn: None,
             pause: None,
             panic: None,
             running: Arc::clone(&running),
