@@ -152,8 +152,8 @@ impl Clients {
             ("beside idle and malicious clients", beside_malicious),
             ("alone again", again),
         ] {
-            row(&format!("put p50, {when}"), "us", writes.per_mille_us(500), Target::None);
-            row(&format!("put p99, {when}"), "us", writes.per_mille_us(990), Target::None);
+            row(&format!("{when}, put p50"), "us", writes.per_mille_us(500), Target::None);
+            row(&format!("{when}, put p99"), "us", writes.per_mille_us(990), Target::None);
         }
         Ok(rows)
     }

@@ -30,7 +30,7 @@ use crate::wire::number;
 
 /// Measures the time without answers when a leader is killed, stopped or transfers leadership.
 ///
-/// Builds `raftd` if need be, and fetches etcd with pip. Takes about ten minutes.
+/// Builds `raftd` and etcd if need be. Takes about ten minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Failover {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.

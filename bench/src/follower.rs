@@ -30,7 +30,7 @@ use crate::wire::number_of;
 
 /// Measures what clients notice of a follower that is dead, slow or behind.
 ///
-/// Builds `raftd` if need be, and fetches etcd with pip. Takes about seven minutes.
+/// Builds `raftd` and etcd if need be. Takes about seven minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Follower {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.

@@ -44,7 +44,7 @@ pub(crate) struct Network {
     /// One member only: follower or leader.
     #[arg(long, value_parser = VICTIMS)]
     only: Option<String>,
-    /// A directory with the programs `raftd` and `fault` to measure, instead of building them.
+    /// A directory with the programs `raftd` and `trouble` to measure, instead of building them.
     #[arg(long)]
     programs: Option<PathBuf>,
     /// Where members keep their data, below a directory that is removed at the end.
@@ -55,7 +55,7 @@ pub(crate) struct Network {
 /// The member with the fault.
 const VICTIMS: [&str; 2] = ["follower", "leader"];
 
-/// The faults, as the program `fault` names them. The first shows the random variation.
+/// The faults, as the program `trouble` names them. The first shows the random variation.
 const FAULTS: [&str; 7] = ["nothing", "unplugged", "deaf", "mute", "loose", "black-hole", "still"];
 
 /// The target: the p99 latency during a fault, divided by that before it.
@@ -96,7 +96,7 @@ impl Network {
     }
 }
 
-/// Builds `raftd` and `fault`, and returns their directory.
+/// Builds `raftd` and `trouble`, and returns their directory.
 fn build() -> Result<PathBuf, BenchError> {
     log_progress("building the members, unless they are");
     let target = Path::new(DIRECTORY);

@@ -168,13 +168,13 @@ fn rows(kind: &str, observed: &Observed) -> Vec<Row> {
         row(what, "us", observed.applies.per_mille_us(per_mille), Target::None);
     }
     let pause = Target::AtMost(PAUSE_MS_MAX);
-    row("apply, longest", "ms", observed.applies.longest().as_secs_f64() * 1e3, pause);
+    row("longest apply", "ms", observed.applies.longest().as_secs_f64() * 1e3, pause);
     let own = observed.longest_own.as_secs_f64() * 1e3;
-    row("apply, longest, given a processor", "ms", own, pause);
+    row("longest apply with a processor", "ms", own, pause);
     let extra = median(observed.extra_bytes.iter().copied()) / f64::from(1 << 20);
     row("more memory at the peak", "MiB", extra, Target::None);
     if !captures.is_empty() {
-        row("capture, longest", "ms", captures.iter().copied().fold(0.0, f64::max), pause);
+        row("longest capture", "ms", captures.iter().copied().fold(0.0, f64::max), pause);
         row("build", "ms", median(builds), Target::None);
         row("ratio", "", observed.ratio, Target::None);
     }

@@ -159,6 +159,14 @@ pub(super) fn measure(groups: u64, directory: &Path) -> Result<Vec<Row>, BenchEr
     drop(nodes.remove(0));
     let took = wait_for_leaders(&mut nodes, groups, lost)?;
     row("until all have a leader after SIGKILL", "ms", millis(took), Target::AtMost(2000.0));
+
+    log_progress("killing and starting all nodes");
+    drop(nodes);
+    let began = now();
+    let started = (1..=3).map(|id| Process::start(id, groups, directory, &ports));
+    wait_for_leaders(&mut started.collect::<Result<Vec<_>, _>>()?, groups, 0)?;
+    let took = millis(began.elapsed());
+    row("until all have a leader after a crash of all nodes", "ms", took, Target::None);
     Ok(rows)
 }
 

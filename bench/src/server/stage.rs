@@ -179,11 +179,12 @@ pub(super) fn backups(
     let mut with =
         System::new(runtime.block_on(Members::start_with("raftd", &raftd, dir, 3, flags))?);
     let mut without = System::new(runtime.block_on(Members::start("no backups", &raftd, dir))?);
+    // A difference of a few percent shows only in many pairs.
     let (mut runner, mut rows) =
-        (Runner { runtime, probe: Probe::new(dir)?, pairs: scale.pairs }, Vec::new());
+        (Runner { runtime, probe: Probe::new(dir)?, pairs: 3 * scale.pairs }, Vec::new());
     for &clients in clients {
         // A slice has several uploads, so that few of them fall into the slice of the other side.
-        let (pace, length) = (Pace::Closed { clients }, 4 * scale.slice);
+        let (pace, length) = (Pace::Closed { clients }, 2 * scale.slice);
         let load = Load { request: Request::Put, pace, length, connections: SHARED };
         let name = format!("put by {clients} with backups");
         log_progress(&name);
