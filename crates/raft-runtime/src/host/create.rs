@@ -17,9 +17,12 @@ use crate::host::requests::{Create, Request, decode_groups};
 use crate::host::survey::Introductions;
 use crate::node::resources::Opened;
 
+/// Maximum number of groups in one request, whose size is limited.
+const GROUPS_MAX: usize = 50_000;
+
 /// The number of groups that are created at a time. With more, one member would be far ahead of the
 /// others, and its groups would keep asking for them.
-const GROUPS_MAX: usize = 256;
+const CREATED_MAX: usize = 256;
 
 impl GroupHost {
     /// Creates groups on all of these members, with one sync for hundreds, and starts them. Call it
@@ -48,8 +51,10 @@ impl GroupHost {
             let (groups, members) = (groups.to_vec(), members.clone());
             let mut request = Create { groups, members, only_asks: true };
             self.ask_all(&mut request).await?;
-            request.only_asks = false;
-            self.ask_all(&mut request).await?;
+            for groups in request.groups.chunks(CREATED_MAX) {
+                let (groups, members) = (groups.to_vec(), request.members.clone());
+                self.ask_all(&mut Create { groups, members, only_asks: false }).await?;
+            }
         }
         Ok(())
     }
