@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use crate::Position;
@@ -26,6 +26,8 @@ struct Commands {
     sealed: VecDeque<Chunk>,
     sealed_bytes: usize,
     bytes_max: usize,
+    /// The memory of the chunk that was dropped last.
+    spare: Option<BytesMut>,
     /// The records after the sealed ones.
     open: Vec<u8>,
     /// The position after the last command, without its checksum, and where its bytes begin.
@@ -111,8 +113,8 @@ impl Tail {
 
 impl Commands {
     fn new(start: Position, is_anchored: bool, bytes_max: usize) -> Self {
-        let (sealed, open) = (VecDeque::new(), Vec::new());
-        Self { start, is_anchored, sealed, sealed_bytes: 0, bytes_max, open, last: (start, 0) }
+        let (sealed, open, last) = (VecDeque::new(), Vec::new(), (start, 0));
+        Self { start, is_anchored, sealed, sealed_bytes: 0, bytes_max, spare: None, open, last }
     }
 
     /// Notes that no command was applied between the snapshot and this entry.
@@ -132,18 +134,52 @@ impl Commands {
         }
         let (last, offset) = self.last;
         let end = Position { check: check_of(&self.open[offset..]), ..last };
-        // The copy has no spare room, and the buffer is used again unless a command was large.
-        let records = Bytes::copy_from_slice(&self.open);
+        let len = self.open.len();
+        let mut records = self.room_for(len);
+        records.extend_from_slice(&self.open);
+        // The buffer is used again unless a command was large.
         self.open.clear();
         self.open.shrink_to(2 * CHUNK_BYTES);
-        self.sealed_bytes += size_of::<Chunk>() + records.len();
-        self.sealed.push_back(Chunk { after: self.end().index, end, records });
+        self.sealed_bytes += size_of::<Chunk>() + len;
+        self.sealed.push_back(Chunk { after: self.end().index, end, records: records.freeze() });
         while self.sealed_bytes > self.bytes_max
             && self.sealed.len() > 1
             && let Some(oldest) = self.sealed.pop_front()
         {
             self.sealed_bytes -= size_of::<Chunk>() + oldest.records.len();
             self.start = oldest.end;
+            self.spare = oldest.records.try_into_mut().ok();
         }
+    }
+
+    /// An empty buffer for a chunk, with little room to spare. It is that of a dropped chunk if
+    /// possible, because new memory costs a page fault for every dozen commands.
+    fn room_for(&mut self, len: usize) -> BytesMut {
+        let fits = |spare: &BytesMut| (len..=len + len / 16).contains(&spare.capacity());
+        let spare = self.spare.take().filter(fits);
+        let mut room = spare.unwrap_or_else(|| BytesMut::with_capacity(len + len / 32));
+        room.clear();
+        room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tail has room for four chunks of one command each.
+    #[test]
+    fn the_memory_of_a_dropped_chunk_is_used_again_unless_a_writer_holds_it() {
+        let tail = Tail::new(1, 4400);
+        let push = |index: u8| {
+            tail.push(index.into(), 1, 0, &[index; 900]);
+            tail.after(u64::from(index) - 1).1.remove(0).records
+        };
+        let held = push(1);
+        let second = push(2).as_ptr();
+        let later: Vec<_> = (3..=7).map(|index| push(index).as_ptr()).collect();
+        assert_eq!(later[4], second);
+        assert_eq!(held[RECORD_HEADER_BYTES..], [1; 900]);
+        assert_eq!(push(8)[RECORD_HEADER_BYTES..], [8; 900]);
     }
 }
