@@ -44,7 +44,7 @@ async fn a_majority_with_empty_disks_does_not_create_a_group_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hundreds_of_groups_are_created_with_one_sync() {
+async fn hundreds_of_groups_are_created_with_few_syncs() {
     let mut cluster = Cluster::empty();
     // The groups do not start on this host, so their elections add no syncs.
     cluster.hosts.insert(1, cluster.builder(1).start_host().unwrap());
@@ -59,10 +59,10 @@ async fn hundreds_of_groups_are_created_with_one_sync() {
         group.raft().metrics().storage().sync.buckets.iter().sum::<u64>()
     };
     let before = syncs().await;
-    cluster[1].create_groups((1..=250).map(GroupId::new), nodes(&[1])).await.unwrap();
+    cluster[1].create_groups((1..=500).map(GroupId::new), nodes(&[1])).await.unwrap();
     let more = syncs().await - before;
     assert!(more <= 5, "{more} syncs, with those of the write and of a new segment");
-    assert_eq!(cluster[1].groups().unwrap().len(), 251);
+    assert_eq!(cluster[1].groups().unwrap().len(), 501);
     cluster.end().await;
 }
 
