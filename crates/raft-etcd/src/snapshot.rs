@@ -8,7 +8,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
 use raft_core::Checksum;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::history::History;
 use crate::read::{Database, DatabaseError};
@@ -50,7 +50,7 @@ pub fn verify_hash(mut file: impl Read + Seek) -> Result<[u8; HASH_BYTES], Datab
     let before = len.checked_sub(HASH_BYTES as u64).filter(|len| len % SECTOR_BYTES == 0);
     let mut left = before.ok_or(DatabaseError::Length(len))?;
     file.seek(SeekFrom::Start(0))?;
-    let (mut hasher, mut buffer) = (Sha256::new(), vec![0; BUFFER_BYTES]);
+    let (mut hasher, mut buffer) = (Context::new(&SHA256), vec![0; BUFFER_BYTES]);
     while left > 0 {
         let part = usize::try_from(left).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
         file.read_exact(&mut buffer[..part])?;
@@ -59,7 +59,7 @@ pub fn verify_hash(mut file: impl Read + Seek) -> Result<[u8; HASH_BYTES], Datab
     }
     let mut stored = [0; HASH_BYTES];
     file.read_exact(&mut stored)?;
-    if hasher.finalize()[..] == stored {
+    if hasher.finish().as_ref() == stored {
         Ok(stored)
     } else {
         Err(DatabaseError::Hash { is_missing: false })

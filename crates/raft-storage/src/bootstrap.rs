@@ -19,7 +19,7 @@ use raft_core::{
 };
 
 use crate::applier::framed_alone;
-use crate::snapshot::Cache;
+use crate::snapshot::{Cache, read_ahead};
 use crate::{Applier, SnapshotManager, Storage, StorageError};
 
 /// The id of the entry that stands for the initial state: the first entry of the first term.
@@ -96,7 +96,9 @@ pub fn bootstrap_group(
         let history = counts.lock().unwrap_or_else(PoisonError::into_inner).checksum();
         membership.clone().restored_from(history, FIRST)
     };
-    let snapshot = manager.build_with(group, FIRST, membership, &mut source, Cache::Bypassed);
+    let snapshot = read_ahead(&mut source, |source| {
+        manager.build_with(group, FIRST, membership, source, Cache::Bypassed)
+    });
     snapshot.map(begin_with).map_err(BootstrapError::Snapshot)
 }
 

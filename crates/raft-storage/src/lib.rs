@@ -95,6 +95,7 @@ pub use self::log_state::LogState;
 pub use self::memory::MemoryStorage;
 pub use self::snapshot::{
     NewestSnapshot, Receiver, SnapshotCompression, SnapshotManager, SnapshotStats, SnapshotWork,
+    read_ahead,
 };
 pub use self::storage::{
     DOUBLING_BUCKETS, SYNC_BUCKETS, Storage, StorageStats, SyncMode, SyncStats, Written, write,

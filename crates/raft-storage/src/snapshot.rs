@@ -11,8 +11,10 @@
 //! * A damaged snapshot is reported by name when it is requested, and does not keep a node from
 //!   starting that does not need it.
 
+mod ahead;
 mod compression;
 mod files;
+mod hash;
 mod manifest;
 mod receive;
 mod stats;
@@ -28,6 +30,7 @@ use raft_core::{
     SnapshotMeta, SnapshotSource, Time,
 };
 
+pub use self::ahead::read_ahead;
 pub use self::compression::SnapshotCompression;
 use self::compression::decompress;
 pub(crate) use self::files::Cache;

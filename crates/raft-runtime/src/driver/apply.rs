@@ -257,7 +257,9 @@ impl Worker {
                     |error: SnapshotError| FatalError::new(format!("snapshot {id}: {error}"));
                 let mut source = source.map_err(fault)?;
                 let began = self.clock.now();
-                let (applied, answers) = self.applier.restore(restore, &mut *source)?;
+                let (applied, answers) = raft_storage::read_ahead(&mut *source, |source| {
+                    self.applier.restore(restore, source)
+                })?;
                 let time = began..self.clock.now();
                 self.manager.note_work(SnapshotWork::Install, (self.group.id, id), time.clone());
                 let last_included = applied.last();

@@ -89,7 +89,8 @@ pub(crate) fn restore_state(
     })?;
     manager.retain(group, meta.id);
     let began = clock.now();
-    let applier = recover(Some((meta, &mut *source))).map_err(|halt| fault(halt.to_string()))?;
+    let applier = raft_storage::read_ahead(&mut *source, |source| recover(Some((meta, source))));
+    let applier = applier.map_err(|halt| fault(halt.to_string()))?;
     manager.note_work(SnapshotWork::Install, (group, meta.id), began..clock.now());
     Ok(applier)
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use crc_fast::crc32_iscsi;
 use raft_core::{Checksum, SnapshotError};
-use sha2::{Digest, Sha256};
 
 use super::compression::{SnapshotCompression, compress};
+use super::hash::Sha256;
 use super::manifest::{CHUNK_BYTES, ChunkMeta};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
@@ -118,7 +118,7 @@ impl Writer {
     pub(super) fn finish(mut self) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
         self.flush()?;
         self.file.sync_data().map_err(|error| failed("sync", &self.path, &error))?;
-        Ok((self.chunks, self.hasher.finalize().into()))
+        Ok((self.chunks, self.hasher.finish()))
     }
 }
 

@@ -14,10 +14,10 @@ use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use raft_core::{Chunk, ChunkSink, FetchOutcome, GroupId, SnapshotError, SnapshotMeta};
-use sha2::{Digest, Sha256};
 
 use super::compression::decompress;
 use super::files::{PeriodicSync, failed, read_file, read_verified, write_file};
+use super::hash::Sha256;
 use super::manifest::Manifest;
 use super::{Names, SnapshotManager, name};
 use crate::disk::{DiskFile, OpenMode};
@@ -232,7 +232,7 @@ impl Receiver {
                 Err(_) => is_decompressed = false,
             }
         }
-        if !is_decompressed || <[u8; 32]>::from(hasher.finalize()) != manifest.digest {
+        if !is_decompressed || hasher.finish() != manifest.digest {
             // Every chunk matched its checksum, so the manifest itself is wrong.
             self.discard()?;
             return Err(SnapshotError::malformed("expected the data that the manifest describes"));

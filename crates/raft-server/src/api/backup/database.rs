@@ -16,8 +16,8 @@ use raft_api::{authpb, mvccpb};
 use raft_etcd::{DatabaseWriter, Layout, Lease, RAFTD_CLUSTER, RAFTD_VERSION, RecordKey, bucket};
 use raft_kv::{EventKind, Export, ROOT};
 use raft_runtime::{ClusterId, EntryId, SnapshotError};
+use ring::digest::{Context, SHA256};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -51,10 +51,10 @@ pub(super) fn send(
         runtime,
         left: layout.bytes(),
         buffer: Vec::with_capacity(PIECE_BYTES),
-        hasher: Sha256::new(),
+        hasher: Context::new(&SHA256),
     };
     write(backup, &mut pieces, layout)?;
-    let hash = pieces.hasher.clone().finalize().to_vec();
+    let hash = pieces.hasher.clone().finish().as_ref().to_vec();
     let bytes = layout.bytes() + hash.len() as u64;
     pieces.send(hash)?;
     Ok(bytes)
@@ -93,7 +93,7 @@ struct Pieces<'a> {
     /// Bytes of the database that are not sent yet.
     left: u64,
     buffer: Vec<u8>,
-    hasher: Sha256,
+    hasher: Context,
 }
 
 impl Pieces<'_> {
