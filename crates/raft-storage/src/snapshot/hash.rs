@@ -1,7 +1,7 @@
 //! SHA-256 of the data of a snapshot.
 //!
 //! On a CPU without instructions for it, the hash takes most of the time of a snapshot. `ring` is
-//! twice as fast there, but needs a C compiler, so the feature `ring` selects it.
+//! faster there, but needs a C compiler, so the feature `ring` selects it.
 
 #[cfg(feature = "ring")]
 use ring::digest::{Context, SHA256};
