@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use clap::Args;
 use serde_json::Value;
 
-use super::markdown::{cell, number, short, text};
+use super::markdown::{cell, counts_disturbed, number, short, text};
 use super::{read, write};
 use crate::error::BenchError;
 use crate::progress::log_progress;
@@ -177,8 +177,14 @@ fn has_ratio(row: &Value) -> bool {
     row["ratio"].is_number()
 }
 
+/// The ratio, with a dagger if it includes disturbed pairs.
 fn ratio(row: &Value) -> String {
-    row["ratio"].as_f64().map_or_else(|| "–".into(), |ratio| format!("{ratio:.2}×"))
+    let mark = if counts_disturbed(row) { "†" } else { "" };
+    match row["ratio"].as_f64() {
+        None => "–".into(),
+        Some(..0.005) => format!("&lt; 0.01×{mark}"),
+        Some(ratio) => format!("{ratio:.2}×{mark}"),
+    }
 }
 
 /// The figure of one side, in the unit that keeps it short.
@@ -232,6 +238,17 @@ mod tests {
                         |  | ours |\n|---|---:|\n| memory | 8 KB |\n\nAfter.\n";
         assert_eq!(filled(page).unwrap(), expected);
         assert_eq!(filled(expected).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_ratio_is_marked_only_if_disturbed_pairs_count() {
+        let row = |dropped| json!({ "ratio": 2.0, "pairs_disturbed": 6, "pairs_dropped": dropped });
+        assert_eq!([ratio(&row(0)), ratio(&row(6))], ["2.00×†", "2.00×"]);
+    }
+
+    #[test]
+    fn a_tiny_ratio_is_not_shown_as_zero() {
+        assert_eq!(ratio(&json!({ "ratio": 0.001 })), "&lt; 0.01×");
     }
 
     #[test]

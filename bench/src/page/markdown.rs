@@ -52,13 +52,17 @@ fn line(f: &mut fmt::Formatter<'_>, row: &Value, is_compared: bool) -> fmt::Resu
     if has_ratio {
         let count = |name: &str| row[name].as_u64().unwrap_or_default();
         let (pairs, dropped) = (count("pairs"), count("pairs_dropped"));
-        let has_disturbed = count("pairs_disturbed") > dropped;
-        let mark = if has_disturbed { ", disturbed ones too" } else { "" };
+        let mark = if counts_disturbed(row) { ", disturbed ones too" } else { "" };
         write!(f, " {pairs} of {}{mark} |", pairs + dropped)?;
     } else if is_compared {
         f.write_str("  |")?;
     }
     writeln!(f)
+}
+
+/// Whether the figures of a row include disturbed pairs, because too few others were left.
+pub(super) fn counts_disturbed(row: &Value) -> bool {
+    row["pairs_disturbed"].as_u64() > row["pairs_dropped"].as_u64()
 }
 
 pub(super) fn number(value: &Value) -> f64 {
