@@ -51,7 +51,7 @@ pub(crate) struct Store {
     #[arg(long, default_value_t = VALUE_BYTES)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=8192))]
     value_bytes: u16,
-    /// Backups to take.
+    /// Backups to drop as they arrive. As many more are saved on the disk of the member.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     backups: u8,
     /// Measures only backups, the restore, the stop and the start.
@@ -129,7 +129,9 @@ impl Store {
         figures.push(("keys written", "1/s", rate, AT_LEAST));
         figures.push(("memory", "MiB", mib(members.resident_bytes()), Target::AtMost(0.5)));
         figures.push(("put p99", "ms", self.puts(&members, nothing()).await?, AT_MOST));
-        self.back_up(&members, &mut figures).await?;
+        let (took, p99) = self.back_up(&members, None).await?;
+        figures.push(("backup", "s", took, Target::AtMost(0.8)));
+        figures.push(("put p99, during the worst backup", "ms", p99, AT_MOST));
         if !self.only_backups {
             self.maintain(&members, &mut figures).await?;
             self.long_lists(&members, &mut figures).await?;
@@ -146,30 +148,31 @@ impl Store {
         figures.push(("put p99, after the start", "ms", p99, Target::None));
         let directory = scratch(&self.setup.dir)?;
         let file = directory.path().join("backup.db");
-        backups::save(&members, Some(&file)).await.map_err(BenchError::server("send a backup"))?;
+        // These backups have rows of their own, because their file competes with the log's syncs.
+        let (took, p99) = self.back_up(&members, Some(&file)).await?;
+        figures.push(("backup to the same disk", "s", took, Target::AtMost(0.8)));
+        figures.push(("put p99, during the worst backup to the same disk", "ms", p99, AT_MOST));
         drop(members);
         let took = backups::restore(name, program, &file)?;
         figures.push(("restore", "s", took.as_secs_f64(), Target::AtMost(0.8)));
         Ok(figures)
     }
 
-    /// Takes several backups, because a stall may come in only one of them. They are not saved: on
-    /// the disk of the member, the kernel's writing of the file would hold up the syncs of the log.
+    /// Takes several backups, because a stall may come in only one of them. Returns their median
+    /// time in seconds, and the worst p99 of puts in milliseconds.
     async fn back_up(
         &self,
         members: &Members,
-        figures: &mut Vec<Figure>,
-    ) -> Result<(), BenchError> {
+        file: Option<&Path>,
+    ) -> Result<(f64, f64), BenchError> {
         let (mut times, mut worst) = (Vec::new(), 0.0_f64);
         for _ in 0..self.backups {
-            let saved = async { backups::save(members, None).await.map(|took| times.push(took)) };
-            worst = worst.max(self.puts(members, saved).await?);
-            log_progress(&format!("{}: a backup, the worst p99 is {worst:.1} ms", members.name));
+            let saved = async { backups::save(members, file).await.map(|took| times.push(took)) };
+            let p99 = self.puts(members, saved).await?;
+            log_progress(&format!("{}: a backup, p99 is {p99:.1} ms", members.name));
+            worst = worst.max(p99);
         }
-        let took = median(times.iter().map(Duration::as_secs_f64));
-        figures.push(("backup", "s", took, Target::AtMost(0.8)));
-        figures.push(("put p99, during the worst backup", "ms", worst, AT_MOST));
-        Ok(())
+        Ok((median(times.iter().map(Duration::as_secs_f64)), worst))
     }
 
     /// Measures reads, and the latency of puts during a compaction and a defragmentation.

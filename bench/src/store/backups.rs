@@ -31,7 +31,9 @@ pub(super) async fn save(members: &Members, path: Option<&Path>) -> io::Result<D
             dial.connect().await?.read_all("/etcdserverpb.Maintenance/Snapshot", &[], take).await
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(call)?;
-        written.map(|()| began.elapsed())
+        written?;
+        file.as_ref().map(File::sync_all).transpose()?;
+        Ok(began.elapsed())
     });
     saved.await?
 }
