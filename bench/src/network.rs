@@ -21,7 +21,7 @@ use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::implementation::Peers;
 use crate::paired_run::{Pair, PairedRun};
-use crate::process::{DIRECTORY, cargo, scratch};
+use crate::process::{DIRECTORY, build, scratch};
 use crate::progress::log_progress;
 use crate::report::{Report, Row, Target};
 use crate::statistics::{Slice, median};
@@ -64,7 +64,7 @@ const RATIO_MAX: f64 = 2.0;
 impl Network {
     pub(crate) fn run(&self) -> Result<Report, BenchError> {
         let conditions = Conditions::observe(&self.dir)?;
-        let programs = self.programs.clone().map_or_else(build, Ok)?;
+        let programs = self.programs.clone().map_or_else(build_programs, Ok)?;
         let mut rows = Vec::new();
         let victims =
             VICTIMS.iter().filter(|who| self.only.as_deref().is_none_or(|it| it == **who));
@@ -97,14 +97,9 @@ impl Network {
 }
 
 /// Builds `raftd` and `trouble`, and returns their directory.
-fn build() -> Result<PathBuf, BenchError> {
-    log_progress("building the members, unless they are");
-    let target = Path::new(DIRECTORY);
-    let mut command = cargo();
-    command.args(["build", "--release", "--quiet", "-p", "raftd", "-p", "raft-tests"]);
-    command.args(["--bin", "raftd", "--bin", "trouble", "--target-dir"]).arg(target);
-    output(command.current_dir(env!("CARGO_MANIFEST_DIR")))?;
-    Ok(target.join("release"))
+fn build_programs() -> Result<PathBuf, BenchError> {
+    build("raftd", "raftd")?;
+    Ok(build("raft-tests", "trouble")?.with_file_name(""))
 }
 
 /// Runs a program and returns its standard output. Its standard error is passed through.
