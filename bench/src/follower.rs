@@ -87,6 +87,10 @@ struct Observed {
 /// Connections to the members that stay healthy.
 const CONNECTIONS: usize = 32;
 
+/// Connections for the puts that a member misses, which are all due at once. Each has up to 256
+/// calls in flight, and etcd refuses some when it has many thousands.
+const BURST_CONNECTIONS: usize = 4;
+
 /// A slow member is alternately stopped and resumed for this long.
 const PAUSE_TIME: Duration = Duration::from_millis(50);
 
@@ -116,8 +120,9 @@ impl Follower {
             }
             let mut observed: Vec<Vec<Observed>> = systems.iter().map(|_| Vec::new()).collect();
             for repeat in 1..=repeats {
-                log_progress(&format!("{}, {repeat} of {repeats}", event.name()));
                 for (members, observed) in systems.iter_mut().zip(&mut observed) {
+                    let (system, name) = (members.name, event.name());
+                    log_progress(&format!("{system}: {name}, {repeat} of {repeats}"));
                     observed.push(runtime.block_on(event.inject(members, load, self.keys))?);
                 }
             }
@@ -184,7 +189,8 @@ impl Event {
                     Fill::keys(keys).run(members, leader).await?;
                 }
                 let missed = Pace::Count { calls: if self == Self::Late { 4_000 } else { 50_000 } };
-                clients.begin(Request::Put, missed, BEHIND_MAX).finish(&mut clients).await?;
+                let mut few = Generator::connect(&addresses, BURST_CONNECTIONS).await?;
+                few.begin(Request::Put, missed, BEHIND_MAX).finish(&mut few).await?;
                 let until = members.applied(leader).await?;
                 members.restart(victim).await?;
                 let caught_up = catch_up(members, victim, until);
