@@ -82,8 +82,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Puts until a snapshot has freed the first segments of our log, as in a cluster that has run
-    /// for some minutes. A new log also fills its files with zeros.
+    /// Puts until a snapshot has freed the first segments of our log. The store grows meanwhile,
+    /// and with it the interval of snapshots, so the log may still fill new files with zeros.
     pub(super) fn age(&mut self) -> Result<(), BenchError> {
         let (pace, length) = (Pace::Open { rate: 2000 }, Duration::from_secs(55));
         let load = Load { request: Request::Put, pace, length, connections: APART };
