@@ -40,6 +40,8 @@ pub struct Import {
     last: Revision,
     /// The last revision with a change that does not fit to the one before.
     torn: Revision,
+    /// Whether any put had a lease. Otherwise the search for attached keys is left out.
+    has_leased_keys: bool,
 }
 
 /// A store that was made from the changes of another one.
@@ -66,7 +68,13 @@ impl Import {
         // The last revision is not known yet, so the map accepts changes at any revision.
         let latest = Revision::new(Revision::NEWEST.get() - 1);
         let mvcc = Mvcc::new(latest, Revision::NEVER);
-        Self { mvcc, leases: Leases::default(), last: Revision::new(0), torn: Revision::NEVER }
+        Self {
+            mvcc,
+            leases: Leases::default(),
+            last: Revision::new(0),
+            torn: Revision::NEVER,
+            has_leased_keys: false,
+        }
     }
 
     /// Adds a lease with its time to live and what is left of it, both in seconds; a `left` of 0
@@ -98,6 +106,7 @@ impl Import {
             Some(before) => (before.puts + 1, before.created.get()) == (version, create_revision),
             None => (1, mod_revision) == (version, create_revision),
         };
+        self.has_leased_keys |= lease != 0;
         let created = Revision::new(create_revision);
         let written = Written { value: &kv.value, lease, created, puts: version };
         self.change(place, &kv.key, mod_revision, is_next, written)
@@ -137,7 +146,7 @@ impl Import {
     /// Ends the import with the revision of the store, and its oldest revision that can be read; -1
     /// if it was never compacted.
     pub fn finish(self, auth: AuthStore, revision: i64, compacted: i64) -> Imported {
-        let Self { mut mvcc, mut leases, last, torn } = self;
+        let Self { mut mvcc, mut leases, last, torn, has_leased_keys } = self;
         let reported = Revision::new(compacted).max(Revision::NEVER);
         let revision = Revision::new(revision).max(last).max(reported).max(Revision::FRESH);
         let mut compacted = reported.max(torn);
@@ -147,7 +156,7 @@ impl Import {
         }
         mvcc.end_import(revision, compacted);
         let mut missing_leases = Vec::new();
-        for (key, lease) in mvcc.attached() {
+        for (key, lease) in has_leased_keys.then(|| mvcc.attached()).into_iter().flatten() {
             if !leases.contains(lease) {
                 missing_leases.push(lease);
                 _ = leases.grant(lease, LEASE_TTL_MAX);

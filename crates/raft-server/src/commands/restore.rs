@@ -33,6 +33,7 @@ use crate::member::state_machine::Machine;
 
 mod etcd;
 mod point;
+mod prefetch;
 mod replay;
 
 /// The help of `raftd restore`.

@@ -7,14 +7,15 @@ use std::fs::File;
 use std::io::{ErrorKind, Read, Seek};
 use std::thread;
 
-use raft_api::authpb;
 use raft_api::etcdserverpb::AlarmType;
+use raft_api::{authpb, mvccpb};
 use raft_etcd::{
     Contents, Database, DatabaseError, History, LogError, MemberError, RecordKey, StoppedMember,
     bucket, verify_hash,
 };
 use raft_kv::{AuthChange, AuthStore, Import, Imported, KeyValue, KvStore, PasswordHash};
 
+use super::prefetch::for_each_prefetched;
 use super::replay::Replay;
 use super::{RestoreError, RestoreOptions};
 use crate::store::protobuf::access;
@@ -107,7 +108,7 @@ pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, Restore
 }
 
 /// Makes a store of a database.
-fn take_over<R: Read + Seek>(
+fn take_over<R: Read + Seek + Send>(
     options: &RestoreOptions,
     database: &mut Database<R>,
     contents: &Contents,
@@ -121,29 +122,17 @@ fn take_over<R: Read + Seek>(
     }
     let (mut revision, mut history) = (0, History::new(contents));
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
-    for entry in database.entries(&keys) {
+    let records = database.entries(&keys).map(|entry| {
         let (key, value) = entry?;
-        let (record, kv) = RecordKey::parse_entry(&key, value)?;
+        RecordKey::parse_entry(&key, value).inspect(|(record, kv)| history.take(*record, kv))
+    });
+    let take = |(record, kv): (RecordKey, mvccpb::KeyValue)| {
         revision = record.main;
-        history.take(record, &kv);
-        let added = if kv.key.is_empty() {
-            Ok(())
-        } else if record.is_deletion {
-            import.delete(&kv.key, revision)
-        } else {
-            import.put(&KeyValue {
-                key: kv.key[..].into(),
-                value: kv.value[..].into(),
-                create_revision: kv.create_revision,
-                mod_revision: revision,
-                version: kv.version,
-                lease: kv.lease,
-            })
-        };
-        added.map_err(|what| {
+        import_record(&mut import, record, &kv).map_err(|what| {
             invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
-        })?;
-    }
+        })
+    };
+    for_each_prefetched(records, |(_, kv)| kv.key.len() + kv.value.len(), take)?;
     // Zero means that there was no compaction. Otherwise no read or watch may depend on the missing
     // history.
     let compacted = if history.whole_from() > 0 { history.whole_from() } else { -1 };
@@ -176,6 +165,27 @@ fn take_over<R: Read + Seek>(
         ));
     }
     Ok(store)
+}
+
+fn import_record(
+    import: &mut Import,
+    record: RecordKey,
+    kv: &mvccpb::KeyValue,
+) -> Result<(), String> {
+    if kv.key.is_empty() {
+        Ok(())
+    } else if record.is_deletion {
+        import.delete(&kv.key, record.main)
+    } else {
+        import.put(&KeyValue {
+            key: kv.key[..].into(),
+            value: kv.value[..].into(),
+            create_revision: kv.create_revision,
+            mod_revision: record.main,
+            version: kv.version,
+            lease: kv.lease,
+        })
+    }
 }
 
 /// Users and roles. A part that grants nothing is left out with a note.
