@@ -11,7 +11,8 @@
 
 use std::sync::Arc;
 
-use raft_core::codec::decode_membership;
+use bytes::Bytes;
+use raft_core::codec::{decode_membership, encode_membership};
 use raft_core::{
     Base, EntryId, HardState, Index, Membership, Payload, PayloadKind, Persist, Restored,
     SnapshotMeta, Term,
@@ -76,14 +77,35 @@ pub(crate) const COUNTER_MAX: u64 = 1_000_000_000_000_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
     hard_state: HardState,
-    /// Shared by clones, like the other memberships: every Checkpoint needs a clone.
-    created: Option<Arc<Membership>>,
+    created: Option<EncodedMembership>,
+    /// Shared by clones, like the memberships: every Checkpoint needs a clone.
     snapshot: Option<Arc<SnapshotMeta>>,
     base: EntryId,
     /// First index of each run of equal terms, ascending.
     terms: Vec<(Index, Term)>,
     last: EntryId,
-    memberships: Vec<Arc<Membership>>,
+    memberships: Vec<EncodedMembership>,
+}
+
+/// A membership in the form that it has on the disk. Decoded, it takes over a kilobyte, and a log
+/// has one for each leader since its snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct EncodedMembership {
+    index: Index,
+    bytes: Arc<[u8]>,
+}
+
+impl From<Membership> for EncodedMembership {
+    fn from(membership: Membership) -> Self {
+        Self { index: membership.id().index, bytes: encode_membership(&membership)[..].into() }
+    }
+}
+
+impl EncodedMembership {
+    fn decode(&self) -> Membership {
+        let bytes = Bytes::from_owner(Arc::clone(&self.bytes));
+        decode_membership(bytes).expect("the constructors of a membership check what decoding does")
+    }
 }
 
 /// Takes over a restored state, which the caller has validated.
@@ -91,12 +113,12 @@ impl From<Restored> for LogState {
     fn from(state: Restored) -> Self {
         Self {
             hard_state: state.hard_state,
-            created: state.created.map(Arc::new),
+            created: state.created.map(Into::into),
             snapshot: state.snapshot.map(Arc::new),
             base: state.base,
             terms: state.terms,
             last: state.last,
-            memberships: state.memberships.into_iter().map(Arc::new).collect(),
+            memberships: state.memberships.into_iter().map(Into::into).collect(),
         }
     }
 }
@@ -174,12 +196,12 @@ impl LogState {
     pub fn restored(&self) -> Restored {
         Restored {
             hard_state: self.hard_state,
-            created: self.created.as_deref().cloned(),
+            created: self.created.as_ref().map(EncodedMembership::decode),
             snapshot: self.snapshot().cloned(),
             base: self.base,
             terms: self.terms.clone(),
             last: self.last,
-            memberships: self.memberships.iter().map(|held| (**held).clone()).collect(),
+            memberships: self.memberships.iter().map(EncodedMembership::decode).collect(),
             tail: Vec::new(),
             holes: Vec::new(),
         }
@@ -206,7 +228,7 @@ impl LogState {
             "a group is created once, before anything else",
             membership.id(),
         )?;
-        self.created = Some(Arc::new(membership));
+        self.created = Some(membership.into());
         Ok(())
     }
 
@@ -226,7 +248,7 @@ impl LogState {
             Some((_, term)) => EntryId::new(*term, from.prev()),
             None => self.base,
         };
-        let keep = self.memberships.partition_point(|membership| membership.id().index < from);
+        let keep = self.memberships.partition_point(|membership| membership.index < from);
         self.memberships.truncate(keep);
         Ok(())
     }
@@ -258,7 +280,7 @@ impl LogState {
             self.memberships.clear();
             (self.base, self.last) = (covered, covered);
         }
-        let gone = self.memberships.partition_point(|kept| kept.id().index <= covered.index);
+        let gone = self.memberships.partition_point(|kept| kept.index <= covered.index);
         self.memberships.drain(..gone);
         self.snapshot = Some(Arc::new(snapshot));
         Ok(())
@@ -294,7 +316,7 @@ impl LogState {
         if let Some(payload) = payload {
             let membership = decode_membership(payload.bytes().clone()).ok();
             self.check(membership.is_some(), "a membership entry carries a membership", id)?;
-            let brought = membership.map(|membership| Arc::new(membership.brought_by(id)));
+            let brought = membership.map(|membership| membership.brought_by(id).into());
             self.memberships.extend(brought);
         }
         if self.terms.last().is_none_or(|(_, term)| *term != id.term) {

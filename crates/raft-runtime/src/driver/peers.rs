@@ -12,7 +12,8 @@ use bytes::Bytes;
 use raft_core::{Incarnation, Member, NodeId};
 use raft_net::{PeerAddress, PeerList, Transport};
 
-pub(crate) type Members = BTreeMap<NodeId, Member>;
+/// The members of a group. Each group keeps one, and the smallest map has room for eleven.
+pub(crate) type Members = Vec<(NodeId, Member)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
@@ -32,12 +33,13 @@ struct Peer {
 
 impl Peers {
     /// Notes that the members of one group have changed.
-    pub(crate) fn replace(&mut self, before: &Members, after: &Members) {
+    pub(crate) fn replace(&mut self, before: &[(NodeId, Member)], after: &[(NodeId, Member)]) {
         let key = |member: &Member| (member.address.clone(), member.incarnation);
         for (node, member) in after {
             let peer = self.nodes.entry(*node).or_default();
             *peer.listed.entry(key(member)).or_default() += 1;
-            let old = before.get(node).filter(|old| old.address != member.address);
+            let old = before.iter().find_map(|(it, old)| (it == node).then_some(old));
+            let old = old.filter(|old| old.address != member.address);
             // A replica that catches up repeats old changes. Other groups have a third address
             // then.
             let is_newest = |old: &Member| {

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use raft_core::{Body, GroupId, NodeId, Time};
+use raft_core::{Body, GroupId, Member, NodeId, Time};
 use raft_net::{InboundHandler, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
@@ -195,8 +195,9 @@ impl Registry {
         &self,
         transport: &dyn Transport,
         id: GroupId,
-        members: Members,
+        members: BTreeMap<NodeId, Member>,
     ) {
+        let members = Members::from_iter(members);
         // The lock is held until the end, so that an earlier list cannot replace a later one.
         let mut peers = self.peers.lock();
         let mut all = self.all.write();
