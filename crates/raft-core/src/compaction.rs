@@ -26,7 +26,8 @@ pub struct SnapshotPolicy {
     pub entries: u64,
     /// A snapshot is taken when this many bytes of entries have been applied since the last one, or
     /// as many as its size if that is larger, at most `pinned_bytes_max`. Default 256 MiB; 0
-    /// disables it.
+    /// disables it. A node with one group also takes one when its log has grown on the disk by one
+    /// and a half times these bytes, or that size.
     pub bytes: u64,
     /// Entries kept behind the snapshot. Default 5,000.
     pub keep_entries: u64,

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_runtime::{
-    Change, ChangeRequest, Consistency, EntryId, FatalError, FileStorage, InMemoryStateMachine,
-    Index, Loopback, Member, MemoryStorage, NodeId, Promotion, Raft, RaftConfig, ReadError,
-    SnapshotCompression, SnapshotError, SnapshotPolicy, SnapshotSource, StartError, StateMachine,
-    bootstrap,
+    Change, ChangeRequest, Consistency, EntryId, FatalError, FileOptions, FileStorage,
+    InMemoryStateMachine, Index, Loopback, Member, MemoryStorage, NodeId, Promotion, Raft,
+    RaftConfig, ReadError, SnapshotCompression, SnapshotError, SnapshotPolicy, SnapshotSource,
+    StartError, StateMachine, bootstrap,
 };
 
 fn config(config: RaftConfig) -> RaftConfig {
@@ -187,5 +187,39 @@ async fn a_group_begins_with_the_state_it_was_founded_with() {
     assert_eq!(nodes[2].read(Consistency::Linearizable, "key49").await.unwrap(), "49");
     for node in nodes {
         node.shutdown().await;
+    }
+}
+
+/// Each command takes a page of the log, which is hundreds of times its size. The bytes of the
+/// entries never reach the limit of the policy, and no process writes as much as the log may take.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_come_one_by_one_do_not_outgrow_the_disk_also_across_restarts() {
+    const SEGMENT_BYTES: u64 = 128 << 10;
+    let policy = SnapshotPolicy {
+        entries: 0,
+        bytes: 2 * SEGMENT_BYTES,
+        keep_entries: 10,
+        ..SnapshotPolicy::default()
+    };
+    for (starts, commands) in [(1, 1200), (20, 60)] {
+        let root = tempfile::tempdir().unwrap();
+        let mut longest = 0;
+        for _ in 0..starts {
+            let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
+            let node = Raft::builder(RaftConfig::new(1, vec![]).with_snapshots(policy))
+                .storage(FileStorage::open_with_options(root.path(), options).unwrap())
+                .state_machine(InMemoryStateMachine::new())
+                .transport(Loopback::network().join())
+                .start()
+                .unwrap();
+            for _ in 0..commands {
+                node.propose("key\0value").await.unwrap();
+                longest = longest.max(node.metrics().storage().segments);
+            }
+            node.shutdown().await;
+        }
+        // Without snapshots there would be 42 or more. A snapshot takes a while, in which the log
+        // grows further.
+        assert!(longest <= 20, "{longest} segments with {starts} starts");
     }
 }

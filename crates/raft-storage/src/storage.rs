@@ -328,7 +328,7 @@ impl SyncMode {
     }
 }
 
-/// Counters since the storage was opened. They only grow.
+/// Counters since the storage was opened, and the present size of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StorageStats {
@@ -357,6 +357,8 @@ pub struct StorageStats {
     pub unsynced_bytes: u64,
     /// Number of segments of the WAL, including the active one.
     pub segments: u64,
+    /// Size of the segments before the active one, in bytes.
+    pub closed_segments_bytes: u64,
     /// Segments removed because snapshots cover them.
     pub segments_removed: u64,
     /// Removed segments whose files are kept for reuse.

@@ -257,8 +257,8 @@ impl GroupDisk {
         self.disk.submit(Job::Load(Arc::clone(&self.submitter), load));
     }
 
-    pub(crate) fn state(&self) -> Arc<DiskState> {
-        self.disk.state()
+    pub(crate) fn state(&self) -> &Arc<DiskState> {
+        &self.disk.shared.state
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! The loop is a task on the node's tokio runtime (`executor.rs`).
 
+mod log_growth;
 mod pause;
 mod publish;
 
@@ -30,6 +31,7 @@ use raft_storage::Query;
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
+pub(crate) use self::log_growth::LogGrowth;
 use self::pause::{Pause, brings_entries};
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
@@ -78,6 +80,8 @@ pub(crate) struct GroupLoop {
     pub(crate) is_loaded: bool,
     /// Set while a timeout waits for those of other groups.
     pub(crate) turn: Option<Turn>,
+    /// `None` on a host, whose shared log has a limit of its own.
+    pub(crate) log_growth: Option<LogGrowth>,
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
     /// The message of the panic that stopped the node.
@@ -269,6 +273,7 @@ impl GroupLoop {
             Input::Persisted(persisted, at) => {
                 self.node.handle_persisted(now, persisted);
                 self.stages.persist(self.node.state().log().durable(), at);
+                self.limit_log(now);
             }
             Input::Loaded(loaded) => self.node.handle_loaded(now, loaded),
             Input::Applied(applied, at) => {

@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::disk_thread::{Disk, DiskSettings};
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::GroupLoop;
+use crate::driver::group_loop::{GroupLoop, LogGrowth};
 use crate::driver::log_limit::LogLimit;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
@@ -79,7 +79,7 @@ impl Resources {
         let log_limit = if registry.is_host {
             LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade())
         } else {
-            // A single group limits its log with its own snapshots.
+            // A single group limits its log itself (`group_loop/log_growth.rs`).
             LogLimit::new(u64::MAX, false)
         };
         let disk = Disk::start(
@@ -133,7 +133,7 @@ impl Resources {
             metrics: Metrics {
                 shared: Arc::clone(&shared),
                 transport: Arc::clone(&self.transport),
-                storage: disk.state(),
+                storage: self.disk.state(),
                 snapshots: Arc::clone(manager),
                 clock: *clock,
                 group: self.registry.is_host.then_some(id),
@@ -154,6 +154,8 @@ impl Resources {
                 registry: Arc::clone(&self.registry),
             },
         );
+        let log_growth =
+            LogGrowth::new(settings.config.snapshots.bytes, node.state().log().snapshot());
         let group_loop = GroupLoop {
             group: id,
             span,
@@ -178,6 +180,7 @@ impl Resources {
             lost: Vec::new(),
             is_loaded: false,
             turn: None,
+            log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,
             panic: None,
             running: Arc::clone(&running),

@@ -490,6 +490,8 @@ impl Wal {
         let needed = self.segments.split_off(&oldest);
         self.obsolete.extend(core::mem::replace(&mut self.segments, needed).into_keys());
         self.stats.segments = self.segments.len() as u64;
+        self.stats.closed_segments_bytes =
+            self.segments.values().rev().skip(1).map(|segment| segment.bytes).sum();
         Ok(())
     }
 
