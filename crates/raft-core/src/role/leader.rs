@@ -464,6 +464,7 @@ impl Leader {
     fn heartbeat(&mut self, state: &mut ServerState, out: &mut Outbox) {
         self.begin_round(state);
         self.heartbeat_at = self.next_heartbeat(state);
+        self.notice.leave_with_heartbeat();
         let loss_rounds = state.config.rounds_per_timeout();
         for progress in self.progress.values_mut() {
             progress.on_heartbeat(self.round, loss_rounds);
@@ -541,6 +542,9 @@ impl Leader {
         self.send_reports(state, out);
         let mut context = self.append_context(state);
         let round_trip = self.broadcast.bound();
+        if state.is_overloaded && state.config.idle_interval().is_some() {
+            self.notice.wait_longer(state.now, context.commit, round_trip);
+        }
         context.is_commit_due = !self.notice.waits(state.now, context.commit, round_trip);
         mark!("commit-waits-for-entries", !context.is_commit_due);
         let mut has_entries = false;

@@ -177,3 +177,44 @@ fn an_overloaded_leader_sends_three_heartbeats_in_an_election_timeout() {
         assert!(wait <= interval && wait > interval / 16 * 15, "{wait:?}");
     }
 }
+
+/// A leader whose command both followers acknowledged, and the messages that it sent because of
+/// that. Its heartbeats took `round_trip`.
+fn after_a_commit(is_overloaded: bool, round_trip: Duration) -> (Bench, Vec<Message>) {
+    let mut leader = leading(0);
+    leader.raft.set_overloaded(is_overloaded);
+    let sent = leader.times_out();
+    leader.pass(round_trip);
+    answer(&mut leader, &sent);
+    let sent = leader.propose("x", 7);
+    let told = sent.iter().flat_map(|request| leader.hears_matched(request)).collect();
+    (leader, told)
+}
+
+fn commits(sent: &[Message]) -> Vec<u64> {
+    appends(sent).iter().map(|(_, request)| request.leader_commit.get()).collect()
+}
+
+#[test]
+fn an_overloaded_leader_sends_the_commit_index_with_the_next_entries() {
+    let round_trip = Duration::from_millis(1);
+    let (leader, told) = after_a_commit(false, round_trip);
+    assert_eq!(commits(&told), [leader.commit(); 2]);
+
+    let (mut leader, told) = after_a_commit(true, round_trip);
+    assert_eq!(told, []);
+    assert_eq!(commits(&leader.propose("y", 8)), [leader.commit(); 2]);
+}
+
+#[test]
+fn without_entries_the_commit_index_waits_some_round_trips_and_at_most_for_a_heartbeat() {
+    let (mut leader, _) = after_a_commit(true, Duration::from_micros(200));
+    assert!(wait(&leader) < HEARTBEAT / 4, "{:?}", wait(&leader));
+    assert_eq!(commits(&leader.times_out()), [leader.commit(); 2]);
+
+    let longest = Bench::config(1, 3).election_timeout_min / 3;
+    let (mut leader, _) = after_a_commit(true, longest / 2);
+    assert!(wait(&leader) <= longest / 2, "{:?}", wait(&leader));
+    assert_eq!(commits(&leader.times_out()), [leader.commit(); 2]);
+    assert!(wait(&leader) > longest / 16 * 15, "the heartbeat has ended the wait");
+}

@@ -27,7 +27,26 @@ const FOLLOWED_MIN: u32 = 8;
 /// a host's timers.
 const WAIT: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(10));
 
+/// The number of round trips for which the commit index waits on an overloaded host. The wait grows
+/// with the load, and ends with the next heartbeat at the latest.
+const OVERLOADED_ROUND_TRIPS: u32 = 8;
+
 impl CommitNotice {
+    /// Lets a new commit index wait although entries have not followed the last ones, because an
+    /// overloaded host needs its time for commands.
+    pub(super) fn wait_longer(&mut self, now: Time, commit: Index, round_trip: Duration) {
+        if commit > self.commit {
+            let wait = round_trip.saturating_mul(OVERLOADED_ROUND_TRIPS).max(WAIT.0);
+            self.until.get_or_insert_with(|| now.after(wait));
+            self.followed = self.followed.max(FOLLOWED_MIN);
+        }
+    }
+
+    /// Ends the wait, because a heartbeat carries the commit index.
+    pub(super) const fn leave_with_heartbeat(&mut self) {
+        self.until = None;
+    }
+
     /// Whether the commit index can wait for entries. The leader calls it before it builds
     /// messages.
     pub(super) fn waits(&mut self, now: Time, commit: Index, round_trip: Duration) -> bool {
