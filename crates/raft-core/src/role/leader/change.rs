@@ -258,6 +258,10 @@ impl Leader {
     /// Records the observed incarnations of voters: from now on messages of another disk under the
     /// same id are refused. Gives a group of version 0.1 its history once all members can read it.
     fn record(&mut self, state: &mut ServerState, out: &mut Outbox) -> bool {
+        let is_recorded = |node: &NodeId| state.membership.recorded(*node).is_some();
+        if state.membership.history.is_some() && state.membership.voters().iter().all(is_recorded) {
+            return false;
+        }
         let mut next = state.membership.clone();
         for node in state.membership.voters() {
             let observed = if *node == state.me.node {
