@@ -56,6 +56,14 @@ struct Entry {
     members: Members,
 }
 
+impl Entry {
+    /// Whether the group has no main loop yet. Reading the count of references instead would cost
+    /// each message a cache miss.
+    fn is_starting(&self) -> bool {
+        self.running.ptr_eq(&Weak::new())
+    }
+}
+
 /// A warning that all groups of a host would log at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Warning {
@@ -105,7 +113,7 @@ impl Registry {
     /// The groups that are being started or deleted.
     pub(crate) fn starting(&self) -> Vec<GroupId> {
         let all = self.all.read();
-        all.iter().filter(|(_, it)| it.running.strong_count() == 0).map(|(id, _)| *id).collect()
+        all.iter().filter(|(_, it)| it.is_starting()).map(|(id, _)| *id).collect()
     }
 
     #[cfg(feature = "serde")]
@@ -230,7 +238,7 @@ impl InboundHandler for Registry {
             match all.get(&id) {
                 // Messages would fill the inbox of all groups while one of them takes long to
                 // start.
-                Some(group) if self.is_host && group.running.strong_count() == 0 => {
+                Some(group) if self.is_host && group.is_starting() => {
                     own.for_each(drop);
                 }
                 Some(group) => {
