@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,6 +139,8 @@ impl Writer {
         let mut next_ping = began;
         // TCP keeps the order, so heartbeats only arrive if the large ping before them does.
         let mut next_large = (self.class == Class::Control).then_some(began);
+        let mut ping_timer = pin!(sleep_until(next_ping));
+        let mut had_several_groups = false;
         loop {
             if now() >= next_ping {
                 let since = u64::try_from((now() - began).as_micros()).unwrap_or(u64::MAX);
@@ -151,14 +154,23 @@ impl Writer {
                     out.put_bytes(0, usize::try_from(padding).expect("a packet is small"));
                 });
                 next_ping = now() + self.local.config.ping_interval;
+                ping_timer.as_mut().reset(next_ping);
             }
             self.peer.queue(self.class).take(WRITE_BYTES, &mut batch);
+            if let Some(first) = batch.first() {
+                had_several_groups = batch.iter().any(|envelope| envelope.group != first.group);
+            }
             self.encode(&mut batch, &mut buffer);
             if buffer.is_empty() {
                 tokio::select! {
-                    // Other tasks that are ready may have messages, too: one system call sends all.
-                    () = self.peer.queue(self.class).filled() => yield_now().await,
-                    () = sleep_until(next_ping) => {}
+                    biased;
+                    () = self.peer.queue(self.class).filled() => {}
+                    () = &mut ping_timer => {}
+                }
+                // Other groups may have messages for the same write. For a single group the writer
+                // must not yield: that costs a system call, and the group's sync would come first.
+                if had_several_groups {
+                    yield_now().await;
                 }
                 continue;
             }

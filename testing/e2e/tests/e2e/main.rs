@@ -48,6 +48,7 @@ mod removal;
 mod replacing;
 mod self_operation;
 mod stop;
+mod system_calls;
 mod tls;
 #[cfg(target_os = "linux")]
 mod torture;

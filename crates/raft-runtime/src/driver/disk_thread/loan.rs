@@ -114,11 +114,16 @@ impl Loan {
                     self.end(worker, outcome);
                 }
                 loop {
+                    // The runtime runs its ready tasks before it polls this future again, so the
+                    // leader's entries go to the followers before its own write begins.
                     let due = self.state.lock().due.take();
-                    if due.is_some() || ended.is_some() {
-                        // The leader's entries go to the followers before its own write begins.
-                        yield_now().await;
+                    if due.is_some() {
                         return due;
+                    }
+                    if ended.is_some() {
+                        // The connections get a turn to send the last messages.
+                        yield_now().await;
+                        return None;
                     }
                     tokio::select! {
                         biased;
