@@ -60,12 +60,15 @@ impl Slice {
     }
 }
 
-/// Returns a percentile, the upper value if it falls between two; NaN if there are no numbers.
+/// Returns a percentile, the mean of two values if it falls exactly between them; NaN if there are
+/// no numbers.
 pub(crate) fn percentile(numbers: impl IntoIterator<Item = f64>, percent: usize) -> f64 {
     let mut sorted: Vec<f64> = numbers.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
     let last = sorted.len().saturating_sub(1);
-    sorted.get((sorted.len() * percent / 100).min(last)).copied().unwrap_or(f64::NAN)
+    let at = |place: usize| sorted.get(place.min(last)).copied().unwrap_or(f64::NAN);
+    let rank = sorted.len() * percent;
+    f64::midpoint(at(rank.saturating_sub(1) / 100), at(rank / 100))
 }
 
 /// Returns the median; NaN if there are no numbers.
@@ -81,7 +84,8 @@ mod tests {
     #[test]
     fn a_median_is_the_middle() {
         assert!((median([9.0, 1.0, 1e9]) - 9.0).abs() < 1e-9);
-        assert!((percentile([4.0, 1.0, 3.0, 2.0], 25) - 2.0).abs() < 1e-9);
+        assert!((median([4.0, 1.0, 3.0, 2.0]) - 2.5).abs() < 1e-9);
+        assert!((percentile([4.0, 1.0, 3.0, 2.0], 30) - 2.0).abs() < 1e-9);
         assert!((percentile([4.0, 1.0], 100) - 4.0).abs() < 1e-9);
         assert!(median([]).is_nan());
     }
