@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 
 use raft_core::{EntryId, NodeId};
 
@@ -97,14 +98,28 @@ impl Journal {
     /// present one.
     pub(crate) fn application(&self) -> Application {
         let mut states = Vec::new();
-        let first = self.states.range(..self.last).find(|(_, versions)| versions.len() > 1);
-        for (id, versions) in first.into_iter().chain(self.states.get_key_value(&self.last)) {
+        let first = self.first_difference().into_iter().flat_map(|ids| self.states.range(ids));
+        let first = first.filter(|(id, _)| **id != self.last);
+        for (id, versions) in first.chain(self.states.get_key_value(&self.last)) {
             let start = start(versions);
             for (whose, state) in versions {
                 states.push((format!("{whose} after {id}"), excerpt(state, start)));
             }
         }
         Application { commands: last_of(self.lines(self.last)), states }
+    }
+
+    /// The entries whose states show the first difference.
+    ///
+    /// A snapshot may end at an entry that is no command. The journal has no second state for that
+    /// entry, so what the snapshot lost shows only at the next command. The range then begins at
+    /// the command in front of the snapshot, so that the reader sees the cause.
+    fn first_difference(&self) -> Option<RangeInclusive<EntryId>> {
+        let mut states = self.states.range(..=self.last);
+        let (&first, _) = states.find(|(_, versions)| versions.len() > 1)?;
+        let before = self.commands.range(..first).next_back().map_or(first, |(id, _)| *id);
+        let has_snapshot = self.states.range(before..first).any(|(id, _)| *id != before);
+        Some(if has_snapshot { before } else { first }..=first)
     }
 }
 
@@ -191,6 +206,28 @@ mod tests {
             assert!(state.1.chars().count() < 2 * CONTEXT_CHARS, "{state:?}");
         }
         assert_eq!(states.len(), 2);
+    }
+
+    #[test]
+    fn a_snapshot_between_two_commands_is_shown_in_front_of_the_states_that_differ() {
+        let shown = |snapshot: Option<u64>| {
+            let mut journal = Journal::default();
+            for index in [4, 5, 7] {
+                journal.begin(entry(index), "Sell(1)".to_owned());
+                journal.state(entry(index), "n1".to_owned(), format!("sold: {index}"));
+            }
+            if let Some(index) = snapshot {
+                journal.state(entry(index), "n2 from a snapshot".to_owned(), "sold: 0".to_owned());
+            }
+            journal.state(entry(7), "n2".to_owned(), "sold: 1".to_owned());
+            journal.application().states.into_iter().map(|(whose, _)| whose).collect::<Vec<_>>()
+        };
+        let different = ["n1 after 7@1", "n2 after 7@1"];
+        assert_eq!(shown(None), different);
+        for index in [5, 6] {
+            let restored = format!("n2 from a snapshot after {index}@1");
+            assert_eq!(shown(Some(index)), [["n1 after 5@1", &restored], different].concat());
+        }
     }
 
     /// Of many commands the last are listed. One that ended the process has no answer.
