@@ -57,6 +57,10 @@ pub(crate) struct Store {
     /// Measures only backups, the restore, the stop and the start.
     #[arg(long)]
     only_backups: bool,
+    /// The most keys in each of the long lists. On a slow machine, etcd fails puts beside longer
+    /// ones.
+    #[arg(long, default_value_t = 250_000, value_parser = clap::value_parser!(u32).range(1..))]
+    listed: u32,
     /// Leases that end together, each with a key.
     #[arg(long, default_value_t = 100_000)]
     leases: u32,
@@ -78,9 +82,6 @@ const PUT_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Connections of the clients that put.
 const CONNECTIONS: usize = 8;
-
-/// The limit of keys in a list, which then has 500 MB.
-const LISTED_MAX: u32 = 3_300_000;
 
 /// A member with ten million keys may start for a minute.
 const START_TIME_MAX: Duration = Duration::from_mins(5);
@@ -108,6 +109,7 @@ impl Store {
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["keys"] = json!(self.keys);
         conditions["value_bytes"] = json!(self.value_bytes);
+        conditions["listed"] = json!(self.keys.min(self.listed));
         conditions["leases"] = json!(self.leases);
         conditions["watches"] = json!(self.watches);
         conditions["puts_per_second"] = json!(self.rate);
@@ -201,13 +203,13 @@ impl Store {
         Ok(())
     }
 
-    /// Four slow clients list up to 500 MB each.
+    /// Four slow clients list the first keys, each in one answer.
     async fn long_lists(
         &self,
         members: &Members,
         figures: &mut Vec<Figure>,
     ) -> Result<(), BenchError> {
-        let keys = self.keys.min(LISTED_MAX);
+        let keys = self.keys.min(self.listed);
         log_progress(&format!("{}: four lists of {keys} keys", members.name));
         let (began, before) = (now(), members.resident_bytes());
         let (mut peak, mut took) = (before, Duration::ZERO);
