@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_runtime::{
-    Change, ChangeRequest, Consistency, EntryId, FatalError, FileOptions, FileStorage,
-    InMemoryStateMachine, Index, Loopback, Member, MemoryStorage, NodeId, Promotion, Raft,
+    Change, ChangeRequest, Consistency, EntryId, FatalError, FileOptions, FileStorage, GroupHost,
+    GroupId, InMemoryStateMachine, Index, Loopback, Member, MemoryStorage, NodeId, Promotion, Raft,
     RaftConfig, ReadError, SnapshotCompression, SnapshotError, SnapshotPolicy, SnapshotSource,
     StartError, StateMachine, bootstrap,
 };
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 fn config(config: RaftConfig) -> RaftConfig {
     config
@@ -222,4 +224,75 @@ async fn commands_that_come_one_by_one_do_not_outgrow_the_disk_also_across_resta
         // grows further.
         assert!(longest <= 20, "{longest} segments with {starts} starts");
     }
+}
+
+/// A state whose snapshot never ends. It tells the test when the snapshot is being written.
+#[derive(Clone, Default)]
+struct Endless(Arc<Notify>);
+
+impl StateMachine for Endless {
+    fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
+        Ok(Bytes::new())
+    }
+
+    fn query(&self, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        Ok(Box::new(self.clone()))
+    }
+
+    fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        Ok(())
+    }
+}
+
+impl SnapshotSource for Endless {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.0.notify_one();
+        Ok(Some(Bytes::from_static(b"x")))
+    }
+}
+
+/// Stops a node while it writes a snapshot of its group, and checks that no file of it is left.
+async fn stop_during_snapshot(group: &Raft, state: &Endless, root: &Path, stop: impl Future) {
+    group.propose("key\0kept").await.expect("the group serves");
+    let stop = async {
+        state.0.notified().await;
+        timeout(Duration::from_secs(30), stop).await.expect("the stop gives up the snapshot");
+    };
+    let (snapshot, ()) = tokio::join!(group.snapshot(), stop);
+    assert!(snapshot.is_err(), "{snapshot:?}");
+    assert_eq!(root.join("snapshots").read_dir().expect("it was created").count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_gives_up_the_snapshot_that_is_being_written_and_loses_nothing() {
+    let (network, root) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let state = Endless::default();
+    let node = Raft::builder(config(RaftConfig::new(1, vec![])))
+        .storage(FileStorage::open(root.path()).unwrap())
+        .state_machine(state.clone())
+        .transport(network.join())
+        .start()
+        .unwrap();
+    stop_during_snapshot(&node, &state, root.path(), node.shutdown()).await;
+
+    let node = start(&network, root.path(), config(RaftConfig::new(1, vec![])));
+    assert_eq!(node.read(Consistency::Linearizable, "key").await.unwrap(), "kept");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_stops_gives_up_the_snapshot_of_a_group() {
+    let (root, state, id) = (tempfile::tempdir().unwrap(), Endless::default(), GroupId::new(1));
+    let machine = state.clone();
+    let host = GroupHost::builder(config(RaftConfig::join(1)))
+        .storage(FileStorage::open(root.path()).unwrap())
+        .transport(Loopback::network().join())
+        .start_groups(move |group| group.state_machine(machine.clone()));
+    let host = host.await.unwrap();
+    host.create_groups([id], [(1, "")]).await.unwrap();
+    stop_during_snapshot(&host.raft(id).unwrap(), &state, root.path(), host.shutdown()).await;
 }

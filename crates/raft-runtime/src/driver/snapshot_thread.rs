@@ -2,14 +2,17 @@
 //! peers.
 //!
 //! * Snapshots are written in the background, one at a time, and by one member after the other.
+//! * A stop gives up the snapshot that is being written, because no log could name it any more.
 //! * The transport does the fetching. If a fetch is interrupted, the received chunks are kept, and
 //!   the next one fetches the rest.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_core::{
     Capture, Chunk, ChunkSink, Fetch, FetchOutcome, GroupId, SnapshotError, SnapshotSource, Time,
 };
@@ -88,6 +91,7 @@ pub(crate) struct SnapshotAccess {
 /// The handle of the snapshot thread.
 pub(crate) struct Snapshots {
     pub(crate) jobs: Jobs,
+    is_stopping: Arc<AtomicBool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -112,7 +116,15 @@ impl Snapshots {
         clock: Clock,
         pool: Option<Pool>,
     ) -> std::io::Result<Self> {
-        let worker = Worker { jobs: jobs.clone(), manager, transport, clock, pool };
+        let worker = Worker {
+            jobs: jobs.clone(),
+            is_stopping: Arc::default(),
+            manager,
+            transport,
+            clock,
+            pool,
+        };
+        let is_stopping = Arc::clone(&worker.is_stopping);
         let builder = std::thread::Builder::new().name("raft-snapshot".into());
         let left = jobs.clone();
         let thread = builder.spawn(move || {
@@ -120,11 +132,12 @@ impl Snapshots {
             // Closing drops the remaining jobs, so that their callers get an error.
             left.0.close();
         })?;
-        Ok(Self { jobs, thread: Mutex::new(Some(thread)) })
+        Ok(Self { jobs, is_stopping, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Waits until the thread has finished its current job.
+    /// Waits until the thread has ended, which a snapshot delays by one chunk at most.
     pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         self.jobs.submit(Job::Stop);
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
@@ -136,6 +149,7 @@ impl Snapshots {
 
 struct Worker {
     jobs: Jobs,
+    is_stopping: Arc<AtomicBool>,
     manager: Arc<SnapshotManager>,
     transport: Arc<dyn Transport>,
     clock: Clock,
@@ -200,9 +214,13 @@ impl Worker {
     fn build(&self, Build { to, capture, mut source, .. }: Build, patience: Duration) {
         let (group, _entered) = (to.id, to.span.clone().entered());
         let began = self.clock.now();
+        let write = |source: &mut dyn SnapshotSource| {
+            let mut source = UntilStop { source, is_stopping: &self.is_stopping };
+            self.manager.build(group, &capture, &mut source)
+        };
         let built = if let Some(pool) = &self.pool {
             let mut source = IsolatedSource::start(source, to.clone(), pool, patience);
-            let built = self.manager.build(group, &capture, &mut source);
+            let built = write(&mut source);
             if source.is_late {
                 tracing::error!(
                     ?patience,
@@ -218,7 +236,7 @@ impl Worker {
             }
             built
         } else {
-            self.manager.build(group, &capture, &mut *source)
+            write(&mut *source)
         };
         let captured = match built {
             Ok(snapshot) => {
@@ -226,6 +244,7 @@ impl Worker {
                 self.manager.note_work(SnapshotWork::Build, (group, snapshot.id), time);
                 capture.into_captured(snapshot)
             }
+            Err(_) if self.is_stopping.load(Ordering::Relaxed) => return,
             Err(error) => {
                 tracing::error!(%error, upto = %capture.last_included(), "cannot take a snapshot");
                 capture.into_failed()
@@ -262,6 +281,21 @@ impl Worker {
                 false
             }
         }
+    }
+}
+
+/// A source that fails once the node stops.
+struct UntilStop<'a> {
+    source: &'a mut dyn SnapshotSource,
+    is_stopping: &'a AtomicBool,
+}
+
+impl SnapshotSource for UntilStop<'_> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(SnapshotError::Io("the node stopped".into()));
+        }
+        self.source.next_chunk()
     }
 }
 
