@@ -17,7 +17,7 @@ use raft_kv::{AuthChange, AuthStore, Import, Imported, KeyValue, KvStore, Passwo
 
 use super::prefetch::for_each_prefetched;
 use super::replay::Replay;
-use super::{RestoreError, RestoreOptions};
+use super::{RestoreError, RestoreOptions, drop_in_background};
 use crate::store::protobuf::access;
 
 /// A store that was taken over from etcd.
@@ -142,6 +142,7 @@ fn take_over<R: Read + Seek + Send>(
         }
         checked => checked?,
     }
+    drop_in_background(history);
     let auth = auth_of(contents, notes).map_err(|what| invalid(bucket::AUTH, what))?;
     let Imported { store, missing_leases, .. } = import.finish(auth, revision, compacted);
     if !missing_leases.is_empty() {
