@@ -17,29 +17,33 @@ use crate::schema::{Contents, RecordKey};
 /// The records of the bucket `key` that were read so far.
 #[derive(Debug)]
 pub struct History {
+    gaps: Gaps,
+    /// The version and the revision of the creation of each key that exists.
+    keys: BTreeMap<Box<[u8]>, (i64, i64)>,
+}
+
+/// A [`History`] for a reader that has an index of the keys, and so needs no second one.
+#[derive(Debug)]
+pub struct Gaps {
     /// Records up to this revision may have been removed.
     compacted: i64,
     /// Revision and number of the last record behind the compacted revision.
     last: (i64, i64),
-    /// The version and the revision of the creation of each key that exists.
-    keys: BTreeMap<Box<[u8]>, (i64, i64)>,
     whole_from: i64,
     first_loss: Option<String>,
 }
 
-impl History {
+impl Gaps {
     /// Begins before the first record of a database.
     pub fn new(contents: &Contents) -> Self {
         // A new store has revision 1 without a record.
         let (compacted, whole_from) =
             (contents.compacted_revision.max(1), contents.compacted_revision);
-        let (last, keys) = ((compacted, 0), BTreeMap::new());
-        Self { compacted, last, keys, whole_from, first_loss: None }
+        Self { compacted, last: (compacted, 0), whole_from, first_loss: None }
     }
 
-    /// Takes the next record, as [`RecordKey::parse_entry`] returns it.
-    pub fn take(&mut self, record: RecordKey, kv: &KeyValue) {
-        let is_next_of_key = self.change_key(record, kv);
+    /// Takes the next record, with the answer whether it continues the last change of its key.
+    pub fn take(&mut self, record: RecordKey, key: &[u8], is_next_of_key: bool) {
         let RecordKey { main, sub, .. } = record;
         if main <= self.compacted {
             return;
@@ -47,7 +51,7 @@ impl History {
         let (last_main, last_sub) = std::mem::replace(&mut self.last, (main, sub));
         let next_main = last_main.saturating_add(1);
         let next_sub = if main == last_main { last_sub.saturating_add(1) } else { 0 };
-        let loss = if kv.key.is_empty() {
+        let loss = if key.is_empty() {
             let is_bump = main > next_main && sub == 0 && !record.is_deletion;
             (!is_bump).then(|| format!("a record of revision {main} is empty"))
         } else if main - 1 > next_main {
@@ -57,7 +61,7 @@ impl History {
         } else if sub != next_sub {
             Some(format!("change {next_sub} of revision {main} is missing"))
         } else if !is_next_of_key {
-            let key = kv.key.escape_ascii();
+            let key = key.escape_ascii();
             Some(format!("a change of key \"{key}\" before revision {main} is missing"))
         } else {
             return;
@@ -71,11 +75,6 @@ impl History {
         self.whole_from
     }
 
-    /// The number of keys that exist.
-    pub fn keys(&self) -> u64 {
-        self.keys.len() as u64
-    }
-
     /// Checks that nothing is lost, after the buckets of the database were read.
     ///
     /// # Errors
@@ -86,6 +85,38 @@ impl History {
         let losses = [self.first_loss.as_deref(), database.first_loss.as_deref()];
         let losses: Vec<&str> = losses.into_iter().flatten().collect();
         if losses.is_empty() { Ok(()) } else { Err(DatabaseError::Lost(losses.join(" and "))) }
+    }
+}
+
+impl History {
+    /// Begins before the first record of a database.
+    pub fn new(contents: &Contents) -> Self {
+        Self { gaps: Gaps::new(contents), keys: BTreeMap::new() }
+    }
+
+    /// Takes the next record, as [`RecordKey::parse_entry`] returns it.
+    pub fn take(&mut self, record: RecordKey, kv: &KeyValue) {
+        let is_next_of_key = self.change_key(record, kv);
+        self.gaps.take(record, &kv.key, is_next_of_key);
+    }
+
+    /// See [`Gaps::whole_from`].
+    pub fn whole_from(&self) -> i64 {
+        self.gaps.whole_from()
+    }
+
+    /// The number of keys that exist.
+    pub fn keys(&self) -> u64 {
+        self.keys.len() as u64
+    }
+
+    /// Checks that nothing is lost, after the buckets of the database were read.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Gaps::check`].
+    pub fn check<R>(&self, database: &Database<R>) -> Result<(), DatabaseError> {
+        self.gaps.check(database)
     }
 
     /// Returns whether the change continues the last one of its key.

@@ -62,7 +62,7 @@ mod schema;
 mod snapshot;
 mod write;
 
-pub use self::history::History;
+pub use self::history::{Gaps, History};
 pub use self::log::{Log, LogEntry, LogError};
 pub use self::member::{MemberError, StoppedMember};
 pub use self::read::{Bucket, Database, DatabaseError, Entries};

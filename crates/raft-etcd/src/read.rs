@@ -23,6 +23,8 @@ pub struct Database<R> {
     /// Pages in use or free; all numbers are below.
     pages: u64,
     root: u64,
+    /// The page at which the file stands, if that is known. Reading it needs no seek.
+    next_page: Option<u64>,
     /// The first of the pages read so far that has lost entries.
     pub(crate) first_loss: Option<String>,
 }
@@ -166,7 +168,7 @@ impl<R: Read + Seek> Database<R> {
             let what = format!("the file ends after {len} bytes, expected {expected}");
             return Err(damaged(len / page_bytes, what));
         }
-        Ok(Self { file, page_bytes, pages, root, first_loss: None })
+        Ok(Self { file, page_bytes, pages, root, next_page: None, first_loss: None })
     }
 
     /// Returns the error for a file without valid meta data.
@@ -233,17 +235,20 @@ impl<R: Read + Seek> Database<R> {
                 format!("the file has pages {FIRST_PAGE} to {}", self.pages),
             ));
         }
-        let mut bytes = vec![0; HEADER_BYTES];
-        self.file.seek(SeekFrom::Start(number * self.page_bytes))?;
+        if self.next_page.take() != Some(number) {
+            self.file.seek(SeekFrom::Start(number * self.page_bytes))?;
+        }
+        let mut bytes = vec![0; usize::try_from(self.page_bytes).expect("a page is small")];
         self.file.read_exact(&mut bytes)?;
         let further = u32_at(&bytes, 12).map_or(0, u64::from);
         let len = (further + 1) * self.page_bytes;
         if number + further >= self.pages || len > RUN_BYTES_MAX {
             return Err(damaged(number, format!("{further} further pages belong to it")));
         }
-        let rest = len - HEADER_BYTES as u64;
+        let rest = len - self.page_bytes;
         bytes.reserve_exact(usize::try_from(rest).unwrap_or_default());
         self.file.by_ref().take(rest).read_to_end(&mut bytes)?;
+        self.next_page = (bytes.len() as u64 == len).then_some(number + further + 1);
         let found = u64_at(&bytes, 0).unwrap_or_default();
         if found != number {
             return Err(damaged(number, format!("it has the number {found}")));

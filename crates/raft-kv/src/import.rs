@@ -6,7 +6,7 @@
 
 use crate::auth::AuthStore;
 use crate::lease::Leases;
-use crate::mvcc::{Mvcc, Place, Revision, Version, Written};
+use crate::mvcc::{Mvcc, Revision, Version, Written};
 use crate::store::KvStore;
 use crate::{KeyValue, LEASE_TTL_MAX};
 
@@ -42,6 +42,19 @@ pub struct Import {
     torn: Revision,
     /// Whether any put had a lease. Otherwise the search for attached keys is left out.
     has_leased_keys: bool,
+}
+
+/// What a put has written, for [`Import::change`]. The fields are those of [`KeyValue`].
+#[derive(Clone, Copy, Debug)]
+pub struct ImportedPut<'a> {
+    /// The value.
+    pub value: &'a [u8],
+    /// The revision that created the key.
+    pub create_revision: i64,
+    /// The number of puts since then, this one included.
+    pub version: i64,
+    /// The lease of the key; 0 for none.
+    pub lease: i64,
 }
 
 /// A store that was made from the changes of another one.
@@ -95,21 +108,9 @@ impl Import {
     ///
     /// A description of the invalid number.
     pub fn put(&mut self, kv: &KeyValue) -> Result<(), String> {
-        let KeyValue { create_revision, mod_revision, version, lease, .. } = *kv;
-        if create_revision < 1 || create_revision > mod_revision || version < 1 {
-            return Err(format!(
-                "revision {mod_revision} with version {version}, created at {create_revision}"
-            ));
-        }
-        let (place, before) = self.mvcc.newest_version(&kv.key);
-        let is_next = match before.filter(|before| !before.is_tombstone()).map(Version::written) {
-            Some(before) => (before.puts + 1, before.created.get()) == (version, create_revision),
-            None => (1, mod_revision) == (version, create_revision),
-        };
-        self.has_leased_keys |= lease != 0;
-        let created = Revision::new(create_revision);
-        let written = Written { value: &kv.value, lease, created, puts: version };
-        self.change(place, &kv.key, mod_revision, is_next, written)
+        let KeyValue { create_revision, version, lease, .. } = *kv;
+        let put = ImportedPut { value: &kv.value, create_revision, version, lease };
+        self.change(&kv.key, kv.mod_revision, Some(put)).map(drop)
     }
 
     /// Adds the deletion of a key.
@@ -118,19 +119,37 @@ impl Import {
     ///
     /// A description of the invalid number.
     pub fn delete(&mut self, key: &[u8], revision: i64) -> Result<(), String> {
-        let (place, before) = self.mvcc.newest_version(key);
-        let is_next = before.is_some_and(|before| !before.is_tombstone());
-        self.change(place, key, revision, is_next, Written::TOMBSTONE)
+        self.change(key, revision, None).map(drop)
     }
 
-    fn change(
+    /// Adds a put of a key, or its deletion if there is none. Returns whether the change continues
+    /// the last one of that key.
+    ///
+    /// # Errors
+    ///
+    /// A description of the invalid number.
+    pub fn change(
         &mut self,
-        place: Place,
         key: &[u8],
         revision: i64,
-        is_next: bool,
-        written: Written<'_>,
-    ) -> Result<(), String> {
+        put: Option<ImportedPut<'_>>,
+    ) -> Result<bool, String> {
+        let (place, before) = self.mvcc.newest_version(key);
+        let before = before.filter(|before| !before.is_tombstone()).map(Version::written);
+        let (written, is_next) = match put {
+            None => (Written::TOMBSTONE, before.is_some()),
+            Some(ImportedPut { value, create_revision, version, lease }) => {
+                if create_revision < 1 || create_revision > revision || version < 1 {
+                    return Err(format!(
+                        "revision {revision} with version {version}, created at {create_revision}"
+                    ));
+                }
+                let created = Revision::new(create_revision);
+                let expected = before.map_or((0, revision), |it| (it.puts, it.created.get()));
+                let written = Written { value, lease, created, puts: version };
+                (written, expected == (version - 1, create_revision))
+            }
+        };
         let at = Revision::new(revision);
         if key.is_empty() || at < self.last || at < Revision::FRESH || at >= self.mvcc.revision() {
             return Err(format!("revision {revision} after revision {}", self.last.get()));
@@ -139,8 +158,9 @@ impl Import {
         if !is_next {
             self.torn = at;
         }
+        self.has_leased_keys |= written.lease != 0;
         self.mvcc.record(at, place, key, written);
-        Ok(())
+        Ok(is_next)
     }
 
     /// Ends the import with the revision of the store, and its oldest revision that can be read; -1

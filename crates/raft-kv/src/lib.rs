@@ -98,7 +98,7 @@ pub use self::command::{
 };
 pub use self::error::{AuthError, DecodeError, RequestError};
 pub use self::export::Export;
-pub use self::import::{Import, Imported};
+pub use self::import::{Import, Imported, ImportedPut};
 pub use self::lease::{LEASE_TTL_MAX, LeaseChange, LeaseStatus};
 pub use self::mvcc::RangeReader;
 pub use self::response::{

@@ -146,6 +146,8 @@ impl Mvcc {
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = &'a Version> {
         let slots = self.index.slots(KeyRange::From(after.unwrap_or_default()));
+        // A store that was never compacted has none, which saves a look at every key.
+        let slots = (self.compacted != Revision::NEVER).then_some(slots).into_iter().flatten();
         slots.skip_while(move |newest| Some(newest.key()) == after).filter_map(|newest| {
             let version = self.history.version_at(newest, self.compacted)?;
             (version.modified() < self.compacted && !version.is_tombstone()).then_some(version)

@@ -478,14 +478,10 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     bootstrap(&mut storage, &raft_config(config, identity), &machine).map_err(unfinished)?;
     storage.close().map_err(|error| unfinished(StartError::Storage(error)))?;
     let keys = machine.store.stats().keys;
-    drop_in_background(machine);
+    // The outage lasts until the restore has ended, so another thread frees the millions of keys.
+    // If none can be started, they are freed here.
+    _ = std::thread::Builder::new().spawn(move || drop(machine));
     Ok(Restored { origin, keys, notes, revision, cluster, member })
-}
-
-/// Frees millions of keys on another thread, because the outage lasts until the restore has ended.
-fn drop_in_background(keys: impl Send + 'static) {
-    // If no thread can be started, the keys are freed here.
-    _ = std::thread::Builder::new().spawn(move || drop(keys));
 }
 
 /// What is restored.

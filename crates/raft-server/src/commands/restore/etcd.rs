@@ -10,14 +10,14 @@ use std::thread;
 use raft_api::etcdserverpb::AlarmType;
 use raft_api::{authpb, mvccpb};
 use raft_etcd::{
-    Contents, Database, DatabaseError, History, LogError, MemberError, RecordKey, StoppedMember,
+    Contents, Database, DatabaseError, Gaps, LogError, MemberError, RecordKey, StoppedMember,
     bucket, verify_hash,
 };
-use raft_kv::{AuthChange, AuthStore, Import, Imported, KeyValue, KvStore, PasswordHash};
+use raft_kv::{AuthChange, AuthStore, Import, Imported, ImportedPut, KvStore, PasswordHash};
 
 use super::prefetch::for_each_prefetched;
 use super::replay::Replay;
-use super::{RestoreError, RestoreOptions, drop_in_background};
+use super::{RestoreError, RestoreOptions};
 use crate::store::protobuf::access;
 
 /// A store that was taken over from etcd.
@@ -120,29 +120,30 @@ fn take_over<R: Read + Seek + Send>(
         let added = import.lease(lease.id, lease.ttl, lease.remaining_ttl);
         added.map_err(|what| invalid(bucket::LEASE, format!("lease {:x}: {what}", lease.id)))?;
     }
-    let (mut revision, mut history) = (0, History::new(contents));
+    let (mut revision, mut gaps) = (0, Gaps::new(contents));
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
     let records = database.entries(&keys).map(|entry| {
         let (key, value) = entry?;
-        RecordKey::parse_entry(&key, value).inspect(|(record, kv)| history.take(*record, kv))
+        RecordKey::parse_entry(&key, value)
     });
     let take = |(record, kv): (RecordKey, mvccpb::KeyValue)| {
         revision = record.main;
-        import_record(&mut import, record, &kv).map_err(|what| {
+        let is_next = import_record(&mut import, record, &kv).map_err(|what| {
             invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
-        })
+        })?;
+        gaps.take(record, &kv.key, is_next);
+        Ok::<_, DatabaseError>(())
     };
     for_each_prefetched(records, |(_, kv)| kv.key.len() + kv.value.len(), take)?;
     // Zero means that there was no compaction. Otherwise no read or watch may depend on the missing
     // history.
-    let compacted = if history.whole_from() > 0 { history.whole_from() } else { -1 };
-    match history.check(database) {
+    let compacted = if gaps.whole_from() > 0 { gaps.whole_from() } else { -1 };
+    match gaps.check(database) {
         Err(DatabaseError::Lost(proof)) if options.config.accept_data_loss => {
             notes.push(format!("{proof}, so keys may be missing or out of date"));
         }
         checked => checked?,
     }
-    drop_in_background(history);
     let auth = auth_of(contents, notes).map_err(|what| invalid(bucket::AUTH, what))?;
     let Imported { store, missing_leases, .. } = import.finish(auth, revision, compacted);
     if !missing_leases.is_empty() {
@@ -168,25 +169,18 @@ fn take_over<R: Read + Seek + Send>(
     Ok(store)
 }
 
+/// Returns whether the record continues the last change of its key.
 fn import_record(
     import: &mut Import,
     record: RecordKey,
     kv: &mvccpb::KeyValue,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     if kv.key.is_empty() {
-        Ok(())
-    } else if record.is_deletion {
-        import.delete(&kv.key, record.main)
-    } else {
-        import.put(&KeyValue {
-            key: kv.key[..].into(),
-            value: kv.value[..].into(),
-            create_revision: kv.create_revision,
-            mod_revision: record.main,
-            version: kv.version,
-            lease: kv.lease,
-        })
+        return Ok(true);
     }
+    let mvccpb::KeyValue { create_revision, version, lease, .. } = *kv;
+    let put = ImportedPut { value: &kv.value, create_revision, version, lease };
+    import.change(&kv.key, record.main, (!record.is_deletion).then_some(put))
 }
 
 /// Users and roles. A part that grants nothing is left out with a note.
