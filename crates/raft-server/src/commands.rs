@@ -5,6 +5,7 @@ pub mod check_config;
 pub(crate) mod data_dir;
 pub mod demo;
 pub mod dev;
+pub mod huge_pages;
 pub mod local_cluster;
 pub mod recover;
 pub mod restore;

@@ -7,13 +7,16 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
-use raft_server::commands::{Command, check_config, demo, dev, recover, restore, serve};
+use raft_server::commands::{
+    Command, check_config, demo, dev, huge_pages, recover, restore, serve,
+};
 
 /// glibc's allocator would keep what a compaction frees until the process ends.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
+    huge_pages::turn_off();
     let arguments: Vec<String> =
         std::env::args_os().skip(1).map(|text| text.to_string_lossy().into_owned()).collect();
     let environment: Vec<(String, String)> = std::env::vars_os()

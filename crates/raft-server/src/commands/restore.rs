@@ -24,6 +24,7 @@ use sha2::{Digest as _, Sha256};
 use self::etcd::TakenOver;
 pub use self::point::Point;
 use crate::commands::data_dir::{keep_etcd_out, link_log};
+use crate::commands::huge_pages::Loading;
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
@@ -442,6 +443,7 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
             }
         })?;
     }
+    let _loading = Loading::begin();
     let Source { machine, origin, mut hash, mut notes } = read(options)?;
     if options.is_for_mirror {
         machine.mirror.begin(&machine.store);

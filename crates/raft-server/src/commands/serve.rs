@@ -23,6 +23,7 @@ pub use self::process::run;
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::data_dir;
+use crate::commands::huge_pages::Loading;
 use crate::commands::recover::write::{FENCE, Fence, fence_of};
 use crate::config::self_signed::CertificateError;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
@@ -226,7 +227,9 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
     let raft = if looks_for_backups { raft.with_founding(Founding::OnRequest) } else { raft };
+    let loading = Loading::begin();
     let (member, host) = start_node(config, storage, (identity, raft), backups)?;
+    tokio::spawn(loading.until_replayed(member.raft.clone()));
     let refusals = Arc::new(Refusals::new(Arc::clone(&member.metrics)));
     let listeners = listen(&member.config, keyring.as_ref(), &refusals).await?;
     let threads = WorkerPool::start()
