@@ -36,6 +36,7 @@ pub const REGISTRY: &[Mark] = &[
     rare("leader-unreachable", "A broken connection to the leader shortens the timeout."),
     rare("leader-idle", "A leader without work sends heartbeats less often."),
     rare("leader-woken", "An idle leader has work, or a peer was lost."),
+    rare("heartbeat-spared", "Acknowledged entries take the place of a heartbeat."),
     rare("follower-idle", "A follower without news waits longer for its leader."),
     rare("append-already-here", "An append carries nothing but entries that are here."),
     rare("suffix-cut", "A conflicting tail is cut from the log."),

@@ -125,7 +125,8 @@ impl RaftNode {
     /// Tells whether the host is short of processor time. A leader with an
     /// [idle interval](RaftConfig::with_idle_heartbeat_interval) then sends heartbeats only three
     /// times in an election timeout, because those of thousands of groups would leave no time for
-    /// commands. It also lets the commit index wait longer for a message that can carry it.
+    /// commands. Entries that all followers have acknowledged count as a heartbeat, and the commit
+    /// index waits longer for a message that can carry it.
     pub fn set_overloaded(&mut self, is_overloaded: bool) {
         self.state.server.is_overloaded = is_overloaded;
     }

@@ -129,6 +129,7 @@ impl Leader {
         ticket: Option<Ticket>,
     ) -> EntryId {
         self.uncommitted_bytes += payload.cost();
+        self.idle.appended_at = state.now;
         state.log.append(state.term(), payload, ticket)
     }
 
@@ -479,6 +480,7 @@ impl Leader {
             return Transition::Stay;
         }
         self.update_idleness(state);
+        let is_spared = self.spare_heartbeat(state);
         let contact = self.rounds.front().map_or(state.now, |(_, sent)| *sent);
         let silence = state.now.since(contact.max(self.idle.ended_at));
         if silence >= state.election_timeout().1 {
@@ -497,7 +499,9 @@ impl Leader {
         self.maintain_membership(state, out);
         self.transfer_if_unfit(state, out);
         self.transfer_to_preferred(state, out);
-        self.heartbeat(state, out);
+        if !is_spared {
+            self.heartbeat(state, out);
+        }
         Transition::Stay
     }
 

@@ -214,7 +214,58 @@ fn without_entries_the_commit_index_waits_some_round_trips_and_at_most_for_a_hea
 
     let longest = Bench::config(1, 3).election_timeout_min / 3;
     let (mut leader, _) = after_a_commit(true, longest / 2);
-    assert!(wait(&leader) <= longest / 2, "{:?}", wait(&leader));
+    let committed_at = leader.now;
+    assert_eq!(leader.times_out(), [], "the command has put off the heartbeat");
     assert_eq!(commits(&leader.times_out()), [leader.commit(); 2]);
+    assert!(leader.now.since(committed_at) <= longest);
     assert!(wait(&leader) > longest / 16 * 15, "the heartbeat has ended the wait");
+}
+
+/// An overloaded leader that has sent a command half an interval after its heartbeat. Returns what
+/// it sends when the next heartbeat is due, if this many followers have acknowledged the command.
+fn at_the_heartbeat_after_a_command(acknowledged: usize) -> (Bench, Vec<Message>) {
+    let mut leader = leading(0);
+    leader.raft.set_overloaded(true);
+    let sent = leader.times_out();
+    leader.pass(wait(&leader) / 2);
+    answer(&mut leader, &sent);
+    for request in &leader.propose("x", 7)[..acknowledged] {
+        leader.hears_matched(request);
+    }
+    let sent = leader.times_out();
+    (leader, sent)
+}
+
+#[test]
+fn entries_that_all_followers_acknowledged_put_off_the_heartbeat_of_an_overloaded_leader() {
+    let longest = Bench::config(1, 3).election_timeout_min / 3;
+    let (mut leader, sent) = at_the_heartbeat_after_a_command(2);
+    assert_eq!(sent, []);
+    assert!(wait(&leader) <= longest / 2, "the interval counts from the command");
+    assert_eq!(commits(&leader.times_out()), [leader.commit(); 2]);
+
+    for acknowledged in [0, 1] {
+        let (_, sent) = at_the_heartbeat_after_a_command(acknowledged);
+        assert_eq!(appends(&sent).len(), 2, "a follower may have heard nothing");
+    }
+}
+
+#[test]
+fn a_leader_without_heartbeats_stays_while_commands_commit_and_steps_down_when_they_do_not() {
+    let config = Bench::config(1, 3);
+    let (mut leader, _) = at_the_heartbeat_after_a_command(2);
+    for ticket in 10..40 {
+        leader.pass(wait(&leader) / 2);
+        for request in &leader.propose("y", ticket) {
+            leader.hears_matched(request);
+        }
+        assert_eq!(leader.times_out(), []);
+    }
+    let cut_off_at = leader.now;
+    while leader.role() == RoleName::Leader {
+        leader.propose("z", leader.now.as_nanos());
+        leader.times_out();
+    }
+    let led = leader.now.since(cut_off_at);
+    assert!(led <= config.election_timeout_max + config.election_timeout_min / 3, "{led:?}");
 }

@@ -6,6 +6,8 @@
 //! * Both rely on the transport to report a broken connection or a silent peer. Such a report, or a
 //!   request, returns the group to the usual timers.
 
+use core::time::Duration;
+
 use super::Leader;
 use crate::server_state::ServerState;
 use crate::{Round, Time};
@@ -17,8 +19,11 @@ pub(super) struct Idle {
     quiet_after: Option<Round>,
     /// Rounds that began while the leader was idle; zero if it is not.
     rounds: u32,
-    /// When the leader was last idle. It counts as in contact with a quorum until then.
+    /// When the leader was last idle, or appended entries that spared a heartbeat. It counts as in
+    /// contact with a quorum until then.
     pub(super) ended_at: Time,
+    /// When the last entry was appended.
+    pub(super) appended_at: Time,
 }
 
 /// The number of rounds without work that all reachable followers must answer before a leader is
@@ -40,7 +45,7 @@ impl Leader {
     pub(super) fn next_heartbeat(&self, state: &mut ServerState) -> Time {
         let usual = state.config.heartbeat_interval;
         let Some(idle) = state.config.idle_interval() else { return state.now.after(usual) };
-        let longest = usual.max(state.config.election_timeout_min / 3);
+        let longest = overloaded_interval(state);
         let interval = match self.idle.rounds {
             0 if state.is_overloaded => longest,
             // While rounds are unanswered the interval grows, because more heartbeats would only
@@ -53,10 +58,26 @@ impl Leader {
             1 => usual.max(state.rng.span(idle / 4, idle)),
             _ => idle,
         };
-        let window = (interval / 16).as_nanos().max(1);
-        let at = state.now.after(interval).as_nanos();
-        let early = u64::try_from(u128::from(at) % window).unwrap_or_default();
-        Time::from_nanos(at - early)
+        aligned(state.now, interval)
+    }
+
+    /// On an overloaded host, counts the interval from the last entry if all followers have
+    /// acknowledged it, because that has shown both sides what a heartbeat would. Returns whether
+    /// the round that is due was put off.
+    pub(super) fn spare_heartbeat(&mut self, state: &ServerState) -> bool {
+        let (last, appended_at) = (state.log.last().index, self.idle.appended_at);
+        let due = aligned(appended_at, overloaded_interval(state));
+        let is_spared = state.is_overloaded
+            && state.config.idle_interval().is_some()
+            && due > state.now
+            && state.commit_index() == last
+            && self.progress.values().all(|it| it.match_index() == last && !it.is_unreachable());
+        if is_spared {
+            mark!("heartbeat-spared");
+            self.heartbeat_at = due;
+            self.idle.ended_at = self.idle.ended_at.max(appended_at);
+        }
+        is_spared
     }
 
     /// Whether the leader has work that keeps it from becoming idle.
@@ -111,4 +132,17 @@ impl Leader {
         }
         (self.idle.quiet_after, self.idle.rounds) = (None, 0);
     }
+}
+
+/// The longest interval of a group that is not idle.
+fn overloaded_interval(state: &ServerState) -> Duration {
+    state.config.heartbeat_interval.max(state.config.election_timeout_min / 3)
+}
+
+/// The end of an interval, rounded down to a multiple of a sixteenth of it.
+fn aligned(start: Time, interval: Duration) -> Time {
+    let window = (interval / 16).as_nanos().max(1);
+    let at = start.after(interval).as_nanos();
+    let early = u64::try_from(u128::from(at) % window).unwrap_or_default();
+    Time::from_nanos(at - early)
 }
