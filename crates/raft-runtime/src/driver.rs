@@ -14,3 +14,4 @@ pub(crate) mod registry;
 pub(crate) mod running;
 pub(crate) mod snapshot_thread;
 pub(crate) mod turns;
+pub(crate) mod wakes;

@@ -302,6 +302,9 @@ impl Worker {
             let age = fresh_at.remove(&ticket).map_or(Duration::ZERO, |at| now.since(at));
             (ticket, bytes.map(|bytes| Response { id, bytes, age }).map_err(Refusal::Session))
         });
-        self.shared.tickets.close(answers);
+        match self.registry.crowded_wakes() {
+            Some(wakes) => wakes.when_done(self.shared.tickets.store(answers)),
+            None => self.shared.tickets.close(answers),
+        }
     }
 }

@@ -15,6 +15,7 @@ mod loan;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
+use std::task::{Wake, Waker};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -64,6 +65,7 @@ type StorageUse = Box<dyn FnOnce(&mut dyn Storage) + Send>;
 pub(crate) struct Disk {
     shared: Arc<Shared>,
     worker: Mutex<WorkerMode>,
+    registry: Arc<Registry>,
 }
 
 /// The limit of the log, and what a [`Loan`] needs to know of its node.
@@ -89,6 +91,12 @@ struct Shared {
     is_stopping: AtomicBool,
     has_reserve: AtomicBool,
     state: Arc<DiskState>,
+}
+
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        self.jobs.wake();
+    }
 }
 
 /// Interval for checking whether a full disk has free space again.
@@ -141,7 +149,7 @@ impl Disk {
             storage,
             snapshots,
             shared: Arc::clone(&shared),
-            registry,
+            registry: Arc::clone(&registry),
             transport,
             clock,
             next_space_check: (Time::ZERO, 0),
@@ -160,7 +168,7 @@ impl Disk {
                 shared.jobs.close();
             })?)
         };
-        Ok(Self { shared, worker: Mutex::new(worker) })
+        Ok(Self { shared, worker: Mutex::new(worker), registry })
     }
 
     /// Returns the handle of one group, whose queue gets the results of its jobs.
@@ -248,8 +256,15 @@ impl GroupDisk {
             }
             Some(_) | None => Some(persist),
         };
-        if let Some(persist) = left {
-            self.disk.submit(Job::Write(Arc::clone(&self.submitter), persist));
+        let Some(persist) = left else { return };
+        let (job, shared) = (Job::Write(Arc::clone(&self.submitter), persist), &self.disk.shared);
+        match self.disk.registry.crowded_wakes().filter(|_| !shared.is_inline) {
+            Some(wakes) => {
+                if shared.jobs.push_without_waking(job) {
+                    wakes.when_done([Arc::clone(shared).into()]);
+                }
+            }
+            None => self.disk.submit(job),
         }
     }
 
@@ -505,6 +520,8 @@ impl Worker {
     /// the storage, which may block, because the host thread does this inside its runtime.
     fn report(&self, writes: Writes) {
         let Writes { submitters, bases, written, at } = writes;
+        let (wakes, mut tasks) =
+            (self.registry.wakes.get().filter(|_| written.len() > 1), Vec::new());
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
             if let Some(id) = base {
                 // The log starts from this snapshot now, so older ones can be deleted.
@@ -516,7 +533,14 @@ impl Worker {
                 // An unsent message counts as lost; Raft retries.
                 let _ = self.transport.send(Envelope { group: submitter.group, message });
             }
-            submitter.inputs.end_write(Input::Persisted(written.persisted, at));
+            let task = submitter.inputs.end_write(Input::Persisted(written.persisted, at));
+            match wakes {
+                Some(_) => tasks.extend(task),
+                None => task.into_iter().for_each(Waker::wake),
+            }
+        }
+        if let Some(wakes) = wakes {
+            wakes.now(tasks);
         }
     }
 }

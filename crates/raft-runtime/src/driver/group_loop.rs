@@ -10,6 +10,7 @@
 mod log_growth;
 mod pause;
 mod publish;
+mod spacing;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -33,6 +34,7 @@ use tracing::Instrument as _;
 
 pub(crate) use self::log_growth::LogGrowth;
 use self::pause::{Pause, brings_entries};
+pub(crate) use self::spacing::Spacing;
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
 use crate::driver::disk_thread::GroupDisk;
@@ -78,6 +80,7 @@ pub(crate) struct GroupLoop {
     pub(crate) lost: Vec<(Time, NodeId)>,
     /// Whether the host thread was short of time when this iteration began.
     pub(crate) is_loaded: bool,
+    pub(crate) spacing: Spacing,
     /// Set while a timeout waits for those of other groups.
     pub(crate) turn: Option<Turn>,
     /// `None` on a host, whose shared log has a limit of its own.
@@ -135,7 +138,8 @@ impl GroupLoop {
             let wait = until.min(awaited_until).since(self.clock.now());
             self.inputs.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
-            self.is_loaded = self.registry.load.is_high(now);
+            self.is_loaded = self.registry.is_loaded(now);
+            let log_end = self.node.state().log().last().index;
             let mut later = Vec::new();
             let mut reads = Vec::new();
             if now >= self.shared.tickets.due() {
@@ -166,6 +170,7 @@ impl GroupLoop {
                 self.node.handle_unreachable(now, node);
             }
             self.begin_reads(now, reads);
+            self.space_rounds(log_end);
 
             if now >= self.shared.tickets.due() {
                 let expired = self.shared.tickets.expire(now);
@@ -298,8 +303,12 @@ impl GroupLoop {
             Input::Compact => self.node.compact(now),
             Input::Moved { is_large } => self.demand_progress(now, is_large),
             Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
-            Input::ElectFirstLeader if self.node.state().current_term() > FIRST.term => {}
-            Input::ElectFirstLeader => self.node.campaign(now),
+            Input::ElectFirstLeader => {
+                let state = self.node.state();
+                if state.current_term() <= FIRST.term && state.leader().is_none() {
+                    self.node.campaign(now);
+                }
+            }
             Input::Status(answer) => {
                 // The caller may have dropped its future.
                 let _ = answer.send(self.node.status());

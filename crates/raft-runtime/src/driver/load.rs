@@ -1,5 +1,6 @@
 //! Measures whether the host thread has time to spare.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_core::Time;
@@ -12,7 +13,10 @@ const PERIOD: Duration = Duration::from_millis(20);
 
 /// The load of the thread that runs the main loops.
 #[derive(Debug, Default)]
-pub(crate) struct Load(Mutex<Sample>);
+pub(crate) struct Load {
+    last: Mutex<Sample>,
+    is_crowded: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct Sample {
@@ -24,13 +28,21 @@ struct Sample {
 
 impl Load {
     /// Whether the thread of the calling task has lately been busy for over a third of the time.
-    pub(crate) fn is_high(&self, now: Time) -> bool {
-        let mut last = self.0.lock();
+    /// `groups` counts the groups of the node.
+    pub(crate) fn is_high(&self, now: Time, groups: impl FnOnce() -> usize) -> bool {
+        let mut last = self.last.lock();
         let passed = now.since(last.at);
         if passed >= PERIOD {
             let busy = Handle::current().metrics().worker_total_busy_duration(0);
-            *last = Sample { at: now, busy, is_high: busy.saturating_sub(last.busy) > passed / 3 };
+            let used = busy.saturating_sub(last.busy);
+            *last = Sample { at: now, busy, is_high: used > passed / 3 };
+            self.is_crowded.store(last.is_high && groups() > 1, Ordering::Relaxed);
         }
         last.is_high
+    }
+
+    /// Whether the load was high when it was last measured, and there were several groups.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
     }
 }

@@ -16,6 +16,7 @@ use crate::driver::load::Load;
 use crate::driver::peers::{Members, Peers};
 use crate::driver::running::Running;
 use crate::driver::turns::Turns;
+use crate::driver::wakes::Wakes;
 use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
 use crate::shared::input::{Input, panic_message};
@@ -36,6 +37,8 @@ pub(crate) struct Registry {
     pub(crate) peers: Mutex<Peers>,
     pub(crate) load: Load,
     pub(crate) turns: Turns,
+    /// Set on a host, once it has its runtime.
+    pub(crate) wakes: OnceLock<Wakes>,
     /// Gets the groups that do not run here although a leader replicates to this node.
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// Gets the groups that are split off, each with the old group.
@@ -162,11 +165,18 @@ impl Registry {
     /// their elections at once, the elections would delay each other until they time out. The delay
     /// derives from the group id, so that the members of a group wait equally long.
     pub(crate) fn peer_loss_delay(&self, id: GroupId) -> Duration {
-        let count = u32::try_from(self.all.read().len()).unwrap_or(u32::MAX);
-        // The multiplier spreads consecutive numbers evenly.
-        let spread = id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        let place = (spread * u64::from(count)) >> 32;
+        let place = spread(id, self.all.read().len());
         PEER_LOSS_STEP * u32::try_from(place).unwrap_or(u32::MAX)
+    }
+
+    /// See [`Load::is_high`].
+    pub(crate) fn is_loaded(&self, now: Time) -> bool {
+        self.load.is_high(now, || self.all.read().len())
+    }
+
+    /// Where wake-ups wait for each other, while many groups keep the host thread busy.
+    pub(crate) fn crowded_wakes(&self) -> Option<&Wakes> {
+        self.wakes.get().filter(|_| self.load.is_crowded())
     }
 
     /// How much of its log each group may keep in memory.
@@ -256,6 +266,13 @@ impl InboundHandler for Registry {
             }
         }
     }
+}
+
+/// A number below `count` that derives from a group id.
+pub(crate) fn spread(id: GroupId, count: usize) -> usize {
+    // The multiplier spreads consecutive numbers evenly.
+    let fraction = u128::from(id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    usize::try_from((fraction * count as u128) >> 64).expect("it is below the count")
 }
 
 /// Logs a change of a connection, once for all groups.

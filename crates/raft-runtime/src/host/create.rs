@@ -11,11 +11,13 @@ use raft_storage::{LogState, Storage, bootstrap_group};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::driver::registry::spread;
 use crate::error::{OperationError, StartError};
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::requests::{Create, Request, decode_groups};
 use crate::host::survey::Introductions;
 use crate::node::resources::Opened;
+use crate::shared::input::Input;
 
 /// Maximum number of groups in one request, whose size is limited.
 const GROUPS_MAX: usize = 50_000;
@@ -106,6 +108,7 @@ impl GroupHost {
     /// Serves a request on this node. Returns the groups that have begun.
     pub(super) async fn serve_create(&self, request: Create) -> Result<Vec<GroupId>, StartError> {
         let Create { groups, members, only_asks } = request;
+        let own = led_first_by(self.id(), &groups, &members);
         let config = self.first_config(members.into_iter().map(|(node, at)| (node.get(), at)))?;
         let (ids, registry) = (groups.clone(), Arc::clone(&self.inner.resources.registry));
         let opened = self.inner.resources.opened.clone();
@@ -142,8 +145,22 @@ impl GroupHost {
         let begun = created.await.map_err(|_| StartError::Stopped)??;
         if !only_asks {
             self.await_starts(&groups).await;
+            self.elect_first_leaders(own.into_iter().filter(|id| !begun.contains(id)).collect());
         }
         Ok(begun)
+    }
+
+    /// Lets these groups campaign here without waiting for an election timeout. The pause gives
+    /// their members the time to ask each other; if it is too short, the timeout elects a leader.
+    fn elect_first_leaders(&self, groups: Vec<GroupId>) {
+        let registry = Arc::clone(&self.inner.resources.registry);
+        let pause = 2 * self.inner.settings.config.heartbeat_interval;
+        self.inner.runtime.spawn(async move {
+            sleep(pause).await;
+            for id in groups {
+                registry.send(id, Input::ElectFirstLeader);
+            }
+        });
     }
 
     /// Creates a group on this node alone, for a host whose groups are started by hand. It blocks.
@@ -231,6 +248,18 @@ impl GroupHost {
         }
         Ok(())
     }
+}
+
+/// The groups of a request in which `node` campaigns first. The members take turns, and the first
+/// group decides who begins, so that groups which are created one by one spread, too.
+fn led_first_by(
+    node: NodeId,
+    groups: &[GroupId],
+    members: &BTreeMap<NodeId, Bytes>,
+) -> Vec<GroupId> {
+    let first = groups.first().map_or(0, |id| spread(*id, members.len()));
+    let turns = groups.iter().zip(members.keys().cycle().skip(first));
+    turns.filter(|(_, member)| **member == node).map(|(id, _)| *id).collect()
 }
 
 /// The nodes by their ids, which have to be valid and different.

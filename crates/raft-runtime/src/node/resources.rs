@@ -14,12 +14,13 @@ use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::disk_thread::{Disk, DiskSettings};
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Spacing};
 use crate::driver::log_limit::LogLimit;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
 use crate::driver::snapshot_thread::{GroupQueue, Jobs, SnapshotAccess, Snapshots};
+use crate::driver::wakes::Wakes;
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::lock::Mutex;
@@ -75,6 +76,9 @@ impl Resources {
         executor
             .enter(|| transport.start(opened.identity, inbox))
             .map_err(StartError::Transport)?;
+        if registry.is_host {
+            registry.wakes.get_or_init(|| Wakes::new(executor.handle().clone()));
+        }
         let access = SnapshotAccess { manager: Arc::clone(&opened.manager), jobs: Jobs::new() };
         let log_limit = if registry.is_host {
             LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade())
@@ -141,7 +145,6 @@ impl Resources {
             ended,
             timeouts,
         });
-        let backlog_bytes_max = settings.config.limits.apply_backlog_bytes_max;
         let application = Application::new(
             applier,
             group,
@@ -150,7 +153,7 @@ impl Resources {
             SnapshotAccess { manager: Arc::clone(manager), jobs: self.snapshots.jobs.clone() },
             ApplySettings {
                 pool: self.pool.clone(),
-                backlog_bytes_max,
+                backlog_bytes_max: settings.config.limits.apply_backlog_bytes_max,
                 registry: Arc::clone(&self.registry),
             },
         );
@@ -179,6 +182,7 @@ impl Resources {
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             is_loaded: false,
+            spacing: Spacing::default(),
             turn: None,
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,

@@ -9,6 +9,7 @@
 //!   entries, proposals no longer wait for a slow local disk.
 //! * Proposals, until the callers of earlier ones have their answers. Callers that propose again at
 //!   once then share one sync, instead of splitting into two batches that alternate.
+//! * Proposals on a crowded host, for some milliseconds after a small round.
 //! * Inputs that only free memory.
 //!
 //! The loop takes all of them with the next urgent input. It takes all but proposals when a timer
@@ -23,9 +24,9 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, MutexGuard};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use raft_core::{AppendResult, Body};
@@ -87,14 +88,24 @@ pub(crate) struct Batch {
 /// The timer of a main loop. Most iterations postpone the deadline, so the timer is set again only
 /// when it fires too early.
 #[derive(Debug, Default)]
-struct Timer(Option<Pin<Box<Sleep>>>);
+struct Timer {
+    sleep: Option<Pin<Box<Sleep>>>,
+    /// When it wakes the loop. Asking the timer would be a cache miss with thousands of groups.
+    wakes_at: Option<Instant>,
+}
 
 impl Timer {
+    /// Whether the timer is certain to wake the loop after `now` and by `deadline`.
+    fn is_set(&self, now: Instant, deadline: Instant) -> bool {
+        self.wakes_at.is_some_and(|at| now < at && at <= deadline)
+    }
+
     fn poll_until(&mut self, deadline: Instant, context: &mut Context<'_>) -> Poll<()> {
-        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if sleep.deadline() > deadline || sleep.is_elapsed() && sleep.deadline() < deadline {
             sleep.as_mut().reset(deadline);
         }
+        self.wakes_at = Some(sleep.deadline());
         sleep.as_mut().poll(context)
     }
 }
@@ -129,6 +140,8 @@ struct Inner {
     is_writing: bool,
     /// Whether proposals wait until [`Callers`] is zero.
     has_callers: bool,
+    /// Whether proposals wait for the waker of [`InputQueue::hold_proposals`].
+    is_held: bool,
     /// The waker of the main loop, while it waits.
     task: Option<Waker>,
     is_closed: bool,
@@ -177,6 +190,7 @@ impl InputQueue {
             forwarded_bytes: 0,
             is_writing: false,
             has_callers: false,
+            is_held: false,
             task: None,
             is_closed: false,
         };
@@ -228,6 +242,12 @@ impl InputQueue {
         self.inner.lock().has_callers = false;
     }
 
+    /// Holds proposals until the returned waker is woken; `None` if they are held that way already.
+    pub(crate) fn hold_proposals(self: &Arc<Self>) -> Option<Waker> {
+        let was_held = std::mem::replace(&mut self.inner.lock().is_held, true);
+        (!was_held).then(|| Arc::clone(self).into())
+    }
+
     /// Adds an input. Returns `false` and drops it if the queue is closed.
     pub(crate) fn push(&self, input: Input) -> bool {
         self.extend([input])
@@ -256,14 +276,16 @@ impl InputQueue {
         self.inner.lock().is_writing = true;
     }
 
-    /// Records that the write of the group has ended, and queues its receipt.
-    pub(crate) fn end_write(&self, receipt: Input) {
+    /// Records that the write of the group has ended, and queues its receipt. Returns the waker of
+    /// the loop if that has to run.
+    #[must_use]
+    pub(crate) fn end_write(&self, receipt: Input) -> Option<Waker> {
         let mut inner = self.inner.lock();
         inner.is_writing = false;
         if !inner.is_closed {
             inner.add(receipt);
         }
-        wake(inner);
+        inner.due_task()
     }
 
     pub(crate) fn is_writing(&self) -> bool {
@@ -289,8 +311,11 @@ impl InputQueue {
             yield_now().await;
         } else {
             // After a timeout the batch may be empty.
-            let deadline = Instant::now() + wait_max.min(WAIT_MAX);
+            let now = Instant::now();
+            let deadline = now + wait_max.min(WAIT_MAX);
+            let mut is_set = taken.timer.is_set(now, deadline);
             poll_fn(|context| match self.poll_work(context) {
+                Poll::Pending if std::mem::take(&mut is_set) => Poll::Pending,
                 Poll::Pending => taken.timer.poll_until(deadline, context),
                 Poll::Ready(()) => Poll::Ready(()),
             })
@@ -337,6 +362,14 @@ impl InputQueue {
     }
 }
 
+impl Wake for InputQueue {
+    fn wake(self: Arc<Self>) {
+        let mut inner = self.inner.lock();
+        inner.is_held = false;
+        wake(inner);
+    }
+}
+
 impl Inner {
     const fn set(&mut self, interest: Interest) -> &Self {
         self.interest = interest;
@@ -356,6 +389,10 @@ impl Inner {
         self.inputs.push(input);
     }
 
+    fn due_task(&mut self) -> Option<Waker> {
+        if self.has_work() { self.task.take() } else { None }
+    }
+
     const fn has_work(&self) -> bool {
         self.is_urgent
             || self.answers >= self.interest.answers
@@ -365,13 +402,14 @@ impl Inner {
 
     const fn has_due_proposals(&self) -> bool {
         let Interest { awaits_write, awaits_callers, .. } = self.interest;
-        let are_held = self.is_writing && awaits_write || self.has_callers && awaits_callers;
+        let are_held =
+            self.is_held || self.is_writing && awaits_write || self.has_callers && awaits_callers;
         self.proposed_bytes + self.forwarded_bytes > if are_held { HELD_BYTES_MAX } else { 0 }
     }
 }
 
 fn wake(mut inner: MutexGuard<'_, Inner>) {
-    let task = if inner.has_work() { inner.task.take() } else { None };
+    let task = inner.due_task();
     drop(inner);
     if let Some(task) = task {
         task.wake();
@@ -402,7 +440,6 @@ fn urgency(input: &Input) -> Urgency {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::sync::Arc;
 
     use raft_core::{
         Envelope, Epoch, GroupId, Incarnation, Message, NodeId, Payload, Peer, Propose, Term,
@@ -450,7 +487,7 @@ mod tests {
         queue.begin_write();
         assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
         assert_eq!(taken(&queue, LEADER), None);
-        queue.end_write(forget());
+        drop(queue.end_write(forget()));
         assert_eq!(taken(&queue, LEADER), Some(3));
 
         queue.begin_write();
@@ -478,7 +515,7 @@ mod tests {
         queue.begin_write();
         queue.extend([forwarded(2), forwarded(3)]);
         assert_eq!(taken(&queue, LEADER), None);
-        queue.end_write(forget());
+        drop(queue.end_write(forget()));
         assert_eq!(taken(&queue, LEADER), Some(3));
 
         queue.begin_write();
@@ -508,6 +545,30 @@ mod tests {
         assert_eq!(taken(&queue, patient), Some(1));
         queue.propose(proposal(10));
         assert_eq!(taken(&queue, patient), Some(1), "a single caller is not waited for");
+    }
+
+    #[test]
+    fn held_proposals_are_taken_together_when_they_are_released() {
+        let queue = Arc::new(InputQueue::new());
+        let release = queue.hold_proposals().unwrap();
+        assert!(queue.hold_proposals().is_none(), "one waker releases them");
+        assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
+        assert_eq!(taken(&queue, LEADER), None);
+        release.wake();
+        assert_eq!(taken(&queue, LEADER), Some(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_wait_ends_at_its_own_deadline_whatever_the_timer_was_set_to() {
+        let (queue, mut batch) = (InputQueue::new(), Batch::default());
+        let millis = Duration::from_millis;
+        for (interrupted, next) in [(50, 20), (20, 50), (20, 20)] {
+            let wait = queue.take(LEADER, &mut batch, millis(interrupted));
+            tokio::time::timeout(millis(5), wait).await.unwrap_err();
+            let began = Instant::now();
+            queue.take(LEADER, &mut batch, millis(next)).await;
+            assert_eq!(began.elapsed(), millis(next));
+        }
     }
 
     /// A request to stop, or to forget a proposal, does not overtake one that waits.
@@ -546,7 +607,7 @@ mod tests {
         assert!(queue.push(forget()) && queue.propose(proposal(10)));
         assert_eq!(queue.close().len(), 1);
         assert!(!queue.push(forget()) && !queue.propose(proposal(10)));
-        queue.end_write(forget());
+        drop(queue.end_write(forget()));
         assert!(queue.inner.lock().inputs.is_empty() && queue.close().is_empty());
     }
 }

@@ -46,6 +46,17 @@ impl<T> Queue<T> {
         true
     }
 
+    /// Like `push`, but returns whether the caller has to [`wake`](Self::wake) the consumer. Only
+    /// the producer of the first item has to.
+    pub(crate) fn push_without_waking(&self, item: T) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.is_closed {
+            return false;
+        }
+        inner.items.push(item);
+        inner.is_asleep && inner.items.len() == 1
+    }
+
     /// Wakes the consumer if it sleeps.
     pub(crate) fn wake(&self) {
         self.wake_and_unlock(self.inner.lock());

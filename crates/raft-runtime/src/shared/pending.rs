@@ -192,6 +192,15 @@ impl Tickets {
 
     /// Stores results and wakes the callers. Results of closed tickets are dropped.
     pub(crate) fn close(&self, answers: impl IntoIterator<Item = (Ticket, RequestResult)>) {
+        self.store(answers).into_iter().for_each(Waker::wake);
+    }
+
+    /// Like [`close`](Self::close), but returns the wakers of the callers.
+    #[must_use]
+    pub(crate) fn store(
+        &self,
+        answers: impl IntoIterator<Item = (Ticket, RequestResult)>,
+    ) -> Vec<Waker> {
         let answers = answers.into_iter();
         let mut woken = Vec::with_capacity(answers.size_hint().0);
         // The lock is kept as long as consecutive answers belong to the same shard.
@@ -210,8 +219,7 @@ impl Tickets {
             }
             held = Some((shard_index, slots));
         }
-        drop(held);
-        woken.into_iter().for_each(Waker::wake);
+        woken
     }
 
     /// Closes the ticket of a caller that stopped waiting. Returns whether it was still pending.

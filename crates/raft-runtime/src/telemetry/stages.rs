@@ -56,6 +56,8 @@ pub(crate) struct Stages {
     /// committed.
     write_time: Smoothed,
     commit_time: Smoothed,
+    /// The shortest commit of this node as a leader.
+    commit_time_min: Duration,
 }
 
 /// A moving average in which the last duration has a weight of one eighth.
@@ -89,12 +91,19 @@ impl Stages {
             applying: PendingRanges::default(),
             write_time: Smoothed::default(),
             commit_time: Smoothed::default(),
+            commit_time_min: Duration::MAX,
         }
     }
 
     /// Whether a commit takes at most twice as long as the write of this node.
     pub(crate) fn is_bound_by_disk(&self) -> bool {
         self.commit_time.0 <= 2 * self.write_time.0
+    }
+
+    /// How much longer than the shortest one a commit takes now. A slow link or disk has no part in
+    /// that.
+    pub(crate) const fn queue_time(&self) -> Duration {
+        self.commit_time.0.saturating_sub(self.commit_time_min)
     }
 
     /// The time after which the callers of a proposal usually have their answers.
@@ -117,7 +126,7 @@ impl Stages {
         if last == self.last && self.appending.is_empty() && !self.committing.begins_in(committed) {
             return;
         }
-        let now = clock.now();
+        let (now, leads) = (clock.now(), node.state().leader() == Some(node.id()));
         let Self { times, traces, appending, sending, persisting, committing, applying, .. } = self;
         let inside = self.accepted.saturating_sub(node.forwarded_proposals() as u64);
         appending.leave(inside, |gone, since| times.record_all(Stage::Appended, &gone, since, now));
@@ -132,7 +141,7 @@ impl Stages {
                 traces.cut(first);
             }
             let entries = first..after(last.index);
-            if node.state().leader() == Some(node.id()) {
+            if leads {
                 sending.enter(entries.clone(), now);
             }
             persisting.enter(entries.clone(), now);
@@ -143,6 +152,9 @@ impl Stages {
         committing.leave(committed, |gone, since| {
             times.record_all(Stage::Committed, &gone, since, now);
             self.commit_time.add(now.since(since));
+            if leads {
+                self.commit_time_min = self.commit_time_min.min(now.since(since));
+            }
             traces.log_stage(Stage::Committed, &gone, now);
             applying.enter(gone, now);
         });

@@ -1,6 +1,8 @@
 //! A host creates, starts and deletes its replicas, and shows them.
 
-use raft_runtime::{Event, GroupState, OperationError, StartError, TypedStateMachine};
+use raft_runtime::{
+    Event, GroupState, MemoryStorage, OperationError, StartError, TypedStateMachine,
+};
 
 use super::*;
 
@@ -165,4 +167,30 @@ async fn each_group_has_the_version_of_its_state() {
     let expected = BTreeMap::from([(node(1), Some(2)), (node(2), Some(1))]);
     until(async || (group.application_versions().await == expected).then_some(())).await;
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_groups_have_evenly_spread_leaders_without_an_election_timeout() {
+    let (network, mut hosts) = (Loopback::network(), Vec::new());
+    for id in 1..=3 {
+        let config = RaftConfig::join(id)
+            .with_heartbeat_interval(Duration::from_secs(1))
+            .with_election_timeout(2 * PATIENCE, 4 * PATIENCE);
+        let builder = GroupHost::builder(config).storage(MemoryStorage::new());
+        // The last leaders find no successor at their shutdown.
+        let builder = builder.operation_timeout(Duration::from_secs(2));
+        let started = builder.transport(network.join()).replicate_groups(|_| Word::default());
+        hosts.push(started.await.unwrap());
+    }
+    let groups = [3, 6, 9, 12, 15, 18].map(GroupId::new);
+    in_time(hosts[0].create_groups(groups, nodes(&[1, 2, 3]))).await.unwrap();
+    let mut leaders = Vec::new();
+    for group in groups {
+        leaders.push(until(async || hosts[0].raft(group)?.leader()).await.get());
+    }
+    leaders.sort_unstable();
+    assert_eq!(leaders, [1, 1, 2, 2, 3, 3]);
+    for host in hosts {
+        in_time(host.shutdown()).await;
+    }
 }
