@@ -104,14 +104,11 @@ impl Writer {
         };
         write_all(self.file.as_mut(), &mut [IoSlice::new(stored)], chunk_meta.offset)
             .map_err(|error| failed("write", &self.path, &error))?;
-        let mut unsynced_bytes = u64::from(chunk_meta.len);
         if self.cache == Cache::Bypassed {
             self.file.drop_cache().map_err(|error| failed("write", &self.path, &error))?;
-            // The disk is writing the chunk already, so syncs are rarer: each one stops the hash.
-            unsynced_bytes /= 16;
         }
         self.periodic_sync
-            .wrote(self.file.as_mut(), unsynced_bytes)
+            .wrote(self.file.as_mut(), chunk_meta.len.into())
             .map_err(|error| failed("sync", &self.path, &error))?;
         self.chunks.push(chunk_meta);
         self.buffer.clear();
