@@ -1,8 +1,9 @@
-//! Spaces the rounds of a group on a crowded host, so that each carries more commands.
+//! Spaces the rounds of a group on a crowded host, so that each carries more commands. A host is
+//! *crowded* while it has several groups and its thread is busy (`driver/load.rs`).
 //!
-//! A round costs as much as ten commands. On a crowded host, commands that each begin a round wait
-//! for the rounds of the other groups. If they spend that time in the queue of their own group,
-//! they share one.
+//! A round costs far more than a command in it. On a crowded host, commands that each begin a round
+//! wait for the rounds of the other groups. If they spend that time in the queue of their own
+//! group, they share one.
 
 use std::time::Duration;
 
