@@ -82,14 +82,17 @@ impl Stage {
         Ok(())
     }
 
-    /// Puts until a snapshot has freed the first segments of our log. The store grows meanwhile,
-    /// and with it the interval of snapshots, so the log may still fill new files with zeros.
+    /// Makes 110,000 puts, so that a snapshot has freed segments of our log. They come in slices,
+    /// with a compaction after each as in a measurement. A store that grew meanwhile would take its
+    /// next snapshot later, and its log would grow again during the measurement.
     pub(super) fn age(&mut self) -> Result<(), BenchError> {
-        let (pace, length) = (Pace::Open { rate: 2000 }, Duration::from_secs(55));
+        let (pace, length) = (Pace::Open { rate: 2000 }, Duration::from_secs(5));
         let load = Load { request: Request::Put, pace, length, connections: APART };
         for system in [&mut self.ours].into_iter().chain(&mut self.peer) {
             log_progress(&format!("{} writes until its log goes round", system.members.name));
-            self.runner.alone(system, load)?;
+            for _ in 0..11 {
+                self.runner.alone(system, load)?;
+            }
         }
         Ok(())
     }
