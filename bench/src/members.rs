@@ -149,7 +149,7 @@ impl Members {
 
     fn launch(&mut self, place: usize) -> Result<(), BenchError> {
         let started = self.processes.start(place, Command::new(&self.program), log_progress);
-        started.map_err(BenchError::server("start"))
+        started.map_err(BenchError::io("start", &self.program))
     }
 
     /// The process of a member that was not killed.

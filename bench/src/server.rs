@@ -107,7 +107,7 @@ impl Server {
 
 /// Compares three members with three of etcd at the load that most clusters have.
 ///
-/// Puts are due at a steady rate. Builds `raftd` and etcd if need be. Takes about eight minutes.
+/// Puts are due at a steady rate. Builds `raftd` and etcd if need be. Takes 10 to 15 minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Everyday {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
