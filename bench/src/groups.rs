@@ -93,25 +93,33 @@ impl Groups {
         let length = Duration::from_millis(length);
         let mut probe = Probe::new(directory)?;
         let mut ours = busy::open(groups, &directory.join("ours"))?;
-        let place = directory.join("dragonboat");
-        let mut peer = peer.map(|program| dragonboat::open(program, groups, &place)).transpose()?;
-        let mut one = (groups > 1).then(|| busy::open(1, &directory.join("one"))).transpose()?;
+        let load = |bytes: usize| {
+            let command = Bytes::from(vec![0x5a; bytes]);
+            ClientLoad { clients: self.clients, length, command, batch: 1 }
+        };
         let mut rows = Vec::new();
-        for bytes in &self.bytes {
-            let command = Bytes::from(vec![0x5a; *bytes]);
-            let load = ClientLoad { clients: self.clients, length, command, batch: 1 };
-            let name = |what: &str| format!("{groups} groups, {bytes} bytes, {what}");
-            ours.run(&load)?;
-            if let Some(one) = &mut one {
+        if groups > 1 {
+            let mut one = busy::open(1, &directory.join("one"))?;
+            for bytes in &self.bytes {
+                let load = load(*bytes);
+                ours.run(&load)?;
                 one.run(&load)?;
                 let mut paired = PairedRun::default();
                 while !paired.is_decided(pairs) {
                     paired.round(&mut probe, &mut || ours.run(&load), &mut || one.run(&load))?;
                 }
                 let target = Target::AtLeast(if groups <= 256 { 0.33 } else { 0.1 });
-                let name = name("rate by one group");
+                let name = format!("{groups} groups, {bytes} bytes, rate by one group");
                 rows.push(Row::compare(name, "1/s", &paired, "one group", Slice::rate, target));
             }
+        }
+        // Dragonboat starts only now, because its idle groups would disturb the pairs above.
+        let place = directory.join("dragonboat");
+        let mut peer = peer.map(|program| dragonboat::open(program, groups, &place)).transpose()?;
+        for bytes in &self.bytes {
+            let load = load(*bytes);
+            let name = |what: &str| format!("{groups} groups, {bytes} bytes, {what}");
+            ours.run(&load)?;
             let Some(peer) = &mut peer else {
                 let slice = crate::paired_run::with_cpu(&mut || ours.run(&load))?;
                 let row = |what, unit, figure| Row::alone(name(what), unit, figure, Target::None);
