@@ -13,6 +13,7 @@
 //! * Behind the snapshot a tail of the log stays, bounded in entries and bytes, so that a follower
 //!   that was away for a moment need not install a snapshot.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
 use crate::{Index, SnapshotMeta, Time};
@@ -69,10 +70,9 @@ pub(crate) struct Compaction {
     multiple_bytes: u64,
     /// Values of `handed_bytes` at some indexes, ascending.
     marks: VecDeque<(Index, u64)>,
-    /// The snapshot that is being fetched.
-    fetching: Option<SnapshotMeta>,
+    is_fetching: bool,
     /// An installed snapshot that the state machine was not restored from yet.
-    restore: Option<SnapshotMeta>,
+    restore: Option<Box<SnapshotMeta>>,
 }
 
 /// Approximate number of `marks` for the kept part of the log.
@@ -185,24 +185,20 @@ impl Compaction {
 
     /// Records the start of a fetch. Returns `false` if one is under way, so that a newer offer
     /// does not restart it.
-    pub(crate) fn begin_fetch(&mut self, snapshot: &SnapshotMeta) -> bool {
-        let free = self.fetching.is_none();
-        if free {
-            self.fetching = Some(snapshot.clone());
-        }
-        free
+    pub(crate) fn begin_fetch(&mut self) -> bool {
+        !core::mem::replace(&mut self.is_fetching, true)
     }
 
     pub(crate) fn end_fetch(&mut self) {
-        self.fetching = None;
+        self.is_fetching = false;
     }
 
     pub(crate) fn must_restore(&mut self, snapshot: SnapshotMeta) {
-        self.restore = Some(snapshot);
+        self.restore = Some(Box::new(snapshot));
     }
 
     /// The snapshot from which the state machine must be restored before anything else is applied.
-    pub(crate) const fn restore(&mut self) -> &mut Option<SnapshotMeta> {
+    pub(crate) const fn restore(&mut self) -> &mut Option<Box<SnapshotMeta>> {
         &mut self.restore
     }
 }

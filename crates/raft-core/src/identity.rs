@@ -20,8 +20,7 @@ mod removal;
 pub(crate) mod report;
 mod trouble;
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 pub use self::founding::Founding;
@@ -31,6 +30,7 @@ use self::founding::Founder;
 use self::removal::Removal;
 use self::report::{Offer, Report};
 use crate::membership::Standing;
+use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
@@ -58,9 +58,8 @@ pub(crate) struct Replica {
     session: Option<FollowedLeader>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
-    /// The values are boxed, because a map has room for eleven and a host has thousands of maps.
-    known: BTreeMap<NodeId, Box<Known>>,
-    asked_at: BTreeMap<NodeId, Time>,
+    known: NodeMap<Known>,
+    asked_at: NodeMap<Time>,
     /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
     /// a term or entries, or a leader refused the handshake.
     showed_data: BTreeSet<NodeId>,
@@ -147,8 +146,8 @@ impl Replica {
             nonce: Term::new(nonce | 1),
             session: None,
             readmitted_by: None,
-            known: BTreeMap::new(),
-            asked_at: BTreeMap::new(),
+            known: NodeMap::new(),
+            asked_at: NodeMap::new(),
             showed_data: BTreeSet::new(),
             inquired_at: None,
             recheck_at: None,
@@ -191,10 +190,7 @@ impl Replica {
     }
 
     fn known_of(&self, peer: Peer) -> Option<&Known> {
-        self.known
-            .get(&peer.node)
-            .map(Box::as_ref)
-            .filter(|known| known.incarnation == peer.incarnation)
+        self.known.get(&peer.node).filter(|known| known.incarnation == peer.incarnation)
     }
 }
 
@@ -299,7 +295,7 @@ impl ServerState {
     #[cold]
     fn recheck(&mut self, out: &mut Outbox) {
         let mut peers = self.peers();
-        peers.retain(|peer| self.replica.known.get(peer).is_some_and(|it| it.has_other_data()));
+        peers.retain(|peer| self.replica.known.get(peer).is_some_and(Known::has_other_data));
         let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
         self.replica.recheck_at = (!peers.is_empty()).then_some(next);
         for peer in peers {
@@ -431,7 +427,7 @@ impl ServerState {
             lacks_quorum: report.lacks_quorum,
         };
         self.remember(from.node, known);
-        if self.is_unled() && !self.replica.known[&from.node].is_current {
+        if self.is_unled() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
             self.ask_for_report(out, from.node);
         }
         if !may_take || self.replica.has_diverged() {
@@ -494,7 +490,7 @@ impl ServerState {
         if known.has_other_data() {
             replica.recheck_at.get_or_insert(self.now);
         }
-        replica.known.insert(node, Box::new(known));
+        replica.known.insert(node, known);
     }
 
     /// Whether this replica may replace its log by that of the reporter.

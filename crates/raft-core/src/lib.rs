@@ -105,6 +105,7 @@ mod log;
 mod membership;
 mod message;
 mod node;
+mod node_map;
 mod outbox;
 mod output;
 mod quorum;

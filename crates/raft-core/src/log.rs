@@ -286,6 +286,7 @@ impl Log {
         if entry.payload.kind() == PayloadKind::Membership
             && let Ok(membership) = codec::decode_membership(entry.payload.bytes().clone())
         {
+            self.memberships.reserve_exact(1);
             self.memberships.push(membership.brought_by(entry.id));
         }
     }
@@ -296,7 +297,7 @@ impl Log {
         if first <= self.base().index {
             return Cached::Compacted;
         }
-        if self.tail.first().is_none_or(|start| first < start) {
+        if !self.tail.reaches_back_to(first) {
             return Cached::OnDisk;
         }
         Cached::Entries(self.tail.entries(first..last.next(), bytes_max))

@@ -3,6 +3,7 @@
 //! The limits of each producer bound how much accumulates. `ServerState::send` chooses between
 //! message and promise.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -25,7 +26,7 @@ pub(crate) struct Outbox {
     notices: Vec<Notice>,
     decisions: Vec<Decision>,
     loads: VecDeque<Load>,
-    fetch: Option<Fetch>,
+    fetch: Option<Box<Fetch>>,
     pub(crate) counters: Counters,
 }
 
@@ -127,11 +128,11 @@ impl Outbox {
     }
 
     pub(crate) fn fetch(&mut self, fetch: Fetch) {
-        self.fetch = Some(fetch);
+        self.fetch = Some(Box::new(fetch));
     }
 
-    pub(crate) const fn take_fetch(&mut self) -> Option<Fetch> {
-        self.fetch.take()
+    pub(crate) fn take_fetch(&mut self) -> Option<Fetch> {
+        self.fetch.take().map(|fetch| *fetch)
     }
 
     /// Drops the loads for followers, which only a leader needs.

@@ -45,7 +45,7 @@ pub(crate) struct ServerState {
     apply_loaded: Entries,
     apply_loading: bool,
     pub(crate) compaction: Compaction,
-    base: Option<Base>,
+    base: Option<Box<Base>>,
     /// The last write that names a snapshot, while it is under way.
     base_write: Option<WriteId>,
     /// When this node last heard a leader: stickiness (thesis §4.2.3).
@@ -113,7 +113,7 @@ impl ServerState {
             apply_loaded: Entries::default(),
             apply_loading: false,
             compaction: Compaction::default(),
-            base: created.map(Base::Created).or(dropped),
+            base: created.map(Base::Created).or(dropped).map(Box::new),
             base_write: None,
             heard_leader: None,
             supported: Vec::new(),
@@ -401,21 +401,13 @@ impl ServerState {
         if self.has_unwritten_snapshot() {
             self.base_write = Some(id);
         }
-        Some(Persist {
-            id,
-            hard_state,
-            base: self.base.take().map(Box::new),
-            entries,
-            copies,
-            changed,
-            promises,
-        })
+        Some(Persist { id, hard_state, base: self.base.take(), entries, copies, changed, promises })
     }
 
     /// A note is written before everything that the replica did after it, and in a write of its
     /// own, because a write has one base.
     fn write_of_note(&mut self, note: Membership) -> Persist {
-        self.base.take_if(|base| matches!(base, Base::Created(_)));
+        self.base.take_if(|base| matches!(**base, Base::Created(_)));
         let (id, hard_state) = self.log.begin_note(self.now);
         Persist { id, ..Persist::unnumbered(hard_state, Some(Base::Created(note)), Vec::new()) }
     }
@@ -431,12 +423,12 @@ impl ServerState {
     /// Whether the log on the disk names the newest snapshot. Until it does, the node neither takes
     /// nor fetches another, because the host could then delete the one that a write is about to
     /// name.
-    pub(crate) const fn is_snapshot_recorded(&self) -> bool {
+    pub(crate) fn is_snapshot_recorded(&self) -> bool {
         !self.has_unwritten_snapshot() && self.base_write.is_none()
     }
 
-    const fn has_unwritten_snapshot(&self) -> bool {
-        matches!(self.base, Some(Base::Compacted { .. } | Base::Installed(_)))
+    fn has_unwritten_snapshot(&self) -> bool {
+        matches!(self.base.as_deref(), Some(Base::Compacted { .. } | Base::Installed(_)))
     }
 
     /// Whether there is data to write or a promise to release.

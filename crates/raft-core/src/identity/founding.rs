@@ -60,8 +60,7 @@ impl ServerState {
     pub(super) fn may_found(&self) -> bool {
         let has_committed = |known: &Known| known.extent.committed > self.origin();
         self.config.founding.is_none()
-            || self.replica.founder.has_decided
-                && !self.replica.known.values().any(|it| has_committed(it))
+            || self.replica.founder.has_decided && !self.replica.known.values().any(has_committed)
     }
 
     /// Whether this founder has known another disk of the peer. Then its campaign must end: the
@@ -95,7 +94,7 @@ impl ServerState {
             known.may_found && !known.objects_to_founding || self.is_founded_with_me(known)
         };
         let mut peers = self.peers();
-        peers.retain(|peer| !self.replica.known.get(peer).is_some_and(|it| is_empty(it)));
+        peers.retain(|peer| !self.replica.known.get(peer).is_some_and(is_empty));
         peers
     }
 

@@ -259,7 +259,7 @@ impl ServerState {
         }
         // A peer that was just restored lacks nothing until a leader has committed more.
         let is_past_origin = self.commit_index() > self.origin().index;
-        let known = self.replica.known.iter().map(|(node, known)| (node, &**known));
+        let known = self.replica.known.iter();
         let is_lost = |(node, known): &(&NodeId, &Known)| {
             let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
             let is_empty = (known.extent == Extent::default() || known.may_found && is_past_origin)

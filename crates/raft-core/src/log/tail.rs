@@ -24,7 +24,8 @@ pub struct Tail {
 /// whole.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
-/// The number of newest pieces that are searched before all others.
+/// The number of newest pieces that are searched before all others. Most callers want the
+/// newest entries, and each look at a piece costs a cache miss.
 const NEWEST_PIECES: usize = 4;
 
 impl Tail {
@@ -37,6 +38,12 @@ impl Tail {
     /// The first entry in memory.
     pub fn first(&self) -> Option<Index> {
         self.pieces.front().map(first_of)
+    }
+
+    /// Whether the first entry in memory is this one or an earlier one.
+    pub(crate) fn reaches_back_to(&self, index: Index) -> bool {
+        let newest = self.pieces.iter().rev().take(NEWEST_PIECES);
+        newest.chain(self.pieces.front()).any(|piece| first_of(piece) <= index)
     }
 
     pub(crate) fn push(&mut self, entry: Entry) {
@@ -175,7 +182,6 @@ impl Tail {
     /// The number of the piece with this entry, or of the first one behind it.
     fn piece_of(&self, index: Index) -> usize {
         let is_before = |piece: &Entries| first_of(piece).plus(piece.len() as u64) <= index;
-        // Most callers want the newest entries, and each look at a piece costs a cache miss.
         for (number, piece) in self.pieces.iter().enumerate().rev().take(NEWEST_PIECES) {
             if first_of(piece) <= index {
                 return number + usize::from(is_before(piece));

@@ -277,7 +277,7 @@ impl Follower {
             // Step 6: the log holds the last entry, so everything before it is the same.
             mark!("offer-of-the-held");
             state.advance_commit(covered.index, out);
-        } else if state.is_snapshot_recorded() && state.compaction.begin_fetch(&offer.snapshot) {
+        } else if state.is_snapshot_recorded() && state.compaction.begin_fetch() {
             out.fetch(Fetch { from, snapshot: offer.snapshot });
         }
         self.answered = self.answered.max(offer.round);

@@ -19,7 +19,7 @@ mod report;
 mod transfer;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -32,6 +32,7 @@ use self::progress::{AppendContext, Progress, Step};
 use self::read::{Reader, Reads};
 use self::transfer::Transfer;
 use super::estimate::Estimate;
+use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::output::LoadPurpose;
 use crate::role::transition::Transition;
@@ -49,7 +50,7 @@ pub struct Leader {
     /// The first entry of this term. Its commit commits all earlier entries.
     term_start: Index,
     elected_at: Time,
-    progress: BTreeMap<NodeId, Progress>,
+    progress: NodeMap<Progress>,
     round: Round,
     /// When each round began, ascending, from the last confirmed one on.
     rounds: VecDeque<(Round, Time)>,
@@ -552,7 +553,7 @@ impl Leader {
         context.is_commit_due = !self.notice.waits(state.now, context.commit, round_trip);
         mark!("commit-waits-for-entries", !context.is_commit_due);
         let mut has_entries = false;
-        for (peer, progress) in &mut self.progress {
+        for (peer, progress) in self.progress.iter_mut() {
             if let Some(heartbeat) = progress.heartbeat(&state.log, context) {
                 state.send(out, *peer, progress.epoch(), Body::AppendEntries(heartbeat));
             }

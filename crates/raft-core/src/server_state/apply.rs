@@ -2,6 +2,7 @@
 //!
 //! The applied index never exceeds the commit index or the durable mark.
 
+use alloc::boxed::Box;
 use core::mem;
 
 use super::ServerState;
@@ -24,7 +25,7 @@ impl ServerState {
             if durable < covered {
                 return None;
             }
-            let snapshot = self.compaction.restore().take()?;
+            let snapshot = *self.compaction.restore().take()?;
             self.apply_handed = covered;
             // A load that was under way when the log was replaced may have brought entries from
             // before the snapshot.
@@ -124,7 +125,7 @@ impl ServerState {
             mark!("log-pinned");
             upto = pinned.max(self.compaction.within(policy.pinned_bytes_max)).min(upto);
         }
-        self.base = Some(self.log.compact(snapshot, upto));
+        self.base = Some(Box::new(self.log.compact(snapshot, upto)));
         self.compaction.forget(self.log.base().index);
     }
 
@@ -151,7 +152,7 @@ impl ServerState {
             out.notice(Notice::Dropped { ticket });
         }
         out.forget_promises();
-        self.base = Some(base);
+        self.base = Some(Box::new(base));
         self.apply_loaded = Entries::default();
         self.compaction.must_restore(snapshot);
         self.compaction.forget(covered.index);
@@ -169,7 +170,7 @@ impl ServerState {
             out.counters.proposals_failed += 1;
             out.notice(Notice::Dropped { ticket });
         }
-        self.base = Some(self.log.compact(snapshot.clone(), covered.index));
+        self.base = Some(Box::new(self.log.compact(snapshot.clone(), covered.index)));
         self.apply_loaded = Entries::default();
         self.compaction.must_restore(snapshot);
         self.compaction.forget(covered.index);

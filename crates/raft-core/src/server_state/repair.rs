@@ -133,7 +133,7 @@ impl ServerState {
         if !is_sound || !self.log.is_missing(id.index) {
             return out.dropped("not a missing entry");
         }
-        if self.is_snapshot_recorded() && self.compaction.begin_fetch(&snapshot) {
+        if self.is_snapshot_recorded() && self.compaction.begin_fetch() {
             mark!("missing-behind-a-snapshot");
             out.fetch(Fetch { from, snapshot });
         }

@@ -51,7 +51,7 @@ impl Leader {
 
     /// Begins new replication sessions with the report, so that followers need not ask for it.
     pub(super) fn send_reports(&mut self, state: &ServerState, out: &mut Outbox) {
-        for (peer, progress) in &mut self.progress {
+        for (peer, progress) in self.progress.iter_mut() {
             if progress.take_is_new()
                 && (state.compares_histories() || progress.readmission.is_some())
             {
