@@ -193,7 +193,7 @@ impl Disk {
         &self,
         work: impl FnOnce(&mut dyn Storage) -> T + Send + 'static,
     ) -> Option<T> {
-        let (sender, result) = mpsc::channel();
+        let (sender, result) = mpsc::sync_channel(1);
         // The send cannot fail, because this function waits for the result.
         self.submit(Job::Use(Box::new(move |storage| drop(sender.send(work(storage))))));
         result.recv().ok()

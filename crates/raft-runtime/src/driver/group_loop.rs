@@ -10,6 +10,7 @@
 mod log_growth;
 mod pause;
 mod publish;
+mod snapshots;
 mod spacing;
 
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
     Payload, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusedProposal, RoleName,
-    SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
+    SnapshotError, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_storage::FIRST;
@@ -74,6 +75,7 @@ pub(crate) struct GroupLoop {
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
     pub(crate) logs_troubles: bool,
     pub(crate) heartbeat_interval: Duration,
+    pub(crate) election_timeout_max: Duration,
     /// Selects the commands that may use the reserve of a full disk.
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Peers whose connection was lost, each with the time at which the core is notified.
@@ -136,6 +138,11 @@ impl GroupLoop {
             let due = if self.turn.is_some() { Time::NEVER } else { self.node.deadline().at };
             let until = lost.min(due).min(self.shared.tickets.due());
             let wait = until.min(awaited_until).since(self.clock.now());
+            if wait > self.election_timeout_max {
+                // The group is idle, so it frees the buffers that its busiest moment needed.
+                self.inputs.shrink(&mut taken);
+                self.stages.shrink();
+            }
             self.inputs.take(self.interest(), &mut taken, wait).await;
             let now = self.clock.now();
             self.is_loaded = self.registry.is_loaded(now);
@@ -413,22 +420,6 @@ impl GroupLoop {
         }
     }
 
-    /// Handles a request for a snapshot: returns the newest one if it covers everything that is
-    /// applied, or takes a new one.
-    fn request_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
-        let newest = self.node.state().log().snapshot();
-        // The caller may have its answer before the core learns that the entry is applied.
-        let applied = self.node.state().last_applied().max(self.shared.applied());
-        if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
-            // The caller may have dropped its future.
-            let _ = answer.send(Ok(newest.clone()));
-        } else {
-            self.node.capture(now);
-            self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
-            self.wanted_snapshots.push((applied, answer));
-        }
-    }
-
     fn handle_room(&mut self, now: Time, has_room: bool) {
         self.node.handle_room(now, has_room);
         let what = if has_room { Event::DiskHasRoom } else { Event::DiskFull };
@@ -443,23 +434,6 @@ impl GroupLoop {
             // A snapshot frees the log that it covers.
             self.node.capture(now);
             self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
-        }
-    }
-
-    /// Answers the callers that wait for a snapshot. A snapshot that began before the request may
-    /// not cover enough: then another one is taken.
-    fn end_snapshots(&mut self, result: &Result<SnapshotMeta, SnapshotError>) {
-        let covered = result.as_ref().map_or(Index::new(u64::MAX), |meta| meta.last_included.index);
-        let waiting = std::mem::take(&mut self.wanted_snapshots);
-        for (index, answer) in waiting {
-            if covered >= index {
-                let _ = answer.send(result.clone());
-            } else {
-                self.wanted_snapshots.push((index, answer));
-            }
-        }
-        if !self.wanted_snapshots.is_empty() {
-            self.node.capture(self.clock.now());
         }
     }
 
@@ -640,21 +614,6 @@ impl GroupLoop {
                 self.application.submit(apply::Job::Read { index, ticket, query, fresh_at });
             }
         }
-    }
-
-    /// The number of members that write their snapshot before this node. All members freeze their
-    /// state at the same entry; if they wrote at the same time, every disk would be busy. The
-    /// leader is last.
-    fn snapshot_turn(&self) -> u32 {
-        if !self.wanted_snapshots.is_empty() || !self.disk.state().has_room() {
-            return 0;
-        }
-        let (me, leader) = (self.node.id(), self.node.status().leader);
-        let is_before = |other: &NodeId| {
-            leader != Some(*other) && (leader == Some(me) && *other != me || *other < me)
-        };
-        u32::try_from(self.node.peer_list().keys().filter(|other| is_before(other)).count())
-            .unwrap_or(u32::MAX)
     }
 
     fn update_peer_list(&self) {

@@ -48,8 +48,6 @@ impl std::error::Error for EventsError {}
 #[derive(Debug)]
 pub struct Events {
     shared: Arc<Shared>,
-    /// The number of events so far.
-    count: watch::Receiver<u64>,
     ended: watch::Receiver<Option<End>>,
     next: u64,
 }
@@ -61,9 +59,8 @@ impl std::panic::RefUnwindSafe for Events {}
 
 impl Events {
     pub(crate) fn new(shared: Arc<Shared>, ended: watch::Receiver<Option<End>>) -> Self {
-        let count = shared.event_log.count.subscribe();
-        let next = shared.event_log.lock().front().map_or(0, |oldest| oldest.number);
-        Self { shared, count, ended, next }
+        let next = shared.event_log.first_since(0).map_or(0, |oldest| oldest.number);
+        Self { shared, ended, next }
     }
 
     /// Waits for the next event. Cancel-safe: dropping the future loses no event.
@@ -72,36 +69,29 @@ impl Events {
     ///
     /// [`EventsError::Missed`] once per gap, [`EventsError::Stopped`] after the last event.
     pub async fn next(&mut self) -> Result<EventRecord, EventsError> {
+        let log = &self.shared.event_log;
+        let mut is_over = false;
         loop {
-            if let Some(found) = self.try_next() {
-                return found;
+            // The waiter is registered before the check, so that no event in between is missed.
+            let grown = log.grown.notified();
+            match log.first_since(self.next) {
+                Some(found) if found.number == self.next => {
+                    self.next += 1;
+                    return Ok(found);
+                }
+                Some(oldest) => {
+                    let count = oldest.number - std::mem::replace(&mut self.next, oldest.number);
+                    return Err(EventsError::Missed { count });
+                }
+                None if is_over => return Err(EventsError::Stopped),
+                None => {}
             }
-            let next = self.next;
-            // The sender of the count lives as long as the events; `ended` reports the end of the
-            // node.
-            let is_over = tokio::select! {
+            // The log is read once more after the end, which may have recorded the last event.
+            is_over = tokio::select! {
                 biased;
-                counted = self.count.wait_for(|count| *count > next) => counted.is_err(),
+                () = grown => false,
                 ended = self.ended.wait_for(Option::is_some) => { drop(ended); true }
             };
-            if is_over {
-                // The last event may have been recorded in between.
-                return self.try_next().unwrap_or(Err(EventsError::Stopped));
-            }
         }
-    }
-
-    fn try_next(&mut self) -> Option<Result<EventRecord, EventsError>> {
-        let kept = self.shared.event_log.lock();
-        let oldest = kept.front()?.number;
-        if self.next < oldest {
-            let count = oldest - self.next;
-            self.next = oldest;
-            return Some(Err(EventsError::Missed { count }));
-        }
-        let place = usize::try_from(self.next - oldest).ok()?;
-        let found = kept.get(place)?.clone();
-        self.next += 1;
-        Some(Ok(found))
     }
 }

@@ -126,7 +126,6 @@ impl Resources {
         node.reserve_for(settings.uses_reserve);
         let event_log = EventLog::of_group(id, Arc::clone(&self.events));
         let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
-        let disk = self.disk.for_group(id, Arc::clone(&inputs));
         let (ended_sender, ended) = watch::channel(None);
         let running = Arc::new(Running {
             id: node.id(),
@@ -166,10 +165,10 @@ impl Resources {
             stages: Stages::new(shared.stages.clone(), timeouts.sampling, &node),
             node,
             clock: *clock,
+            disk: self.disk.for_group(id, Arc::clone(&inputs)),
             inputs,
             shared,
             transport: Arc::clone(&self.transport),
-            disk,
             application,
             snapshots: self.snapshots.jobs.clone(),
             reads: BTreeMap::new(),
@@ -179,6 +178,7 @@ impl Resources {
             wanted_snapshots: Vec::new(),
             logs_troubles: settings.logs_troubles,
             heartbeat_interval: timeouts.retry_interval,
+            election_timeout_max: settings.config.election_timeout_max,
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             is_loaded: false,

@@ -292,6 +292,15 @@ impl InputQueue {
         self.inner.lock().is_writing
     }
 
+    /// Frees the spare room of the queue and of the empty batch `taken`.
+    pub(crate) fn shrink(&self, taken: &mut Batch) {
+        (taken.inputs, taken.proposals) = (Vec::new(), Vec::new());
+        self.proposals.lock().waiting.shrink_to_fit();
+        let mut inner = self.inner.lock();
+        inner.inputs.shrink_to_fit();
+        inner.forwarded.shrink_to_fit();
+    }
+
     /// Closes the queue, drops its inputs and returns the remaining proposals.
     pub(crate) fn close(&self) -> Vec<Proposal> {
         let mut inner = self.inner.lock();

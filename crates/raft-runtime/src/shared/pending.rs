@@ -7,8 +7,8 @@
 //! * There are no timers per request. The main loop expires tickets at the earliest deadline
 //!   ([`Tickets::due`]).
 
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -68,7 +68,8 @@ pub(crate) enum Refusal {
 /// All pending requests.
 #[derive(Debug)]
 pub(crate) struct Tickets {
-    shards: [Shard; SHARDS],
+    /// Each is made at its first use, because most groups of a host have no callers.
+    shards: [OnceLock<Box<Shard>>; SHARDS],
     due: Due,
     /// The number of tickets without a slot that were issued.
     drawn: AtomicU64,
@@ -81,11 +82,11 @@ pub(crate) struct Tickets {
 struct Due([AtomicU64; SHARDS]);
 
 /// Aligned, so that threads which use different shards share no cache line.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(128))]
 struct Shard(Mutex<Slots>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Slots {
     all: Vec<Slot>,
     free: Vec<usize>,
@@ -135,9 +136,8 @@ thread_local! {
 
 impl Tickets {
     pub(crate) fn new() -> Self {
-        let shard = |_| Shard(Mutex::new(Slots { all: Vec::new(), free: Vec::new(), uses: 0 }));
         let due = Due(std::array::from_fn(|_| AtomicU64::new(u64::MAX)));
-        Self { shards: std::array::from_fn(shard), due, drawn: AtomicU64::new(0) }
+        Self { shards: Default::default(), due, drawn: AtomicU64::new(0) }
     }
 
     /// A new ticket without a slot, for requests of the main loop itself.
@@ -161,7 +161,7 @@ impl Tickets {
     /// Locks the shard of this thread for more tickets with this deadline, if they fit.
     fn own_shard(&self, count: usize, deadline: Time) -> Option<(usize, MutexGuard<'_, Slots>)> {
         let own = OWN_SHARD.with(|shard| *shard);
-        let slots = self.shards[own].lock();
+        let slots = self.shard(own).lock();
         let due = &self.due.0[own];
         if deadline.as_nanos() < due.load(Ordering::Relaxed) {
             due.store(deadline.as_nanos(), Ordering::Release);
@@ -211,7 +211,7 @@ impl Tickets {
                 Some((shard, slots)) if shard == shard_index => slots,
                 other => {
                     drop(other);
-                    self.shards[shard_index].lock()
+                    self.shard(shard_index).lock()
                 }
             };
             if let Some(slot) = slots.find(ticket) {
@@ -230,7 +230,7 @@ impl Tickets {
 
     /// Answers all pending requests.
     pub(crate) fn close_all(&self, ended: &RequestResult) {
-        for shard in &self.shards {
+        for shard in self.used_shards() {
             let mut slots = shard.lock();
             let woken: Vec<Waker> =
                 slots.all.iter_mut().filter_map(|slot| slot.end(ended.clone())).collect();
@@ -262,16 +262,24 @@ impl Tickets {
             let slots = shard.lock();
             slots.all.len() - slots.free.len()
         };
-        self.shards.iter().map(pending).sum()
+        self.used_shards().map(pending).sum()
     }
 
     fn shard_of(&self, ticket: Ticket) -> &Shard {
-        &self.shards[shard_number(ticket)]
+        self.shard(shard_number(ticket))
+    }
+
+    fn shard(&self, number: usize) -> &Shard {
+        self.shards[number].get_or_init(Box::default)
+    }
+
+    fn used_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().filter_map(OnceLock::get).map(Box::as_ref)
     }
 
     fn expire_in(&self, shard_index: usize, now: Time, expired: &mut Vec<Ticket>) {
         let mut woken = Vec::new();
-        let mut slots = self.shards[shard_index].lock();
+        let mut slots = self.shard(shard_index).lock();
         let mut due = Time::NEVER;
         for (number, slot) in slots.all.iter_mut().enumerate() {
             let SlotState::Waiting(_, deadline) = slot.state else { continue };

@@ -10,11 +10,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::SystemTime;
 
+use raft_core::codec::{decode_membership, encode_membership};
 use raft_core::{
     Body, Decision, EntryId, GroupId, Membership, Message, NodeId, Notice, RoleCause, RoleName,
     Term, Trouble,
 };
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast};
 
 use crate::lock::Mutex;
 
@@ -171,9 +172,67 @@ pub struct EventRecord {
 /// The newest events of a node.
 #[derive(Debug, Default)]
 pub(crate) struct EventLog {
-    kept: Mutex<VecDeque<EventRecord>>,
-    pub(crate) count: watch::Sender<u64>,
+    kept: Mutex<Kept>,
+    /// Notified after each event.
+    pub(crate) grown: Notify,
     host: Option<(GroupId, Arc<HostEvents>)>,
+}
+
+#[derive(Debug, Default)]
+struct Kept {
+    /// The number of the oldest event.
+    first: u64,
+    events: VecDeque<(SystemTime, Packed)>,
+}
+
+/// An event as it is kept. Each group of a host has the frequent ones, so these take little room.
+#[derive(Debug, PartialEq, Eq)]
+enum Packed {
+    Role(Term, RoleName, Option<NodeId>, RoleCause),
+    Membership(Box<[u8]>),
+    Connected(NodeId),
+    Lost(NodeId),
+    Other(Box<Event>),
+}
+
+impl Packed {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are rare")]
+    fn new(what: &Event) -> Self {
+        match what {
+            Event::RoleChanged { term, role, leader, cause } => {
+                Self::Role(*term, *role, *leader, *cause)
+            }
+            Event::MembershipChanged { membership } => {
+                Self::Membership(encode_membership(membership)[..].into())
+            }
+            Event::PeerConnected { peer } => Self::Connected(*peer),
+            Event::PeerLost { peer } => Self::Lost(*peer),
+            _ => Self::Other(Box::new(what.clone())),
+        }
+    }
+
+    fn to_event(&self) -> Event {
+        match *self {
+            Self::Role(term, role, leader, cause) => {
+                Event::RoleChanged { term, role, leader, cause }
+            }
+            Self::Membership(ref bytes) => {
+                let membership = decode_membership(bytes.clone().into());
+                Event::MembershipChanged { membership: membership.expect("`new` has encoded it") }
+            }
+            Self::Connected(peer) => Event::PeerConnected { peer },
+            Self::Lost(peer) => Event::PeerLost { peer },
+            Self::Other(ref what) => Event::clone(what),
+        }
+    }
+}
+
+impl Kept {
+    /// The events with this number or a higher one, oldest first.
+    fn since(&self, first: u64) -> impl Iterator<Item = EventRecord> {
+        let numbered = (self.first..).zip(&self.events).filter(move |(number, _)| *number >= first);
+        numbered.map(|(number, (at, what))| EventRecord { number, at: *at, what: what.to_event() })
+    }
 }
 
 impl EventLog {
@@ -184,37 +243,40 @@ impl EventLog {
 
     /// All events that are kept, oldest first.
     pub(crate) fn kept(&self) -> Vec<EventRecord> {
-        self.lock().iter().cloned().collect()
+        self.kept.lock().since(0).collect()
+    }
+
+    /// The oldest event that is kept and has this number or a higher one.
+    pub(crate) fn first_since(&self, number: u64) -> Option<EventRecord> {
+        self.kept.lock().since(number).next()
     }
 
     pub(crate) fn record(&self, what: Event) {
-        self.add(&mut self.lock(), what);
+        self.add(self.kept.lock(), what);
     }
 
     /// Records an event unless the same one is still kept: for messages that are repeated until a
     /// peer responds.
     pub(crate) fn record_once(&self, what: Event) {
-        let mut kept = self.lock();
-        if kept.iter().all(|record| record.what != what) {
-            self.add(&mut kept, what);
+        let (kept, packed) = (self.kept.lock(), Packed::new(&what));
+        if kept.events.iter().all(|(_, it)| *it != packed) {
+            self.add(kept, what);
         }
     }
 
     #[expect(clippy::disallowed_methods, reason = "shown to people; it decides nothing")]
-    fn add(&self, kept: &mut VecDeque<EventRecord>, what: Event) {
+    #[expect(clippy::needless_pass_by_value, reason = "callers make the event for this call")]
+    fn add(&self, mut kept: MutexGuard<'_, Kept>, what: Event) {
         if let Some((group, host)) = &self.host {
             host.record(*group, &what);
         }
-        let number = *self.count.borrow();
-        if kept.len() == EVENTS_MAX {
-            kept.pop_front();
+        if kept.events.len() == EVENTS_MAX {
+            kept.events.pop_front();
+            kept.first += 1;
         }
-        kept.push_back(EventRecord { number, at: SystemTime::now(), what });
-        self.count.send_replace(number + 1);
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, VecDeque<EventRecord>> {
-        self.kept.lock()
+        kept.events.push_back((SystemTime::now(), Packed::new(&what)));
+        drop(kept);
+        self.grown.notify_waiters();
     }
 }
 
@@ -251,4 +313,34 @@ pub(crate) fn event_for_notice(notice: &Notice) -> Option<Event> {
         | Notice::PeerRefused { .. }
         | Notice::Violation(_) => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::{HistoryId, Index, RaftConfig};
+
+    use super::*;
+
+    #[test]
+    fn events_are_read_as_they_were_recorded() {
+        let (peer, id) = (NodeId::new(2).unwrap(), EntryId::new(Term::new(3), Index::new(7)));
+        let config = RaftConfig::new(1, vec![]).with_addresses([(1, "a:1"), (2, "b:2")]);
+        let membership = Membership::bootstrap(config.initial_members());
+        let membership = membership.restored_from(HistoryId::new(9), id).brought_by(id);
+        let (role, cause) = (RoleName::Follower, RoleCause::LeaderHeard);
+        let events = [
+            Event::RoleChanged { term: id.term, role, leader: Some(peer), cause },
+            Event::MembershipChanged { membership },
+            Event::MembershipChanged { membership: Membership::default() },
+            Event::PeerConnected { peer },
+            Event::PeerLost { peer },
+            Event::SnapshotTaken { last_included: id },
+        ];
+        let log = EventLog::default();
+        for what in events.iter().chain(&events) {
+            log.record_once(what.clone());
+        }
+        let kept: Vec<_> = log.kept().into_iter().map(|record| record.what).collect();
+        assert_eq!(kept, events);
+    }
 }

@@ -162,6 +162,14 @@ impl Stages {
         sending.leave(committed, |_, _| {});
     }
 
+    /// Frees the room for marks that is not in use.
+    pub(crate) fn shrink(&mut self) {
+        let Self { appending, sending, persisting, committing, applying, .. } = self;
+        for ranges in [appending, sending, persisting, committing, applying] {
+            ranges.0.shrink_to_fit();
+        }
+    }
+
     /// Records that entries up to `last` were handed to the transport.
     pub(crate) fn send(&mut self, last: Index, clock: Clock) {
         if self.sending.begins_in(after(last)) {

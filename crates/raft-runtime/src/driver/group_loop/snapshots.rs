@@ -1,0 +1,57 @@
+//! Serves the callers that ask for a snapshot, and orders the snapshots of the members.
+
+use raft_core::{Index, NodeId, SnapshotError, SnapshotMeta, Time};
+
+use super::GroupLoop;
+use crate::driver::snapshot_thread;
+use crate::shared::input::SnapshotAnswer;
+
+impl GroupLoop {
+    /// Handles a request for a snapshot: returns the newest one if it covers everything that is
+    /// applied, or takes a new one.
+    pub(super) fn request_snapshot(&mut self, now: Time, answer: SnapshotAnswer) {
+        let newest = self.node.state().log().snapshot();
+        // The caller may have its answer before the core learns that the entry is applied.
+        let applied = self.node.state().last_applied().max(self.shared.applied());
+        if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
+            // The caller may have dropped its future.
+            let _ = answer.send(Ok(newest.clone()));
+        } else {
+            self.node.capture(now);
+            self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
+            self.wanted_snapshots.push((applied, answer));
+        }
+    }
+
+    /// Answers the callers that wait for a snapshot. A snapshot that began before the request may
+    /// not cover enough: then another one is taken.
+    pub(super) fn end_snapshots(&mut self, result: &Result<SnapshotMeta, SnapshotError>) {
+        let covered = result.as_ref().map_or(Index::new(u64::MAX), |meta| meta.last_included.index);
+        let waiting = std::mem::take(&mut self.wanted_snapshots);
+        for (index, answer) in waiting {
+            if covered >= index {
+                let _ = answer.send(result.clone());
+            } else {
+                self.wanted_snapshots.push((index, answer));
+            }
+        }
+        if !self.wanted_snapshots.is_empty() {
+            self.node.capture(self.clock.now());
+        }
+    }
+
+    /// The number of members that write their snapshot before this node. All members freeze their
+    /// state at the same entry; if they wrote at the same time, every disk would be busy. The
+    /// leader is last.
+    pub(super) fn snapshot_turn(&self) -> u32 {
+        if !self.wanted_snapshots.is_empty() || !self.disk.state().has_room() {
+            return 0;
+        }
+        let (me, leader) = (self.node.id(), self.node.status().leader);
+        let is_before = |other: &NodeId| {
+            leader != Some(*other) && (leader == Some(me) && *other != me || *other < me)
+        };
+        u32::try_from(self.node.peer_list().keys().filter(|other| is_before(other)).count())
+            .unwrap_or(u32::MAX)
+    }
+}
