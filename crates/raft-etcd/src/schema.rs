@@ -79,13 +79,18 @@ impl RecordKey {
     /// The key as bytes.
     pub fn encode(self) -> Bytes {
         let mut bytes = Vec::with_capacity(DELETION_BYTES);
+        self.encode_to(&mut bytes);
+        bytes.into()
+    }
+
+    /// Appends the key to a buffer.
+    pub fn encode_to(self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.main.to_be_bytes());
         bytes.push(SEPARATOR);
         bytes.extend_from_slice(&self.sub.to_be_bytes());
         if self.is_deletion {
             bytes.push(DELETION);
         }
-        bytes.into()
     }
 }
 

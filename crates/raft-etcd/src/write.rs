@@ -47,50 +47,36 @@ pub struct DatabaseWriter<W> {
     output: W,
     /// The number of the next page.
     next: u64,
-    buckets: Vec<Element>,
+    /// The name of each bucket, with its root page; 0 until that is written.
+    buckets: Vec<(String, u64)>,
     /// The levels of the bucket that is being written, its leaves first.
     levels: Vec<Level>,
     /// The newest key of the bucket; empty before the first.
-    last: Bytes,
+    last: Vec<u8>,
+    /// The memory in which each page is put together.
+    page: Vec<u8>,
 }
 
 /// Elements that have no page yet.
 #[derive(Debug, Default)]
 struct Level {
     elements: Vec<Element>,
-    bytes: usize,
+    /// Their keys and values, as a page has them.
+    data: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct Element {
-    key: Bytes,
+    key_len: usize,
+    value_len: usize,
     content: Content,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Content {
-    Value(Bytes),
+    Value,
     Child(u64),
-    /// The root page of a bucket; 0 until it is written.
-    Bucket(u64),
-}
-
-impl Element {
-    /// The bytes behind the key.
-    fn value(&self) -> Bytes {
-        match &self.content {
-            Content::Value(value) => value.clone(),
-            Content::Child(_) => Bytes::new(),
-            Content::Bucket(root) => {
-                let sequence = 0_u64;
-                [root.to_le_bytes(), sequence.to_le_bytes()].concat().into()
-            }
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        ELEMENT_BYTES + self.key.len() + self.value().len()
-    }
+    Bucket,
 }
 
 impl<W: Write> DatabaseWriter<W> {
@@ -105,8 +91,8 @@ impl<W: Write> DatabaseWriter<W> {
         for (number, transaction) in [(0, 2), (1, 1)] {
             output.write_all(&meta_page(number, transaction, layout))?;
         }
-        let (buckets, levels) = (Vec::new(), Vec::new());
-        Ok(Self { output, next: 2, buckets, levels, last: Bytes::new() })
+        let (buckets, levels, last, page) = Default::default();
+        Ok(Self { output, next: 2, buckets, levels, last, page })
     }
 
     /// Begins a bucket. Names must ascend.
@@ -116,9 +102,8 @@ impl<W: Write> DatabaseWriter<W> {
     /// Those of the output.
     pub fn bucket(&mut self, name: &str) -> io::Result<()> {
         self.end_bucket()?;
-        self.last = Bytes::new();
-        let key = Bytes::copy_from_slice(name.as_bytes());
-        self.buckets.push(Element { key, content: Content::Bucket(0) });
+        self.last.clear();
+        self.buckets.push((name.to_owned(), 0));
         Ok(())
     }
 
@@ -129,13 +114,22 @@ impl<W: Write> DatabaseWriter<W> {
     /// Those of the output, and [`InvalidInput`](io::ErrorKind::InvalidInput) for a key that is not
     /// above the last one, because no lookup would find it.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> io::Result<()> {
-        let key = key.into();
-        if key <= self.last {
-            let text = format!("{key:?} is not above {:?}, the last key of the bucket", self.last);
+        self.put_slices(&key.into(), &value.into())
+    }
+
+    /// Like [`put`](Self::put), for a caller that reuses its buffers.
+    ///
+    /// # Errors
+    ///
+    /// As [`put`](Self::put).
+    pub fn put_slices(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        if *key <= *self.last {
+            let [key, last] = [key, &self.last].map(Bytes::copy_from_slice);
+            let text = format!("{key:?} is not above {last:?}, the last key of the bucket");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        self.last = key.clone();
-        self.add(0, Element { key, content: Content::Value(value.into()) })
+        key.clone_into(&mut self.last);
+        self.add(0, key, value, Content::Value)
     }
 
     /// Writes what is left. Returns the layout of the whole database.
@@ -145,8 +139,10 @@ impl<W: Write> DatabaseWriter<W> {
     /// Those of the output.
     pub fn finish(mut self) -> io::Result<Layout> {
         self.end_bucket()?;
-        for bucket in mem::take(&mut self.buckets) {
-            self.add(0, bucket)?;
+        for (name, root) in mem::take(&mut self.buckets) {
+            let sequence = 0_u64;
+            let value = [root.to_le_bytes(), sequence.to_le_bytes()];
+            self.add(0, name.as_bytes(), value.as_flattened(), Content::Bucket)?;
         }
         let root = self.end_tree()?;
         self.output.flush()?;
@@ -159,90 +155,85 @@ impl<W: Write> DatabaseWriter<W> {
         }
         let root = self.end_tree()?;
         if let Some(bucket) = self.buckets.last_mut() {
-            bucket.content = Content::Bucket(root);
+            bucket.1 = root;
         }
         Ok(())
     }
 
-    fn add(&mut self, level: usize, element: Element) -> io::Result<()> {
+    fn add(&mut self, level: usize, key: &[u8], value: &[u8], content: Content) -> io::Result<()> {
         if level == self.levels.len() {
             self.levels.push(Level::default());
         }
-        let Level { elements, bytes } = &self.levels[level];
+        let Level { elements, data } = &self.levels[level];
         let kept = if level == 0 { 0 } else { CHILDREN_MIN };
         // Large entries share a run of pages, so that little of it is empty.
-        let used = HEADER_BYTES + bytes;
+        let used = HEADER_BYTES + elements.len() * ELEMENT_BYTES + data.len();
         let left = used.next_multiple_of(PAGE_BYTES) - used;
-        let is_full = element.bytes() > left && left <= used / 8;
+        let is_full = ELEMENT_BYTES + key.len() + value.len() > left && left <= used / 8;
         if is_full && elements.len() >= kept + kept.max(1) {
             self.flush(level, elements.len() - kept)?;
         }
-        let level = &mut self.levels[level];
-        level.bytes += element.bytes();
-        level.elements.push(element);
+        let Level { elements, data } = &mut self.levels[level];
+        elements.push(Element { key_len: key.len(), value_len: value.len(), content });
+        data.extend_from_slice(key);
+        data.extend_from_slice(value);
         Ok(())
     }
 
     /// Writes the first elements of a level to a page, which becomes a child of the level above.
     fn flush(&mut self, level: usize, count: usize) -> io::Result<()> {
-        let Level { elements, bytes } = &mut self.levels[level];
-        let written: Vec<Element> = elements.drain(..count).collect();
-        *bytes = elements.iter().map(Element::bytes).sum();
-        let key = written.first().map(|first| first.key.clone()).unwrap_or_default();
-        let page = self.write_page(level, &written)?;
-        self.add(level + 1, Element { key, content: Content::Child(page) })
+        let Level { elements, data } = &self.levels[level];
+        let key = data[..elements.first().map_or(0, |first| first.key_len)].to_vec();
+        let page = self.write_page(level, count)?;
+        self.add(level + 1, &key, &[], Content::Child(page))
     }
 
     /// Writes the open pages of a tree; returns its root.
     fn end_tree(&mut self) -> io::Result<u64> {
+        if self.levels.is_empty() {
+            self.levels.push(Level::default());
+        }
         let mut level = 0;
         while level + 1 < self.levels.len() {
             self.flush(level, self.levels[level].elements.len())?;
             level += 1;
         }
-        let root = self.levels.pop().unwrap_or_default();
+        let root = self.write_page(level, self.levels[level].elements.len());
         self.levels.clear();
-        self.write_page(level, &root.elements)
+        root
     }
 
-    fn write_page(&mut self, level: usize, elements: &[Element]) -> io::Result<u64> {
-        let len = HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>();
-        let pages = len.div_ceil(PAGE_BYTES);
+    /// Moves the first elements of a level to a page; returns its number.
+    fn write_page(&mut self, level: usize, count: usize) -> io::Result<u64> {
+        let (Level { elements, data }, page) = (&mut self.levels[level], &mut self.page);
+        let data_len: usize = elements[..count].iter().map(|it| it.key_len + it.value_len).sum();
+        let mut data_at = HEADER_BYTES + count * ELEMENT_BYTES;
+        let pages = (data_at + data_len).div_ceil(PAGE_BYTES);
         let number = self.next;
-        let further = u32_of(pages - 1)?;
-        let count = u16::try_from(elements.len()).map_err(io::Error::other)?;
         let kind = if level == 0 { IS_LEAF } else { IS_BRANCH };
-        let mut page = Vec::with_capacity(pages * PAGE_BYTES);
+        page.clear();
         page.extend_from_slice(&number.to_le_bytes());
         page.extend_from_slice(&kind.to_le_bytes());
-        page.extend_from_slice(&count.to_le_bytes());
-        page.extend_from_slice(&further.to_le_bytes());
-        let mut data_at = HEADER_BYTES + elements.len() * ELEMENT_BYTES;
-        for element in elements {
-            let (offset, key_len) = (u32_of(data_at - page.len())?, u32_of(element.key.len())?);
-            let value_len = element.value().len();
-            match &element.content {
-                Content::Child(child) => {
-                    page.extend_from_slice(&offset.to_le_bytes());
-                    page.extend_from_slice(&key_len.to_le_bytes());
-                    page.extend_from_slice(&child.to_le_bytes());
-                }
-                Content::Value(_) | Content::Bucket(_) => {
-                    let is_bucket = matches!(element.content, Content::Bucket(_));
-                    let flags = if is_bucket { IS_BUCKET } else { 0 };
-                    for field in [flags, offset, key_len, u32_of(value_len)?] {
-                        page.extend_from_slice(&field.to_le_bytes());
-                    }
+        page.extend_from_slice(&u16::try_from(count).map_err(io::Error::other)?.to_le_bytes());
+        page.extend_from_slice(&u32_of(pages - 1)?.to_le_bytes());
+        for Element { key_len, value_len, content } in elements.drain(..count) {
+            let offset = u32_of(data_at - page.len())?;
+            if let Content::Child(child) = content {
+                page.extend_from_slice(&offset.to_le_bytes());
+                page.extend_from_slice(&u32_of(key_len)?.to_le_bytes());
+                page.extend_from_slice(&child.to_le_bytes());
+            } else {
+                let flags = if content == Content::Bucket { IS_BUCKET } else { 0 };
+                for field in [flags, offset, u32_of(key_len)?, u32_of(value_len)?] {
+                    page.extend_from_slice(&field.to_le_bytes());
                 }
             }
-            data_at += element.key.len() + value_len;
+            data_at += key_len + value_len;
         }
-        for element in elements {
-            page.extend_from_slice(&element.key);
-            page.extend_from_slice(&element.value());
-        }
+        page.extend_from_slice(&data[..data_len]);
+        data.drain(..data_len);
         page.resize(pages * PAGE_BYTES, 0);
-        self.output.write_all(&page)?;
+        self.output.write_all(page)?;
         self.next += pages as u64;
         Ok(number)
     }

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use raft_api::authpb;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message as _;
-use raft_api::{authpb, mvccpb};
 use raft_etcd::{DatabaseWriter, Layout, Lease, RAFTD_CLUSTER, RAFTD_VERSION, RecordKey, bucket};
 use raft_kv::{EventKind, Export, ROOT};
 use raft_runtime::{ClusterId, EntryId, SnapshotError};
@@ -22,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{Ended, IDLE_MAX, Sender};
+use crate::api::encoding::range::put_key_value;
 use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
 use crate::store::protobuf;
 
@@ -188,17 +189,19 @@ fn json(member: &pb::Member) -> String {
 }
 
 fn write_keys(export: &Export, writer: &mut DatabaseWriter<impl Write>) -> io::Result<()> {
-    let mut last = 0;
-    export.each_change(|sub, event| {
+    let (mut last, mut key, mut value) = (0, Vec::new(), Vec::new());
+    export.each_change(|sub, mut event| {
         last = event.kv.mod_revision;
         let is_deletion = event.kind == EventKind::Delete;
-        let record = RecordKey { main: last, sub, is_deletion };
-        let kv = if is_deletion {
-            mvccpb::KeyValue { key: event.kv.key.into(), ..mvccpb::KeyValue::default() }
-        } else {
-            protobuf::key_value(event.kv)
-        };
-        writer.put(record.encode(), kv.encode_to_vec())
+        if is_deletion {
+            // etcd stores only the key of a deletion.
+            event.kv.mod_revision = 0;
+        }
+        key.clear();
+        value.clear();
+        RecordKey { main: last, sub, is_deletion }.encode_to(&mut key);
+        put_key_value(&event.kv, &mut value);
+        writer.put_slices(&key, &value)
     })?;
     let revision = export.revision();
     if last < revision && revision > 1 {

@@ -153,6 +153,17 @@ fn key_value_len(kv: &KeyValue) -> usize {
 /// Writes the part of a key-value pair that precedes the bytes of its value.
 pub(crate) fn begin_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
     put_len(KVS, key_value_len(kv), out);
+    put_before_value(kv, out);
+}
+
+/// Writes a key-value pair as a message of its own.
+pub(crate) fn put_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
+    put_before_value(kv, out);
+    out.extend_from_slice(&kv.value);
+    end_key_value(kv, out);
+}
+
+fn put_before_value(kv: &KeyValue, out: &mut Vec<u8>) {
     put_len(KEY, kv.key.len(), out);
     out.extend_from_slice(&kv.key);
     put(&numbers(kv), out);
