@@ -200,6 +200,10 @@ impl FrozenStore {
 impl SnapshotSource for FrozenStore {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         while self.buffer.len() < CHUNK_BYTES && !matches!(self.stage, Stage::End) {
+            if matches!(self.stage, Stage::Base(Some(_)) | Stage::Changes(1..)) {
+                // The store is large, so the buffer need not grow in steps.
+                self.buffer.reserve(CHUNK_BYTES + CHUNK_BYTES / 16);
+            }
             let stage = core::mem::replace(&mut self.stage, Stage::End);
             self.stage = self.write_stage(stage);
         }

@@ -9,8 +9,8 @@ use raft_core::{SnapshotError, SnapshotSource};
 /// Up to this size a snapshot gets no thread, because a host restores thousands of small ones.
 const ALONE_BYTES: usize = 16 << 20;
 
-/// How many chunks may wait for their reader.
-const CHUNKS_AHEAD: usize = 8;
+/// How many chunks may wait for their reader: enough for the thread to go on during a sync.
+const CHUNKS_AHEAD: usize = 16;
 
 type Pulled = Result<Option<Bytes>, SnapshotError>;
 

@@ -124,17 +124,21 @@ fn take_over<R: Read + Seek + Send>(
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
     let records = database.entries(&keys).map(|entry| {
         let (key, value) = entry?;
-        RecordKey::parse_entry(&key, value)
+        let (record, kv) = RecordKey::parse_entry(&key, value)?;
+        let mvccpb::KeyValue { key, value, create_revision, version, lease, .. } = kv;
+        Ok(((record, ImportedPut { value: &[], create_revision, version, lease }), key, value))
     });
-    let take = |(record, kv): (RecordKey, mvccpb::KeyValue)| {
+    for_each_prefetched(records, |(record, put), key, value| {
         revision = record.main;
-        let is_next = import_record(&mut import, record, &kv).map_err(|what| {
-            invalid(bucket::KEY, format!("key \"{}\": {what}", kv.key.escape_ascii()))
-        })?;
-        gaps.take(record, &kv.key, is_next);
+        let put = (!record.is_deletion).then_some(ImportedPut { value, ..put });
+        // A record without a key only says that there is such a revision.
+        let is_next = key.is_empty()
+            || import.change(key, record.main, put).map_err(|what| {
+                invalid(bucket::KEY, format!("key \"{}\": {what}", key.escape_ascii()))
+            })?;
+        gaps.take(record, key, is_next);
         Ok::<_, DatabaseError>(())
-    };
-    for_each_prefetched(records, |(_, kv)| kv.key.len() + kv.value.len(), take)?;
+    })?;
     // Zero means that there was no compaction. Otherwise no read or watch may depend on the missing
     // history.
     let compacted = if gaps.whole_from() > 0 { gaps.whole_from() } else { -1 };
@@ -167,20 +171,6 @@ fn take_over<R: Read + Seek + Send>(
         ));
     }
     Ok(store)
-}
-
-/// Returns whether the record continues the last change of its key.
-fn import_record(
-    import: &mut Import,
-    record: RecordKey,
-    kv: &mvccpb::KeyValue,
-) -> Result<bool, String> {
-    if kv.key.is_empty() {
-        return Ok(true);
-    }
-    let mvccpb::KeyValue { create_revision, version, lease, .. } = *kv;
-    let put = ImportedPut { value: &kv.value, create_revision, version, lease };
-    import.change(&kv.key, record.main, (!record.is_deletion).then_some(put))
 }
 
 /// Users and roles. A part that grants nothing is left out with a note.

@@ -3,40 +3,72 @@
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
+use bytes::Bytes;
+
 /// Records pass between the threads in batches of about this size, to save wake-ups.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// The number of batches that may wait, which limits the memory.
 const BATCHES_MAX: usize = 8;
 
-/// Passes all records to `take`, in their order. Like `try_for_each`, it ends with the first error
-/// of either side. `bytes` gives the memory that a record holds outside of itself.
+/// Records with the lengths of their keys and values, which follow each other in `bytes`. They are
+/// copied, because two threads that count references to one page slow each other down.
+struct Batch<T> {
+    records: Vec<(T, usize, usize)>,
+    bytes: Vec<u8>,
+}
+
+/// Passes all records to `take`, in their order, each with its key and its value. Like
+/// `try_for_each`, it ends with the first error of either side.
 pub(super) fn for_each_prefetched<T: Send, E: Send>(
-    records: impl Iterator<Item = Result<T, E>> + Send,
-    bytes: fn(&T) -> usize,
-    mut take: impl FnMut(T) -> Result<(), E>,
+    mut records: impl Iterator<Item = Result<(T, Bytes, Bytes), E>> + Send,
+    mut take: impl FnMut(T, &[u8], &[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
     // The scope passes on a panic of the reader, so missing records cannot pass for the end.
     thread::scope(|scope| {
         let (sender, batches) = sync_channel(BATCHES_MAX);
         scope.spawn(move || {
-            let (mut batch, mut filled) = (Vec::new(), 0);
-            for record in records {
-                let size = record.as_ref().ok().map(bytes);
-                batch.push(record);
-                let Some(size) = size else { break };
-                filled += size_of::<T>() + size;
-                if filled >= BATCH_BYTES {
-                    let next = Vec::with_capacity(batch.len());
-                    // Sending fails once `take` has failed, whose error the caller gets.
-                    sender.send(std::mem::replace(&mut batch, next)).ok()?;
-                    filled = 0;
+            loop {
+                let (batch, has_more) = read_batch(&mut records);
+                let is_last = !matches!(has_more, Ok(true));
+                // Sending fails once `take` has failed, whose error the caller gets.
+                if sender.send((batch, has_more)).is_err() || is_last {
+                    return;
                 }
             }
-            sender.send(batch).ok()
         });
-        batches.into_iter().flatten().try_for_each(|record| take(record?))
+        for (Batch { records, bytes }, has_more) in batches {
+            let mut rest = &bytes[..];
+            for (record, key_len, value_len) in records {
+                let (key, after) = rest.split_at(key_len);
+                let (value, after) = after.split_at(value_len);
+                take(record, key, value)?;
+                rest = after;
+            }
+            has_more?;
+        }
+        Ok(())
     })
+}
+
+/// Returns the next records, and whether more may follow, or the error that ended them.
+fn read_batch<T, E>(
+    records: impl Iterator<Item = Result<(T, Bytes, Bytes), E>>,
+) -> (Batch<T>, Result<bool, E>) {
+    let mut batch = Batch { records: Vec::new(), bytes: Vec::with_capacity(2 * BATCH_BYTES) };
+    for record in records {
+        let (record, key, value) = match record {
+            Ok(record) => record,
+            Err(error) => return (batch, Err(error)),
+        };
+        batch.records.push((record, key.len(), value.len()));
+        batch.bytes.extend_from_slice(&key);
+        batch.bytes.extend_from_slice(&value);
+        if batch.bytes.len() + size_of_val(&batch.records[..]) >= BATCH_BYTES {
+            return (batch, Ok(true));
+        }
+    }
+    (batch, Ok(false))
 }
 
 #[cfg(test)]
@@ -49,8 +81,14 @@ mod tests {
         refused: u32,
     ) -> (Vec<u32>, Result<(), &'static str>) {
         let mut taken = Vec::new();
-        let take = |record| (record != refused).then(|| taken.push(record)).ok_or("refused");
-        let result = for_each_prefetched(records, |_| BATCH_BYTES / 4, take);
+        let key_of = |record: u32| Bytes::from(record.to_string());
+        let value_of = |record: u32| Bytes::from(vec![record.to_le_bytes()[0]; BATCH_BYTES / 4]);
+        let take = |record, key: &[u8], value: &[u8]| {
+            assert!(key == key_of(record) && value == value_of(record), "record {record}");
+            (record != refused).then(|| taken.push(record)).ok_or("refused")
+        };
+        let records = records.map(|record| record.map(|it| (it, key_of(it), value_of(it))));
+        let result = for_each_prefetched(records, take);
         (taken, result)
     }
 
