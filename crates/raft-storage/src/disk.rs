@@ -10,12 +10,13 @@
 #![expect(clippy::disallowed_types, reason = "the one place that touches files")]
 
 mod memory;
+mod removal;
 
 use core::fmt;
 use core::time::Duration;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 #[doc(hidden)]
@@ -41,6 +42,12 @@ pub trait Disk: Send + Sync {
     /// Removes a file that may be large, without keeping the syncs of other files waiting. After a
     /// crash a part of it may be left.
     fn remove_large(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
+
+    /// Like [`remove`](Self::remove), for a caller that cannot wait until the space of a large file
+    /// is free. After a crash the file is whole or gone.
+    fn remove_in_background(&self, path: &Path) -> io::Result<()> {
         self.remove(path)
     }
 
@@ -186,9 +193,6 @@ fn system_boot_id() -> Option<u128> {
     u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()
 }
 
-/// Bytes that are freed in one step of removing a large file.
-const FREED_AT_ONCE: u64 = 8 << 20;
-
 /// The disk of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -226,20 +230,12 @@ impl Disk for RealDisk {
         fs::remove_file(path)
     }
 
-    /// Truncates the file in synced steps first. A file system frees a file in one transaction, for
-    /// which every sync waits: a quarter of a second for 800 MB on ext4, but only a few
-    /// milliseconds for one step.
     fn remove_large(&self, path: &Path) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(path)?;
-        let found = file.metadata()?;
-        // A file that is linked elsewhere, as by a backup, keeps its blocks.
-        let mut bytes = if found.nlink() == 1 { found.len() } else { 0 };
-        while bytes > FREED_AT_ONCE {
-            bytes -= FREED_AT_ONCE;
-            file.set_len(bytes)?;
-            file.sync_all()?;
-        }
-        fs::remove_file(path)
+        removal::shrink_and_remove(path)
+    }
+
+    fn remove_in_background(&self, path: &Path) -> io::Result<()> {
+        removal::remove_and_shrink(path).map(drop)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {

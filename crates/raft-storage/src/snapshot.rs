@@ -310,7 +310,7 @@ impl SnapshotManager {
             files.iter().partition(|path| path.extension().is_some_and(|it| it == "manifest"));
         for paths in [manifests, data] {
             for path in &paths {
-                self.disk.remove(path).map_err(|error| failed("remove", path, &error))?;
+                self.remove(path)?;
             }
             if !paths.is_empty() {
                 let synced = self.disk.sync_directory(&self.directory);
@@ -369,7 +369,7 @@ impl SnapshotManager {
         });
         if built.is_err() {
             // Otherwise it occupies space until the next build or start.
-            let _ = self.disk.remove(&data);
+            let _ = self.remove(&data);
         }
         drop(building);
         let mut state = self.state();
@@ -406,7 +406,7 @@ impl SnapshotManager {
         let names = self.names();
         self.state().built.insert(group, id);
         if self.is_published(group, id) {
-            let _ = self.disk.remove(data);
+            let _ = self.remove(data);
         } else {
             self.publish(id, data, manifest, bytes)?;
             self.prune(group, &names);
@@ -527,6 +527,10 @@ impl SnapshotManager {
         }
     }
 
+    fn remove(&self, path: &Path) -> Result<(), SnapshotError> {
+        self.disk.remove_in_background(path).map_err(|error| failed("remove", path, &error))
+    }
+
     fn list(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let listed = self.disk.list(&self.directory);
         listed.map_err(|error| failed("list", &self.directory, &error))
@@ -613,7 +617,7 @@ impl SnapshotManager {
                 Some(_) | None => true,
             };
             if !is_needed {
-                self.disk.remove(path).map_err(|error| failed("remove", path, &error))?;
+                self.remove(path)?;
             }
         }
         Ok(())
@@ -638,11 +642,12 @@ impl SnapshotManager {
         let read = read_verified(file.as_ref(), &path, chunk_meta);
         if let Err(SnapshotError::Malformed(why)) = &read {
             // It is no longer listed, so that a fetch or a build of the same snapshot may replace
-            // it.
+            // it. One that was removed during the read is short, but not damaged.
             let name = name(manifest.group, manifest.last_included.index.get(), id);
             let mut state = self.state();
-            state.published.remove(&(manifest.group, id));
-            state.note_damage(name, why.clone());
+            if state.published.remove(&(manifest.group, id)).is_some() {
+                state.note_damage(name, why.clone());
+            }
         }
         read
     }

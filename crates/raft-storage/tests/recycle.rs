@@ -1,10 +1,11 @@
 //! Obsolete segments are removed or written again, and no others; their old content is never used.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft_core::{Base, EntryId, Index, Persist};
-use raft_storage::disk::MemoryDisk;
+use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, MemoryDisk, OpenMode};
 use raft_storage::{Alignment, FileStorage, Storage, StorageError, write};
 
 use crate::support::{
@@ -155,6 +156,61 @@ fn at_most_eight_files_wait() {
         assert!(files(&disk, "free-").len() <= 8, "{:?}", files(&disk, "free-"));
     }
     assert!(files(&disk, "00-").len() < 6, "{:?}", files(&disk, "00-"));
+    let stats = storage.stats();
+    assert!(stats.segments_removed > stats.segments_recycled, "{stats:?}");
+}
+
+/// A disk that frees files only in the background.
+struct SlowToFree(MemoryDisk);
+
+impl Disk for SlowToFree {
+    fn create_directory(&self, path: &Path) -> io::Result<()> {
+        self.0.create_directory(path)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+        self.0.open(path, mode)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.list(directory)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        panic!("the writes wait until {} is freed", path.display());
+    }
+
+    fn remove_in_background(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
+    }
+
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.0.sync_directory(directory)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.0.lock(path)
+    }
+
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        self.0.free_bytes(directory)
+    }
+}
+
+#[test]
+fn no_write_waits_until_the_space_of_segments_is_free() {
+    let (disk, environment) = (SlowToFree(MemoryDisk::default()), Environment::from_seed(1));
+    let storage =
+        FileStorage::open_with(Arc::new(disk), environment, "/data", small(Alignment::Page));
+    let mut storage = storage.unwrap();
+    storage.initialize(identity(1)).unwrap();
+    (1..=200).try_for_each(|index| append(&mut storage, index)).unwrap();
+    compact(&mut storage, 200, 199).unwrap();
+    (201..=210).try_for_each(|index| append(&mut storage, index)).unwrap();
     let stats = storage.stats();
     assert!(stats.segments_removed > stats.segments_recycled, "{stats:?}");
 }

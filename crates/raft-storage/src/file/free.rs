@@ -112,7 +112,8 @@ impl FreeList {
             self.insert(Free { number, path, file, filled });
             return Ok(Disposal::Recycled);
         }
-        match self.disk.remove(segment) {
+        // The writes of all groups wait for this call, and a snapshot may free dozens of segments.
+        match self.disk.remove_in_background(segment) {
             Ok(()) => Ok(Disposal::Removed),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Disposal::Gone),
             Err(error) => Err(StorageError::io("remove", segment, error)),
