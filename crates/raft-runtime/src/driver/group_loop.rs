@@ -75,7 +75,8 @@ pub(crate) struct GroupLoop {
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
     pub(crate) logs_troubles: bool,
     pub(crate) heartbeat_interval: Duration,
-    pub(crate) election_timeout_max: Duration,
+    /// The longest election timeout. Only an idle group waits for longer.
+    pub(crate) busy_wait_max: Duration,
     /// Selects the commands that may use the reserve of a full disk.
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     /// Peers whose connection was lost, each with the time at which the core is notified.
@@ -138,7 +139,7 @@ impl GroupLoop {
             let due = if self.turn.is_some() { Time::NEVER } else { self.node.deadline().at };
             let until = lost.min(due).min(self.shared.tickets.due());
             let wait = until.min(awaited_until).since(self.clock.now());
-            if wait > self.election_timeout_max {
+            if wait > self.busy_wait_max {
                 // The group is idle, so it frees the buffers that its busiest moment needed.
                 self.inputs.shrink(&mut taken);
                 self.stages.shrink();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use raft_core::{GroupId, Identity, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
@@ -178,7 +179,7 @@ impl Resources {
             wanted_snapshots: Vec::new(),
             logs_troubles: settings.logs_troubles,
             heartbeat_interval: timeouts.retry_interval,
-            election_timeout_max: settings.config.election_timeout_max,
+            busy_wait_max: longest_election_timeout(&settings.config),
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             is_loaded: false,
@@ -235,6 +236,10 @@ pub(crate) fn close_group(
     stop(&group);
     group.end(left, &end.reason);
     end
+}
+
+fn longest_election_timeout(config: &RaftConfig) -> Duration {
+    config.election_timeout_max.max(config.adaptive_election_timeout_max.unwrap_or_default())
 }
 
 fn share(

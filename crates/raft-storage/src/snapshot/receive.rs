@@ -92,7 +92,7 @@ impl Receiver {
             let file = path.file_name().and_then(|file| file.to_str()).unwrap_or_default();
             let is_partial = file.strip_suffix(".part").is_some() && file.starts_with(&group);
             if is_partial && !file.starts_with(&ours) {
-                self.manager.remove(&path)?;
+                self.manager.disk.remove(&path).map_err(|error| failed("remove", &path, &error))?;
             }
         }
         Ok(())
@@ -257,7 +257,7 @@ impl Receiver {
     fn discard(&self) -> Result<(), SnapshotError> {
         let names = self.names()?;
         for ending in ["manifest.part", "data.part"] {
-            let _ = self.manager.remove(&self.path(ending));
+            let _ = self.manager.disk.remove(&self.path(ending));
         }
         drop(names);
         Ok(())
