@@ -235,7 +235,7 @@ impl Disk for RealDisk {
     }
 
     fn remove_in_background(&self, path: &Path) -> io::Result<()> {
-        removal::remove_and_shrink(path).map(drop)
+        removal::REMOVER.remove(path).map(drop)
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {

@@ -368,8 +368,8 @@ impl SnapshotManager {
             self.publish_built(manifest, &data)
         });
         if built.is_err() {
-            // Otherwise it occupies space until the next build or start.
-            let _ = self.remove(&data);
+            // The disk may be full, so the space is freed at once.
+            let _ = self.disk.remove(&data);
         }
         drop(building);
         let mut state = self.state();
@@ -642,11 +642,14 @@ impl SnapshotManager {
         let read = read_verified(file.as_ref(), &path, chunk_meta);
         if let Err(SnapshotError::Malformed(why)) = &read {
             // It is no longer listed, so that a fetch or a build of the same snapshot may replace
-            // it. One that was removed during the read is short, but not damaged.
+            // it.
             let name = name(manifest.group, manifest.last_included.index.get(), id);
             let mut state = self.state();
             if state.published.remove(&(manifest.group, id)).is_some() {
                 state.note_damage(name, why.clone());
+            } else if !state.damaged.contains_key(&name) {
+                // The file is short because it was removed during the read.
+                return Err(SnapshotError::Gone);
             }
         }
         read

@@ -5,38 +5,73 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 /// Bytes that are freed in one step.
 const STEP_BYTES: u64 = 8 << 20;
 
-/// Held by the thread that frees a file, because a sync would wait for one step of each.
-static TURN: Mutex<()> = Mutex::new(());
+/// At most this many files wait, because each takes a file descriptor. Others are freed at once.
+const WAITING_MAX: usize = 64;
+
+/// One serves the whole process, because a sync would wait for one step of each.
+pub(super) static REMOVER: Remover = Remover::new();
+
+/// Frees the space of removed files, on a thread that runs while there are any.
+pub(super) struct Remover(Mutex<Waiting>);
+
+struct Waiting {
+    /// Files without a name, which keep their space while they are open.
+    files: Vec<File>,
+    has_thread: bool,
+}
+
+impl Remover {
+    const fn new() -> Self {
+        Self(Mutex::new(Waiting { files: Vec::new(), has_thread: false }))
+    }
+
+    /// Removes the name of a file now, and frees its space soon. Returns the thread if it is new.
+    pub(super) fn remove(&'static self, path: &Path) -> io::Result<Option<JoinHandle<()>>> {
+        let is_large = fs::symlink_metadata(path)?.len() > STEP_BYTES;
+        let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
+        fs::remove_file(path)?;
+        let Some(file) = file else { return Ok(None) };
+        // Otherwise a crash could bring the name back with a part of the content.
+        File::open(path.with_file_name("."))?.sync_all()?;
+        let (mut waiting, mut thread) = (self.lock(), None);
+        if !waiting.has_thread {
+            let builder = thread::Builder::new().name("raft-remove".into());
+            thread = builder.spawn(|| self.free_all()).ok();
+            waiting.has_thread = thread.is_some();
+        }
+        if waiting.has_thread && waiting.files.len() < WAITING_MAX {
+            waiting.files.push(file);
+        }
+        drop(waiting);
+        Ok(thread)
+    }
+
+    fn free_all(&self) {
+        loop {
+            let mut waiting = self.lock();
+            waiting.has_thread = !waiting.files.is_empty();
+            let Some(file) = waiting.files.pop() else { return };
+            drop(waiting);
+            // After a failure, closing the file frees the rest.
+            _ = shrink(&file, 0);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Frees the space of a file, and then removes it.
 pub(super) fn shrink_and_remove(path: &Path) -> io::Result<()> {
     shrink(&OpenOptions::new().write(true).open(path)?, 1)?;
     fs::remove_file(path)
-}
-
-/// Removes the name of a file. Returns the thread that frees its space, if that takes steps.
-pub(super) fn remove_and_shrink(path: &Path) -> io::Result<Option<JoinHandle<io::Result<()>>>> {
-    let is_large = fs::symlink_metadata(path)?.len() > STEP_BYTES;
-    // The file keeps its space while it is open. After any failure, closing it frees the rest.
-    let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
-    fs::remove_file(path)?;
-    let Some(file) = file else { return Ok(None) };
-    let directory = path.with_file_name(".");
-    let free = move || {
-        let _turn = TURN.lock();
-        // Otherwise a crash could bring the name back with a part of the content.
-        File::open(directory)?.sync_all()?;
-        shrink(&file, 0)?;
-        drop(file);
-        Ok(())
-    };
-    Ok(thread::Builder::new().name("raft-remove".into()).spawn(free).ok())
 }
 
 /// Truncates a file to at most one step. One with more than `names` links keeps its content,
@@ -65,39 +100,47 @@ mod tests {
     }
 
     #[test]
-    fn a_large_file_loses_its_name_at_once_and_its_space_in_its_turn() {
+    fn large_files_lose_their_names_at_once_and_a_limited_number_waits_to_be_freed() {
+        static BUSY: Remover = Remover::new();
+        BUSY.lock().has_thread = true;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("segment");
-        let (file, turn) = (create(&path, LARGE_BYTES), TURN.lock());
-        let thread = remove_and_shrink(&path).unwrap().unwrap();
-        assert!(!path.exists());
-        assert_eq!(file.metadata().unwrap().len(), LARGE_BYTES);
-        drop(turn);
-        thread.join().unwrap().unwrap();
-        assert_eq!(file.metadata().unwrap().len(), 5);
+        let first = create(&path, LARGE_BYTES);
+        for _ in 0..=WAITING_MAX {
+            assert!(BUSY.remove(&path).unwrap().is_none() && !path.exists());
+            create(&path, STEP_BYTES + 1);
+        }
+        assert_eq!(first.metadata().unwrap().len(), LARGE_BYTES);
+        assert_eq!(BUSY.lock().files.len(), WAITING_MAX);
+        BUSY.free_all();
+        assert_eq!(first.metadata().unwrap().len(), 5);
+        BUSY.remove(&path).unwrap().expect("the next file starts a thread").join().unwrap();
+        assert!(BUSY.lock().files.is_empty());
     }
 
     #[test]
     fn a_file_that_is_linked_elsewhere_keeps_its_content() {
+        static OWN: Remover = Remover::new();
         let directory = tempfile::tempdir().unwrap();
         let [kept, hard, other, soft] = ["1", "2", "3", "4"].map(|it| directory.path().join(it));
         create(&kept, LARGE_BYTES);
         fs::hard_link(&kept, &hard).unwrap();
         fs::hard_link(&kept, &other).unwrap();
         std::os::unix::fs::symlink(&kept, &soft).unwrap();
-        remove_and_shrink(&hard).unwrap().unwrap().join().unwrap().unwrap();
+        OWN.remove(&hard).unwrap().unwrap().join().unwrap();
         shrink_and_remove(&other).unwrap();
-        assert!(remove_and_shrink(&soft).unwrap().is_none());
+        assert!(OWN.remove(&soft).unwrap().is_none());
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
         assert_eq!(fs::metadata(kept).unwrap().len(), LARGE_BYTES);
     }
 
     #[test]
     fn a_small_file_needs_no_thread_and_a_missing_one_is_an_error() {
+        static OWN: Remover = Remover::new();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("manifest");
         create(&path, STEP_BYTES);
-        assert!(remove_and_shrink(&path).unwrap().is_none());
-        assert_eq!(remove_and_shrink(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert!(OWN.remove(&path).unwrap().is_none());
+        assert_eq!(OWN.remove(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

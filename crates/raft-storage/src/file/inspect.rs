@@ -1,5 +1,6 @@
 //! Inspects a data directory without opening it: takes no lock, syncs nothing, changes nothing, and
-//! works while a node runs on it. Then the last write may be incomplete.
+//! works while a node runs on it. Then the last write may be incomplete, and a segment that the
+//! node drops during the read may seem damaged.
 //!
 //! * [`verify`] is a dry run of a start, with the same recovery code.
 //! * [`dump`] shows every segment, batch and record, including those after a damaged place.
