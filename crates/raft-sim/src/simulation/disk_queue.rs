@@ -1,6 +1,6 @@
 //! The disk queue: the writes and loads of all groups of a machine take turns on its one disk.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use raft_core::{EntryId, Persist};
 use raft_storage::{Storage, Written, write};
@@ -186,6 +186,8 @@ impl Simulation {
             DiskWork::Snapshot(work) => self.snapshot_work_done(machine, work)?,
             DiskWork::Wrote { result: Ok(written), writes, .. } => {
                 self.wrote(machine, written, &writes)?;
+                self.begin_disk_work(machine);
+                return Ok(());
             }
             DiskWork::Loaded { load, result: Ok(entries) } => {
                 self.group.oracle.check_loaded(id, &entries)?;
@@ -248,6 +250,7 @@ impl Simulation {
                 process.written_since.pop_front();
             }
         }
+        let mut given_at = BTreeMap::new();
         for Written { group, persisted, promises } in written {
             self.focus((0..self.group_count()).find(|it| group_id(*it) == group).unwrap_or(first));
             if !self.send(machine, promises)? || self.count_effect(machine) {
@@ -256,15 +259,17 @@ impl Simulation {
             let now = self.machines[machine].clock.at(self.now);
             let Some(process) = self.machines[machine].process_mut() else { continue };
             process.raft.handle_persisted(now, persisted);
+            given_at.insert(self.group.position, now);
             self.check_node(machine)?;
             if self.machines[machine].life != life {
                 return Ok(());
             }
         }
-        let others: BTreeSet<usize> = writes.iter().map(|(position, _)| *position).collect();
-        for position in others.into_iter().filter(|position| *position != first) {
+        // A fault that begins while one group is driven may move the clock of the others.
+        let own = given_at.remove_entry(&first);
+        for (position, now) in given_at.into_iter().chain(own) {
             self.focus(position);
-            self.touched(machine)?;
+            self.touched_at(machine, now)?;
         }
         self.focus(first);
         Ok(())
