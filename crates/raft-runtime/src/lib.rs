@@ -62,7 +62,7 @@
 //! A node has three threads. The *host* thread runs the Raft core and the network between nodes, on
 //! its own tokio runtime; the *disk* thread writes and syncs the log; the *snapshot* thread writes
 //! snapshots and starts to fetch those of peers. Slow commands of state machines run on *apply*
-//! threads, and one more frees the space of large deleted files; these start when they are needed.
+//! threads, which start when they are needed, as does the thread that frees large deleted files.
 
 #[cfg(raft_mutants)]
 compile_error!("`--cfg raft_mutants` compiles known bugs in: use it for raft-sim only");

@@ -527,6 +527,7 @@ impl SnapshotManager {
         }
     }
 
+    /// Removes a file now, and frees its space later, so that the syncs of the log do not wait.
     fn remove(&self, path: &Path) -> Result<(), SnapshotError> {
         self.disk.remove_in_background(path).map_err(|error| failed("remove", path, &error))
     }
