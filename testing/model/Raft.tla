@@ -244,10 +244,12 @@ StepDown(n) ==
     /\ node[n].role # "follower"
     /\ Becomes(n, [node[n] EXCEPT !.role = "follower"])
 
+IsVoterSinceCommit(n, s) == \E i \in s.commit..Len(s.log) : IsVoter(MembersAt(s.log, i), n)
+
 \* A node that has lost its vote campaigns until that change is committed.
 MayCampaign(n) ==
     LET s == node[n] IN
-    /\ \E i \in s.commit..Len(s.log) : IsVoter(MembersAt(s.log, i), n)
+    /\ IsVoterSinceCommit(n, s)
     /\ Counts(Members(s.log), n, s.incarnation)
     /\ AtLeast(LastId(s.log), s.floor)
     /\ IsEmpty(s) => MayFound(n)
@@ -270,12 +272,17 @@ HasNotVoted(s) == s.vote = 0
 IsUpToDate(last, s) == AtLeast(last, LastId(s.log))
 ReachesFloor(last, s) == AtLeast(last, s.floor)
 
+\* A learner asks only for the entries that it knows to be committed.
+IsLearner(n, s) == ~IsVoterSinceCommit(n, s)
+ReachesCommit(last, s) == AtLeast(last, IdAt(s.log, s.commit))
+
 Vote(n, candidate) ==
     LET s == node[n] IN
     /\ n # candidate /\ s.role = "follower" /\ HasNotVoted(s)
     /\ \E r \in requests :
         /\ r.from = candidate /\ r.term = s.term /\ HasLeft(r)
-        /\ IsUpToDate(r.last, s) /\ ReachesFloor(r.last, s)
+        /\ IsUpToDate(r.last, s) \/ (IsLearner(n, s) /\ ReachesCommit(r.last, s))
+        /\ ReachesFloor(r.last, s)
         /\ IsEmpty(s) => \/ MayFound(n)
                          \/ ~s.has_left /\ r.members.disks[n] = s.incarnation
     /\ Becomes(n, [s EXCEPT !.vote = candidate])

@@ -3,8 +3,9 @@
 (* The steps of Raft.tla within limits that a model checker can exhaust,   *)
 (* and mistakes that it has to find. The files in scopes/ set the limits.  *)
 (*                                                                         *)
-(* Followers learn no commit index here, which only allows more campaigns, *)
-(* and install no snapshots, which bring nothing that Accept does not.     *)
+(* A follower learns a commit index only if that makes it a learner, which *)
+(* votes for more logs; knowing less only allows more campaigns. Followers *)
+(* install no snapshots, which bring nothing that Accept does not.         *)
 (***************************************************************************)
 EXTENDS Raft
 
@@ -81,6 +82,9 @@ Step(n) ==
        /\ \E members \in Changes(Members(s.log)) : Change(n, members)
     \/ s.role = "follower" /\ \E len \in 1..Entries : Accept(n, len)
     \/ s.role = "leader" /\ \E index \in 1..Len(s.log) : Commit(n, index)
+    \/ /\ s.role = "follower" /\ IsVoterSinceCommit(n, s)
+       /\ \E index \in 1..Len(s.log) :
+            ~IsVoterSinceCommit(n, [s EXCEPT !.commit = index]) /\ Learn(n, index)
     \/ IsEmpty(s) /\ Start = "led" /\ \E floor \in Floors : Admit(n, floor)
     \/ n \in Slow /\ writes[n] = <<>> /\ (Write(n, Len(s.log)) \/ WriteFloor(n))
     \/ Sync(n)
@@ -114,6 +118,7 @@ Always1(a) == TRUE
 Always2(a, b) == TRUE
 Always3(a, b, c) == TRUE
 IsLonger(last, s) == last[2] >= Len(s.log)
+WasLearner(n, s) == ~IsVoter(MembersAt(s.log, s.commit), n)
 IsOneShort(some, voters) == 2 * (Cardinality(some \cap voters) + 1) > Cardinality(voters)
 NewVotersAgree(members, some) == IsMajority(some, members.voters)
 UnsyncedVotes == votes \cup UNION {VotesOf(n, node[n]) : n \in Node}

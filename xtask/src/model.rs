@@ -20,7 +20,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 const CHECKER: &str = "0.24.11";
 
 /// Each mistake, the scope in which it shows, and the definition of `Raft.tla` that it replaces.
-const MISTAKES: [(&str, &str, &str); 14] = [
+const MISTAKES: [(&str, &str, &str); 16] = [
     ("a node votes twice in a term", "elections", "HasNotVoted <- Always1"),
     ("a vote goes to any log", "elections", "IsUpToDate <- Always2"),
     ("a quorum is one node short", "elections", "IsMajority <- IsOneShort"),
@@ -29,6 +29,8 @@ const MISTAKES: [(&str, &str, &str); 14] = [
     ("an acknowledgement leaves before its sync", "slow-log", "SentAcks <- UnsyncedAcks"),
     ("a joint membership asks the new voters only", "membership", "BothAgree <- NewVotersAgree"),
     ("voters change without a joint membership", "membership", "IsJointStep <- Always2"),
+    ("a learner votes for any log", "membership", "ReachesCommit <- Always2"),
+    ("a promoted learner votes as a learner", "promotion", "IsLearner <- WasLearner"),
     ("every disk of a node counts", "wipe", "Counts <- Always3"),
     ("a new disk takes over the vote of the old one", "wipe", "KeepsDisks <- Always2"),
     ("an empty member founds without asking", "two-wipes", "HasAsked <- Always1"),

@@ -29,6 +29,7 @@ pub const REGISTRY: &[Mark] = &[
     rare("vote-while-led", "A vote is refused because a leader is heard."),
     rare("vote-already-given", "A vote is refused because another has it."),
     rare("pre-vote-outdated", "A pre-vote is refused because the asker's log is behind."),
+    rare("learner-votes-by-its-commit", "A learner leaves its newest entries out of a vote."),
     rare("candidate-hears-leader", "A candidate follows the leader of its own term."),
     rare("campaign-without-result", "A campaign times out, and another begins."),
     rare("answer-to-ended-campaign", "A vote arrives when its campaign is over."),

@@ -1,7 +1,8 @@
 //! The receiver's side of RequestVote and PreVote, for every role (§5.2, §5.4.1, thesis §4.2.3 and
 //! §9.6).
 //!
-//! * A vote is given once a term, and only to a log at least as up-to-date as ours.
+//! * A vote is given once a term, and only to a log at least as up-to-date as ours. A learner
+//!   compares only what it knows to be committed.
 //! * A grant is a promise: it leaves with the write that makes it true.
 //! * A node that hears a leader refuses without adopting the term of the candidate, so that a node
 //!   that returns from a partition cannot depose a working leader.
@@ -46,7 +47,7 @@ fn is_voting_member(state: &ServerState) -> bool {
 
 /// Whether a log that ends here is at least as up-to-date as ours (§5.4.1).
 fn is_up_to_date(state: &ServerState, last: EntryId) -> bool {
-    last >= state.log.last()
+    last >= state.entry_to_reach()
 }
 
 /// Refuses a vote or pre-vote of any term.

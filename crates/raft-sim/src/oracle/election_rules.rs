@@ -216,17 +216,18 @@ impl ElectionRules {
             return Ok(());
         }
         let (last, votes) = (state.log().last(), state.voted_for() == Some(from));
+        let to_reach = entry_to_reach(node, state);
         // A blank node that waits to be added knows no group, so it gives no vote.
         let is_blank = state.membership().is_empty() && last == EntryId::ZERO;
         // A replica that may have forgotten promises refuses more than §5.4.1 asks.
         let may_refuse = is_blank || !state.has_voice();
-        if votes == (ask.last >= last && !is_blank) || !votes && may_refuse {
+        if votes == (ask.last >= to_reach && !is_blank) || !votes && may_refuse {
             return Ok(());
         }
         let does = if votes { "gives" } else { "refuses" };
         let text = format!(
             "{node}, whose log ends with {last}, {does} {from} its vote in term {term}, whose log \
-             ends with {}",
+             ends with {} and has to reach {to_reach}",
             ask.last
         );
         Err(Failure::on_node("vote rule (§5.4.1)", node, text))
@@ -251,7 +252,8 @@ impl ElectionRules {
         } else if is_present && let Body::RequestVote(ask) = &message.body {
             // A vote that still waits for the disk does not answer a copy that the node refuses.
             let is_copy = record.asked.is_some_and(|(asked, by, _)| (asked, by) == (term, from));
-            if !is_copy || ask.last >= state.log().last() && state.has_voice() && !before.hears {
+            let is_good = || ask.last >= entry_to_reach(message.to, state);
+            if !is_copy || is_good() && state.has_voice() && !before.hears {
                 record.asked = Some((term, from, now));
             }
         } else if let Body::PreVoteResponse(vote) = &message.body
@@ -361,6 +363,18 @@ impl ElectionRules {
         );
         Err(Failure::on_node("patience (§5.2)", node, text))
     }
+}
+
+/// The entry that a candidate needs for the vote of this node: the last one, or the last committed
+/// one if the node is known to have no vote at that entry or after it.
+fn entry_to_reach(node: NodeId, state: &RaftState) -> EntryId {
+    let (log, commit) = (state.log(), state.commit_index());
+    let later = log.memberships().iter().filter(|it| it.id().index > commit);
+    let mut open = log.membership_at(commit).into_iter().chain(later);
+    if state.membership().is_empty() || open.any(|it| it.is_voter(node)) {
+        return log.last();
+    }
+    EntryId::new(log.term_at(commit).unwrap_or_default(), commit)
 }
 
 #[cfg(test)]
