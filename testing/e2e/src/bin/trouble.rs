@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use raft_tests::{Client, Cluster, Settings, Switch};
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, interval, interval_at};
 
 /// The number of writers, half of them through each of two members.
@@ -80,11 +80,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Takes the link of a member down and up again, until the program ends.
 async fn flap(switch: Arc<Switch>, member: usize) {
     let mut pace = interval(FLAP);
-    loop {
+    for change in [Switch::unplug, Switch::plug].into_iter().cycle() {
         pace.tick().await;
-        switch.unplug(member);
-        pace.tick().await;
-        switch.plug(member);
+        let switch = Arc::clone(&switch);
+        // The switch waits for a program. On a thread of the runtime, the clients would wait too.
+        spawn_blocking(move || change(&switch, member)).await.expect("the link can be changed");
     }
 }
 
