@@ -79,7 +79,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: raftd}
       containers:
         - name: raftd
-          image: raftd:0.2.0
+          image: raftd:0.3.0
           command:
             - raftd
             - --name=$(POD)
