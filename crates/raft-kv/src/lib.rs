@@ -100,7 +100,7 @@ pub use self::error::{AuthError, DecodeError, RequestError};
 pub use self::export::Export;
 pub use self::import::{Import, Imported, ImportedPut};
 pub use self::lease::{LEASE_TTL_MAX, LeaseChange, LeaseStatus};
-pub use self::mvcc::RangeReader;
+pub use self::mvcc::{KeyUsage, RangeReader};
 pub use self::response::{
     Answer, AuthResponse, CompactionResponse, DeleteRangeResponse, KeyValue, LeaseResponse,
     PutResponse, RangeResponse, Response, ResponseOp, TxnResponse, decode_answer, encode_answer,

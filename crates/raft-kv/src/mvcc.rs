@@ -22,6 +22,7 @@ mod revision;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod usage;
 mod version;
 
 pub(crate) use self::history::Change;
@@ -31,6 +32,7 @@ pub(crate) use self::index::Place;
 pub(crate) use self::range::KeyRange;
 pub use self::reader::RangeReader;
 pub(crate) use self::revision::{ChangeNumber, Revision};
+pub use self::usage::KeyUsage;
 use self::version::Links;
 pub(crate) use self::version::{Version, Written};
 use crate::SharedBytes;

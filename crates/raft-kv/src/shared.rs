@@ -9,6 +9,7 @@
 //!   for longer.
 //! * The lock is not fair in theory; the one of `std` lets a waiting writer go first.
 
+use core::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use raft_core::{EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 
 use crate::auth::{Action, AuthStore, Caller, Proposal, is_compaction_or_signed};
-use crate::mvcc::{KeyRange, RangeReader, Revision};
+use crate::mvcc::{KeyRange, KeyUsage, RangeReader, Revision};
 use crate::response::{Answer, RangeResponse, Response, TxnResponse, encode_answer};
 use crate::snapshot;
 use crate::store::{Event, KvStore, Stats, decode_proposal};
@@ -372,6 +373,14 @@ impl SharedStore {
         let frozen = self.read().mvcc().clone();
         let (revision, freed) = frozen.revision_that_frees(bytes);
         (revision.get(), freed)
+    }
+
+    /// Visits the keys with a prefix in order, also deleted ones that have history, until `visit`
+    /// breaks. Returns the revision that was read. Commands are applied meanwhile.
+    pub fn usage(&self, prefix: &[u8], visit: impl FnMut(KeyUsage<'_>) -> ControlFlow<()>) -> i64 {
+        let frozen = self.read().mvcc().clone();
+        _ = frozen.usage(prefix, visit);
+        frozen.revision().get()
     }
 
     /// The keys of a lease, without a check of permissions. Commands wait meanwhile.
