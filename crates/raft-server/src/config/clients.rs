@@ -20,6 +20,8 @@ pub struct ClientConfig {
     /// Time without an event after which a watch that requested it gets a progress notification.
     /// Default 10 min.
     pub progress_interval: Duration,
+    /// Time after which a request is logged as slow. Default 300 ms.
+    pub slow_request: Duration,
     /// Whether the API is also served as JSON. Default yes.
     pub has_gateway: bool,
     /// Whether the console is served. Default yes.
@@ -38,9 +40,17 @@ pub(super) fn clients(parsed: &mut Parsed) -> ClientConfig {
         keepalive_timeout: keepalive_timeout.unwrap_or(TIMEOUT),
         progress_interval: time(parsed, "watch-progress-notify-interval", PROGRESS)
             .unwrap_or(PROGRESS),
+        slow_request: slow_request(parsed),
         has_gateway: parsed.text("enable-grpc-gateway").and_then(switch).unwrap_or(true),
         has_console: parsed.text("console").and_then(switch).unwrap_or(true),
     }
+}
+
+/// etcd has one threshold for a request and one for applying it. A member logs one line for both,
+/// so it uses the lower one. Zero is the default, as in etcd.
+fn slow_request(parsed: &mut Parsed) -> Duration {
+    let request = time(parsed, "warning-unary-request-duration", SLOW).unwrap_or(SLOW);
+    time(parsed, "warning-apply-duration", request).map_or(request, |apply| apply.min(request))
 }
 
 /// Reads a time; `None` for zero.
@@ -61,6 +71,7 @@ pub(super) fn time(parsed: &mut Parsed, name: &'static str, default: Duration) -
 const INTERVAL: Duration = Duration::from_hours(2);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const PROGRESS: Duration = Duration::from_mins(10);
+const SLOW: Duration = Duration::from_millis(300);
 
 #[cfg(test)]
 mod tests {

@@ -41,8 +41,6 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
     ("socket-reuse-address", Switch, "true", "ports are always opened with SO_REUSEADDR"),
     ("socket-reuse-port", Switch, "false", "a port belongs to one process"),
     ("strict-reconfig-check", Switch, "true", QUORUM),
-    ("warning-apply-duration", Time, "100ms", SLOW),
-    ("warning-unary-request-duration", Time, "300ms", SLOW),
     ("enable-lease-checkpoint", Switch, "true", LEASES),
     ("enable-lease-checkpoint-persist", Switch, "true", LEASES),
     ("enable-distributed-tracing", Switch, "false", TRACING),
@@ -85,7 +83,6 @@ const COMPACTION: &str = "a compaction is one quick step";
 const ONE_CERTIFICATE: &str = "--peer-cert-file is also presented on outgoing connections";
 const FILES: &str = "files are removed when they are no longer needed";
 const QUORUM: &str = "an added member counts for the quorum only once it has the log";
-const SLOW: &str = "slow requests are counted in the metrics";
 const LEASES: &str = "leases always keep their remaining time when the leader changes";
 const TRACING: &str = "there is no OpenTelemetry; --trace-one-in logs the stages of writes";
 const DISCOVERY: &str = "members are discovered by --discovery-srv alone";

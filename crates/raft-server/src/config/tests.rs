@@ -392,6 +392,16 @@ fn what_only_tunes_is_accepted_with_a_warning() {
     );
 }
 
+#[test]
+fn the_lower_threshold_of_etcd_makes_a_request_slow() {
+    let slow = |flags: &[&str]| good(flags).clients.slow_request.as_millis();
+    assert_eq!(slow(&[]), 300);
+    assert_eq!(slow(&["--warning-unary-request-duration=0", "--warning-apply-duration=0"]), 300);
+    assert_eq!(slow(&["--experimental-warning-unary-request-duration=2s"]), 2000);
+    assert_eq!(slow(&["--warning-apply-duration=50ms"]), 50);
+    assert_eq!(slow(&["--warning-apply-duration=1s"]), 300);
+}
+
 /// What kubeadm writes into the manifest of a control plane is obeyed, all of it.
 #[test]
 fn the_flags_of_kubeadm_are_obeyed() {

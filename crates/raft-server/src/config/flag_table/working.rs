@@ -560,6 +560,14 @@ pub static WORKING: &[Row] = &[
         "10000",
         "Log the stages of each n-th write on all members; see docs/server/monitoring/README.md.",
     ),
+    time(
+        Group::Logging,
+        "warning-unary-request-duration",
+        "300ms",
+        "300ms",
+        "Time after which a request is logged as slow.",
+    ),
+    time(Group::Logging, "warning-apply-duration", "", "100ms", "The same; the lower one counts."),
     switch(Group::Information, "version", "Print the version and exit."),
     switch(Group::Information, "help", "Print this help and exit."),
 ];
