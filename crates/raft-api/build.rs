@@ -54,7 +54,7 @@ fn rename_fields(files: &mut FileDescriptorSet) {
 const RUST_NAMES: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
 /// The root files; protox finds their imports.
-const PROTOS: [&str; 11] = [
+const PROTOS: [&str; 12] = [
     "kv.proto",
     "watch.proto",
     "lease.proto",
@@ -66,4 +66,5 @@ const PROTOS: [&str; 11] = [
     "health.proto",
     "membership.proto",
     "mirror.proto",
+    "usage.proto",
 ];

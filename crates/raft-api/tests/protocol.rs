@@ -61,7 +61,7 @@ fn every_method_has_the_expected_path_and_streams() {
 
 /// Whether a name belongs to one of raftd's own packages.
 fn is_own(name: &str) -> bool {
-    name.starts_with("raft.v1.") || name.starts_with("mirrorpb.")
+    ["raft.v1.", "mirrorpb.", "usagepb."].iter().any(|package| name.starts_with(package))
 }
 
 #[test]

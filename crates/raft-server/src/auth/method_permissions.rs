@@ -89,6 +89,8 @@ pub const ACCESS: &[(&str, Access)] = &[
     // A removed member calls this, and has no credentials.
     ("/raft.v1.Membership/IsMember", Access::Open),
     ("/mirrorpb.Mirror/Copy", Access::Root),
+    ("/usagepb.Usage/Space", Access::Root),
+    ("/usagepb.Usage/Top", Access::Root),
 ];
 
 #[cfg(test)]
