@@ -15,6 +15,7 @@ mod membership;
 pub mod memory_budget;
 mod mirror;
 pub(crate) mod stream_metrics;
+mod usage;
 pub(crate) mod watch;
 
 use std::sync::Arc;

@@ -5,4 +5,7 @@ pub(crate) mod decisions;
 pub mod logging;
 pub mod metrics;
 pub mod rejected_clients;
+pub(crate) mod requests;
 pub(crate) mod systemd;
+pub(crate) mod text;
+pub(crate) mod usage;

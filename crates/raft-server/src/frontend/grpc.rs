@@ -33,6 +33,7 @@ use raft_api::membership::membership_server::MembershipServer;
 use raft_api::mirrorpb::mirror_server::MirrorServer;
 use raft_api::tonic::body::Body;
 use raft_api::tonic::{Code, Status};
+use raft_api::usagepb::usage_server::UsageServer;
 use raft_api::v3electionpb::election_server::ElectionServer;
 use raft_api::v3lockpb::lock_server::LockServer;
 use raft_http2::Head;
@@ -65,6 +66,7 @@ pub(crate) struct Services {
     health: HealthServer<Api>,
     membership: MembershipServer<Api>,
     mirror: MirrorServer<Api>,
+    usage: UsageServer<Api>,
 }
 
 /// A request over HTTP/2 that can be answered.
@@ -110,6 +112,7 @@ impl Services {
             health: service!(HealthServer),
             membership: service!(MembershipServer),
             mirror: service!(MirrorServer),
+            usage: service!(UsageServer),
             api,
             member,
         }
@@ -308,6 +311,7 @@ impl Services {
             "grpc.health.v1.Health" => self.health.clone().call(request).await,
             "raft.v1.Membership" => self.membership.clone().call(request).await,
             "mirrorpb.Mirror" => self.mirror.clone().call(request).await,
+            "usagepb.Usage" => self.usage.clone().call(request).await,
             _ => Ok(Status::internal(format!("{service} has rules and is not there")).into_http()),
         };
         answer

@@ -23,6 +23,7 @@ impl Member {
         self.refresh_snapshots(&measured.snapshots());
         self.refresh_network(&network);
         self.refresh_store();
+        metrics.show_features(self.config.checks);
         let safe_until = self.continuous_backups.as_ref().and_then(|it| it.state().safe_until);
         metrics.backup_lag.set(safe_until.map_or(0.0, |at| at.elapsed().as_secs_f64()));
         *metrics.node.lock() = measured.families();

@@ -21,7 +21,8 @@ use parking_lot::Mutex;
 use raft_runtime::{Index, RoundTrips};
 
 use self::leaders::SeenLeaders;
-use crate::config::{ETCD_VERSION, PRODUCT_VERSION};
+use crate::config::{DataChecks, ETCD_VERSION, PRODUCT_VERSION};
+use crate::telemetry::requests::Requests;
 
 pub(crate) use self::applied::BatchClock;
 pub use self::applied::{ApplyTimes, BySuccess};
@@ -45,6 +46,7 @@ macro_rules! families {
             pub rpc: RpcMetrics,
             /// The metrics of the library as of the last scrape, under their own names.
             pub node: Mutex<Vec<raft_runtime::Family>>,
+            pub(crate) requests: Requests,
             pub(crate) leaders: Mutex<SeenLeaders>,
             /// Commands up to this index were counted before the restart.
             replay_until: AtomicU64,
@@ -59,7 +61,8 @@ macro_rules! families {
             fn with_calls(rpc: RpcMetrics) -> Self {
                 let (node, leaders) = (Mutex::default(), Mutex::default());
                 let replay_until = AtomicU64::new(u64::MAX);
-                let metrics = Self { $($field: $new,)* rpc, node, leaders, replay_until };
+                let requests = Requests::new(crate::clock::now());
+                let metrics = Self { $($field: $new,)* rpc, node, requests, leaders, replay_until };
                 metrics.fill_constants();
                 metrics
             }
@@ -68,6 +71,7 @@ macro_rules! families {
             pub fn render(&self) -> String {
                 let mut out = Exposition::default();
                 $(out.family($name, $help, &self.$field);)*
+                self.requests.render(&mut out);
                 self.rpc.render(&mut out);
                 for family in &*self.node.lock() {
                     out.measured(family);
@@ -126,6 +130,8 @@ families! {
         "Version of raftd, as a label.";
     cluster_version: Family<Gauge> = Family::new(&["cluster_version"]), "etcd_cluster_version",
         "Version of the cluster, as a label.";
+    features: Family<Gauge> = Family::new(&["name", "stage"]), "etcd_server_feature_enabled",
+        "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
     client_requests: ClientVersions = ClientVersions::default(),
         "etcd_server_client_requests_total",
         "The total number of client requests per client version.";
@@ -309,6 +315,12 @@ impl Metrics {
         index.get() > self.replay_until.load(Ordering::Relaxed)
     }
 
+    /// Shows the feature gates of etcd that have an effect here.
+    pub(crate) fn show_features(&self, checks: DataChecks) {
+        self.features.at(&["InitialCorruptCheck", "ALPHA"]).set_flag(checks.at_start);
+        self.features.at(&["CompactHashCheck", "ALPHA"]).set_flag(checks.interval.is_some());
+    }
+
     /// Stores what does not change while the process runs.
     fn fill_constants(&self) {
         self.server_version.at(&[ETCD_VERSION]).set(1.0);
@@ -350,6 +362,7 @@ impl Metrics {
         metrics.alarms.at(&["1", "CORRUPT"]);
         metrics.alarm_active.at(&["NOSPACE"]);
         metrics.alarm_active.at(&["CORRUPT"]);
+        metrics.show_features(DataChecks { at_start: false, interval: None });
         metrics.active_peers.at(&["1", "2"]);
         metrics.certificate_ends.at(&["n1.crt", "n1"]);
         metrics.known_peers.at(&["1", "2"]);

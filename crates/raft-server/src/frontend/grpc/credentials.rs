@@ -88,10 +88,12 @@ async fn wait_for_users(
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
 /// The methods for root that work without a quorum.
-const LOCAL: [&str; 5] = [
+const LOCAL: [&str; 7] = [
     "/etcdserverpb.Maintenance/Snapshot",
     "/etcdserverpb.Maintenance/Hash",
     "/etcdserverpb.Maintenance/HashKV",
     "/etcdserverpb.Maintenance/Defragment",
     "/etcdserverpb.Maintenance/MoveLeader",
+    "/usagepb.Usage/Space",
+    "/usagepb.Usage/Top",
 ];

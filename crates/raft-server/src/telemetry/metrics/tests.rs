@@ -152,7 +152,7 @@ fn names_of_etcd_have_its_types_and_labels() {
 }
 
 /// These measure parts that this server does not have, or what it does not measure by peer.
-const LEFT_OUT: [&str; 25] = [
+const LEFT_OUT: [&str; 24] = [
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",
     "etcd_debugging_disk_backend_commit_write_duration_seconds",
@@ -172,7 +172,6 @@ const LEFT_OUT: [&str; 25] = [
     "etcd_network_snapshot_send_inflights_total",
     "etcd_network_snapshot_send_success",
     "etcd_network_snapshot_send_total_duration_seconds",
-    "etcd_server_feature_enabled",
     "etcd_server_go_version",
     "etcd_server_learner_promote_failures",
     "etcd_server_learner_promote_successes",
