@@ -1,7 +1,7 @@
 //! The console: a page at `/console` of the client port that shows the running cluster.
 //!
 //! * It is read-only. It shows the same as `endpoint status`, `member list` and `/metrics`, and the
-//!   events of each member, but no keys or values.
+//!   events of each member, and no values. The largest and the busiest prefixes require root.
 //! * The files of the page are public, like a login screen. Its data requires the permission for
 //!   `Maintenance.Status`: none while authentication is off. A member that has never caught up does
 //!   not know its users, and shows only the error that it returns to every client.
@@ -10,6 +10,7 @@
 //! * The page loads nothing from other hosts, and the headers forbid it.
 
 mod others;
+mod usage;
 mod view;
 
 use std::net::SocketAddr;
@@ -40,6 +41,8 @@ use crate::member::Member;
 pub struct Console {
     member: Arc<Member>,
     others: Others,
+    /// These connections are separate, so that the state never waits for the traffic.
+    others_for_traffic: Others,
     /// The last state of the whole cluster, shared by all open pages.
     latest: Mutex<Option<(Instant, String)>>,
 }
@@ -47,7 +50,8 @@ pub struct Console {
 impl Console {
     /// The console of a member.
     pub fn new(member: Arc<Member>) -> Self {
-        Self { member, others: Others::default(), latest: Mutex::default() }
+        let (others, others_for_traffic) = Default::default();
+        Self { member, others, others_for_traffic, latest: Mutex::default() }
     }
 
     /// Answers one request, if its path belongs to the console and that is switched on.
@@ -58,7 +62,7 @@ impl Console {
         }
         let file = FILES.iter().find(|(name, ..)| *name == path);
         let wanted = if path == "/token" { Method::POST } else { Method::GET };
-        if file.is_none() && !["/state", "/member", "/token"].contains(&path) {
+        if file.is_none() && !CALLS.contains(&path) {
             return None;
         }
         if request.method != wanted {
@@ -80,6 +84,9 @@ impl Console {
         let result = match path {
             "/token" => self.token(&request.headers, from).await,
             "/member" => self.own_state(request, from).await,
+            "/usage" => self.usage(request, from).await,
+            "/traffic" => self.own_traffic(request, from).await,
+            "/top" => self.cluster_traffic(request, from).await,
             _ => self.cluster_state(request, from).await,
         };
         Some(match result {
@@ -93,14 +100,14 @@ impl Console {
 
     /// The state of this member.
     async fn own_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
-        self.admit(request, from).await?;
+        self.admit(Access::User, request, from).await?;
         Ok(view::own_view(&self.member).await?.to_string())
     }
 
     /// The state of all members, at most [`FRESH`] old.
     async fn cluster_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
         self.member.must_have_caught_up().await?;
-        let caller = self.admit(request, from).await?;
+        let caller = self.admit(Access::User, request, from).await?;
         let mut latest = self.latest.lock().await;
         if let Some((at, state)) = &*latest
             && at.elapsed() < FRESH
@@ -108,7 +115,8 @@ impl Console {
             return Ok(state.clone());
         }
         let membership = self.member.show().await;
-        let others = self.others.ask(&self.member, &membership.members, caller.as_ref());
+        let others =
+            self.others.ask(&self.member, &membership.members, "/console/member", caller.as_ref());
         let (own, mut views) = tokio::join!(view::own_view(&self.member), others);
         views.insert(format!("{:x}", self.member.id()), own?);
         let state = view::cluster(&self.member, &membership, &views).to_string();
@@ -116,15 +124,20 @@ impl Console {
         Ok(state)
     }
 
-    /// Checks the permission for the status of a member.
-    async fn admit(&self, request: &Parts, from: SocketAddr) -> Result<Option<Caller>, Status> {
+    /// Checks the permission of the client.
+    async fn admit(
+        &self,
+        access: Access,
+        request: &Parts,
+        from: SocketAddr,
+    ) -> Result<Option<Caller>, Status> {
         self.member.must_know_users().await?;
         if !self.member.store.is_auth_enabled() {
             return Ok(None);
         }
         let credentials = Shown::by(&request.headers, &request.extensions);
         let path = request.uri.path();
-        self.member.users.admit(Access::User, credentials, path, from).await.map(Some)
+        self.member.users.admit(access, credentials, path, from).await.map(Some)
     }
 
     /// Returns a token for name and password, like `Auth.Authenticate`.
@@ -152,6 +165,7 @@ fn code_of(status: &Status) -> StatusCode {
     match status.code() {
         Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::OutOfRange => StatusCode::BAD_REQUEST,
         // The codes of etcd for missing or invalid credentials.
         Code::InvalidArgument
         | Code::Unauthenticated
@@ -163,7 +177,6 @@ fn code_of(status: &Status) -> StatusCode {
         | Code::AlreadyExists
         | Code::ResourceExhausted
         | Code::Aborted
-        | Code::OutOfRange
         | Code::Unimplemented
         | Code::Internal
         | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
@@ -195,6 +208,9 @@ fn respond(
 /// The beginning of all paths of the console.
 pub(crate) const PATH: &str = "/console";
 
+/// The paths behind `/console` that answer with JSON.
+const CALLS: [&str; 6] = ["/state", "/member", "/token", "/usage", "/traffic", "/top"];
+
 /// How long the state of the cluster is cached, so that many open pages cause no more requests to
 /// other members.
 const FRESH: Duration = Duration::from_millis(200);
@@ -209,7 +225,7 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The files of the page: path behind `/console`, type, content.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("", "text/html; charset=utf-8", include_str!("console/page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("console/page/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("console/page/icon.svg")),
@@ -219,6 +235,7 @@ const FILES: [(&str, &str, &str); 9] = [
     ("/tape.js", SCRIPT, include_str!("console/page/tape.js")),
     ("/timeline.js", SCRIPT, include_str!("console/page/timeline.js")),
     ("/panels.js", SCRIPT, include_str!("console/page/panels.js")),
+    ("/usage.js", SCRIPT, include_str!("console/page/usage.js")),
 ];
 
 /// One member's view, or why there is none.

@@ -36,7 +36,7 @@ enum State {
 
 /// The methods that a member without a quorum answers from the data that it had before
 /// authentication was turned on.
-const OLD_DATA: [&str; 12] = [
+const OLD_DATA: [&str; 17] = [
     "/Range",
     "/RangeStream",
     "/Txn",
@@ -45,10 +45,15 @@ const OLD_DATA: [&str; 12] = [
     "/Hash",
     "/HashKV",
     "/Defragment",
+    "/Space",
+    "/Top",
     "/MemberList",
     "/Alarm",
     "/console/state",
     "/console/member",
+    "/console/usage",
+    "/console/traffic",
+    "/console/top",
 ];
 
 /// Clients without credentials and with a forged token call everything at a member in each state,

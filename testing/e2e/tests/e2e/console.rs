@@ -82,7 +82,7 @@ async fn the_console_can_be_switched_off() {
 }
 
 /// A cluster with authentication, in which the user ann has no role.
-async fn locked(members: usize) -> Cluster {
+pub(crate) async fn locked(members: usize) -> Cluster {
     let flags = vec!["--bcrypt-cost=4".to_owned()];
     let cluster = Cluster::start(Settings { members, flags, ..Settings::default() }).await;
     let client = cluster.client(0);
@@ -173,4 +173,20 @@ async fn the_page_has_a_form_to_sign_in() {
     browser.write("[name=password]", "a: secret").await;
     browser.click("#sign-in button").await;
     browser.shows("#headline", "n1 leads.").await;
+    browser.shows("#usage", "Only users with the role root").await;
+    browser.shows("#top", "Only users with the role root").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_descends_into_prefixes_and_shows_keys_as_text() {
+    let Some(browser) = Browser::start().await else { return };
+    let cluster = Cluster::with_members(1).await;
+    cluster.client(0).write("jobs/<img src=x>\u{202e}", "v").await.unwrap();
+    browser.open(&format!("{}/console", cluster.url(0))).await;
+    browser.shows("#usage", "jobs/").await;
+    browser.click("#usage td button").await;
+    browser.shows("#usage", r"jobs/<img src=x>\u{202e}").await;
+    assert_eq!(browser.run("return document.images.length").await, 0);
+    let passes = "return performance.getEntries().filter((it) => /usage\\?/.test(it.name)).length";
+    assert_eq!(browser.run(passes).await, 2, "the page measures once, and once for the click");
 }

@@ -58,7 +58,9 @@ pub(crate) fn call_everything(port: u16, token: &'static str, calls: &mut JoinSe
             });
         }
     }
-    for path in ["/console/state", "/console/member"] {
+    for path in
+        ["/console/state", "/console/member", "/console/usage", "/console/traffic", "/console/top"]
+    {
         calls.spawn(async move {
             let headers = [("authorization", token)];
             let headers = &headers[..usize::from(!token.is_empty())];

@@ -25,11 +25,12 @@ use crate::member::peer_client::connect;
 pub(super) struct Others(Mutex<BTreeMap<u64, Channel>>);
 
 impl Others {
-    /// The state of every other member, or the error, by id.
+    /// The answer of every other member at this path, or the error, by id.
     pub(super) async fn ask(
         &self,
         me: &Member,
         members: &[MemberState],
+        path: &'static str,
         caller: Option<&Caller>,
     ) -> BTreeMap<String, View> {
         let mut channels = self.0.lock().await;
@@ -46,7 +47,7 @@ impl Others {
                         Some(channel) => channel,
                         None => dial(urls, &tls).await?,
                     };
-                    let view = fetch(channel.clone(), token).await?;
+                    let view = fetch(channel.clone(), path, token).await?;
                     Ok((channel, view))
                 };
                 let late = || Err(format!("no answer within {} ms", FETCH_TIME_MAX.as_millis()));
@@ -81,9 +82,13 @@ async fn dial(urls: Vec<String>, tls: &raft_runtime::Tls) -> Result<Channel, Str
     Err(why)
 }
 
-async fn fetch(channel: Channel, token: Option<HeaderValue>) -> Result<View, String> {
+async fn fetch(
+    channel: Channel,
+    path: &'static str,
+    token: Option<HeaderValue>,
+) -> Result<View, String> {
     let mut request = Request::new(Body::empty());
-    *request.uri_mut() = http::Uri::from_static("/console/member");
+    *request.uri_mut() = http::Uri::from_static(path);
     if let Some(token) = token {
         request.headers_mut().insert(TOKEN, token);
     }

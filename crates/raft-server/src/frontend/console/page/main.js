@@ -4,6 +4,7 @@ import { History } from "./history.js";
 import { drawDecisions, drawMembership, drawSnapshots, drawStages } from "./panels.js";
 import { drawTape } from "./tape.js";
 import { drawTimeline } from "./timeline.js";
+import { followUsage } from "./usage.js";
 import { clock, count, situation } from "./words.js";
 
 const PAUSE = 500;
@@ -31,6 +32,7 @@ async function look() {
   history.add(latest, heardAt);
   for (const member of latest.members) member.fetch = history.fetched(member, latest.leader);
   draw();
+  followUsage(latest, headers);
 }
 
 /** Returns the state with derived values: the leader, the quorums, and which members are behind. */

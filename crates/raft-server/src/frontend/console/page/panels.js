@@ -2,7 +2,7 @@
 
 import { bytes, clock, count, list, span, spelled } from "./words.js";
 
-const made = (tag, text, className) => {
+export const made = (tag, text, className) => {
   const node = document.createElement(tag);
   if (text !== undefined) node.textContent = text;
   if (className) node.className = className;
