@@ -27,6 +27,7 @@ use crate::commands::member::MemberCommand;
 use crate::commands::mirror::MirrorArgs;
 use crate::commands::snapshot::SnapshotCommand;
 use crate::commands::txn::TxnArgs;
+use crate::commands::usage::{TopArgs, UsageArgs};
 use crate::commands::wal::WalCommand;
 use crate::commands::watch::WatchArgs;
 use crate::endpoint::Endpoint;
@@ -80,6 +81,10 @@ pub(crate) enum Command {
     Endpoint(EndpointArgs),
     /// Show the status of endpoints, same as `endpoint status`
     Status(StatusArgs),
+    /// Show which prefixes hold the keys, bytes and history, like du
+    Usage(UsageArgs),
+    /// Show the busiest prefixes and clients of the last minute
+    Top(TopArgs),
     /// List and disarm alarms
     #[command(subcommand)]
     Alarm(AlarmCommand),
@@ -96,7 +101,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Auth(AuthCommand),
     /// Show and change users
-    #[command(subcommand)]
+    // Scripts may use these abbreviations, which `usage` would make ambiguous.
+    #[command(subcommand, aliases = ["u", "us"])]
     User(UserCommand),
     /// Show and change roles and their permissions
     #[command(subcommand)]
@@ -154,6 +160,12 @@ impl Cli {
             let text = "--endpoints is empty, expected host:port, such as db1:2379";
             return Err(command.error(ErrorKind::InvalidValue, text));
         }
+        // The parser of an option would print an invalid token, which may be nearly a valid one.
+        let token = cli.global.auth_jwt_token.as_deref().map(str::trim).filter(|it| !it.is_empty());
+        cli.global.token = token.map(str::parse).transpose().map_err(|_| {
+            let text = "--auth-jwt-token has a control character, expected a token on one line";
+            command.error(ErrorKind::InvalidValue, text)
+        })?;
         if cli.global.debug {
             print_settings(&matches);
         }
@@ -166,7 +178,8 @@ fn print_settings(matches: &ArgMatches) {
     for &(option, [name, _]) in VARIABLES {
         let values = matches.get_raw(option).into_iter().flatten();
         let values: Vec<_> = values.map(|value| value.to_string_lossy()).collect();
-        let is_secret = matches!(option, "user" | "password") && !values.is_empty();
+        let is_secret =
+            matches!(option, "user" | "password" | "auth_jwt_token") && !values.is_empty();
         let text = if is_secret { "(hidden)".to_owned() } else { values.join(",") };
         eprint_line(format_args!("debug: {name}={text}"));
     }
@@ -200,6 +213,7 @@ const VARIABLES: &[(&str, [&str; 2])] = variables![
     "insecure_transport": "INSECURE_TRANSPORT",
     "user": "USER",
     "password": "PASSWORD",
+    "auth_jwt_token": "AUTH_JWT_TOKEN",
 ];
 
 const AFTER_HELP: &str = "\
@@ -257,6 +271,9 @@ mod tests {
         let cli = parse(&["raftctl", "mem", "li"]).unwrap();
         assert!(matches!(cli.command, Command::Member(MemberCommand::List(_))));
         assert!(parse(&["raftctl", "com", "5"]).is_err(), "compact or completion");
+        for user in ["u", "us", "use"] {
+            assert!(matches!(parse(&["raftctl", user, "list"]).unwrap().command, Command::User(_)));
+        }
     }
 
     #[test]

@@ -32,6 +32,7 @@ use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::watch_client::WatchClient;
 use raft_api::membership::membership_client::MembershipClient;
 use raft_api::mirrorpb::mirror_client::MirrorClient;
+use raft_api::usagepb::usage_client::UsageClient;
 use raft_api::v3electionpb::election_client::ElectionClient;
 use raft_api::v3lockpb::lock_client::LockClient;
 use tokio::time::{Instant, timeout};
@@ -56,6 +57,7 @@ pub(crate) struct Client {
     command_timeout: Duration,
     is_timeout_given: bool,
     user: Option<User>,
+    token: Option<AsciiMetadataValue>,
 }
 
 /// The credentials of a user.
@@ -76,6 +78,7 @@ impl Client {
     pub(crate) fn new(global: &Global, user: Option<User>) -> Self {
         Self {
             user,
+            token: global.token.clone(),
             endpoints: global.endpoints.clone(),
             dialer: Dialer::new(global),
             command_timeout: global.command_timeout,
@@ -91,7 +94,7 @@ impl Client {
         user: Option<User>,
     ) -> Self {
         let dialer = self.dialer.with_tls(tls);
-        Self { endpoints, dialer, user, ..self.clone() }
+        Self { endpoints, dialer, user, token: None, ..self.clone() }
     }
 
     /// The endpoints, in the order in which they are tried.
@@ -293,7 +296,8 @@ impl Client {
     ) -> Result<Connection, Failure> {
         let start = Instant::now();
         let channel = self.dialer.dial(endpoint, time_max).await?;
-        let connection = Connection { channel, token: Token(None), limits: self.dialer.limits };
+        let token = Token(self.token.clone());
+        let connection = Connection { channel, token, limits: self.dialer.limits };
         match &self.user {
             Some(user) => {
                 connection.authenticated(user, time_max.saturating_sub(start.elapsed())).await
@@ -403,6 +407,11 @@ impl Connection {
     /// raftd's own service for the destination of a mirror.
     pub(crate) fn mirror(self) -> MirrorClient<WithToken> {
         MirrorClient::with_interceptor(self.channel, self.token)
+    }
+
+    /// raftd's own service about the largest and the busiest prefixes.
+    pub(crate) fn usage(self) -> UsageClient<WithToken> {
+        UsageClient::with_interceptor(self.channel, self.token)
     }
 
     /// The lock service.

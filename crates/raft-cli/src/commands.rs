@@ -16,5 +16,6 @@ pub(crate) mod member;
 pub(crate) mod mirror;
 pub(crate) mod snapshot;
 pub(crate) mod txn;
+pub(crate) mod usage;
 pub(crate) mod wal;
 pub(crate) mod watch;

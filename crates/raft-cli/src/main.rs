@@ -30,7 +30,7 @@ use crate::args::{Cli, Command};
 use crate::client::{Client, User, discovery, password};
 use crate::commands::{
     auth, check, completion, elect, kv, leader, lease, lock, maintenance, manual, member, mirror,
-    snapshot, txn, wal, watch,
+    snapshot, txn, usage, wal, watch,
 };
 use crate::error::CliError;
 use crate::output::{Report, eprint_line};
@@ -78,6 +78,8 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
         Command::MoveLeader(args) => leader::move_leader(&client, format, args).await,
         Command::Endpoint(args) => commands::endpoint::run(&client, format, &args).await,
         Command::Status(args) => commands::endpoint::status(&client, format, &args).await,
+        Command::Usage(args) => usage::usage(&client, format, args).await,
+        Command::Top(args) => usage::top(&client, format, &args).await,
         Command::Alarm(command) => maintenance::alarm(&client, format, &command).await,
         Command::Defrag(args) => maintenance::defrag(&client, &args).await,
         Command::Downgrade(command) => maintenance::downgrade(&client, format, command).await,
@@ -103,7 +105,8 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
 fn user_of(cli: &Cli) -> Result<Option<User>, CliError> {
     // Scripts pass variables that may be empty.
     let user = cli.global.user.as_deref().filter(|user| !user.is_empty());
-    let Some(user) = user else { return Ok(None) };
+    // As in etcdctl, a token takes the place of the user.
+    let Some(user) = user.filter(|_| cli.global.token.is_none()) else { return Ok(None) };
     if matches!(
         cli.command,
         Command::Wal(_) | Command::Backup(_) | Command::Completion(_) | Command::Version

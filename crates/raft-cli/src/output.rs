@@ -294,6 +294,20 @@ impl Table {
         self
     }
 
+    /// Writes titles and rows in columns, without a frame.
+    pub(crate) fn write_plain(&self, out: &mut Lines) {
+        let widths = self.widths();
+        let titles: Vec<_> = self.columns.iter().map(|column| column.title.to_owned()).collect();
+        for row in [&titles].into_iter().chain(&self.rows) {
+            let cells = row.iter().zip(&self.columns).zip(&widths);
+            let cells = cells.map(|((cell, column), &width)| match column.align {
+                Align::Right => format!("{cell:>width$}"),
+                Align::Left | Align::Centre => format!("{cell:<width$}"),
+            });
+            line(out, cells.collect::<Vec<_>>().join("  ").trim_end());
+        }
+    }
+
     fn widths(&self) -> Vec<usize> {
         let width = |(number, column): (usize, &Column)| {
             let cells = self.rows.iter().map(|row| row[number].chars().count());

@@ -5,6 +5,7 @@ use std::env;
 use std::ffi::OsString;
 
 use clap::Args;
+use tonic::metadata::AsciiMetadataValue;
 
 use crate::client::tls::TlsArgs;
 use crate::endpoint::{Endpoint, parse_listed};
@@ -86,6 +87,15 @@ pub(crate) struct Global {
     /// Password; --user is then only the name
     #[arg(long, global = true, value_name = "PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
+
+    /// Token to send in place of --user and --password
+    #[arg(long, global = true, value_name = "TOKEN", hide_env_values = true)]
+    #[arg(hide_short_help = true)]
+    pub(crate) auth_jwt_token: Option<String>,
+
+    /// That token as metadata, unless it is empty.
+    #[arg(skip)]
+    pub(crate) token: Option<AsciiMetadataValue>,
 
     /// Whether `--command-timeout` was given, as an option or a variable.
     #[arg(skip)]

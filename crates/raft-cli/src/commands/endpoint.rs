@@ -89,7 +89,7 @@ pub(crate) async fn status(
 }
 
 /// Returns the responses with their endpoints, and adds the failures to `problems`.
-fn collect_responses<T>(
+pub(crate) fn collect_responses<T>(
     results: Vec<EndpointResult<T>>,
     problems: &mut Vec<String>,
 ) -> Vec<(Endpoint, T)> {

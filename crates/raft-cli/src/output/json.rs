@@ -75,6 +75,7 @@ named!(mvccpb::Event, authpb::Permission, etcdserverpb::ResponseHeader, etcdserv
 named!(etcdserverpb::RangeResponse, etcdserverpb::PutResponse, etcdserverpb::DeleteRangeResponse);
 named!(etcdserverpb::TxnResponse, etcdserverpb::MemberListResponse, etcdserverpb::StatusResponse);
 named!(etcdserverpb::AlarmResponse, etcdserverpb::AuthStatusResponse);
+named!(usagepb::SpaceResponse, usagepb::TopResponse);
 
 /// A message, with its fields in the order of their numbers, which is also the order of etcdctl.
 pub(crate) fn message<M: Named>(message: &M) -> Value {

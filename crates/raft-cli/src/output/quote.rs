@@ -35,7 +35,9 @@ fn escape(bytes: &[u8], quotes: Quotes) -> String {
                 c if c.is_ascii_control() => {
                     push(&mut text, format_args!("\\x{:02x}", u32::from(c)));
                 }
-                c if c.is_control() => push(&mut text, format_args!("\\u{:04x}", u32::from(c))),
+                c if c.is_control() || is_layout(c) => {
+                    push(&mut text, format_args!("\\u{:04x}", u32::from(c)));
+                }
                 c => text.push(c),
             }
         }
@@ -44,6 +46,11 @@ fn escape(bytes: &[u8], quotes: Quotes) -> String {
         }
     }
     text
+}
+
+/// Whether a character breaks a line or changes the direction of the text around it.
+fn is_layout(c: char) -> bool {
+    matches!(u32::from(c), 0x61c | 0x200e | 0x200f | 0x2028..=0x202e | 0x2066..=0x2069)
 }
 
 fn push(text: &mut String, escape: core::fmt::Arguments<'_>) {
@@ -57,6 +64,7 @@ mod tests {
     #[test]
     fn what_can_be_seen_is_kept_and_the_rest_is_escaped() {
         let check = |bytes: &[u8], expected| assert_eq!(quoted(bytes), expected);
+        check("\u{202e}".as_bytes(), r#""\u202e""#);
         check(b"plain", r#""plain""#);
         check("gr\u{fc}n".as_bytes(), "\"gr\u{fc}n\"");
         check(b"a\"b\\c", r#""a\"b\\c""#);

@@ -9,6 +9,7 @@ mod logs;
 mod maintenance;
 mod members;
 mod spans;
+mod usage;
 mod users;
 mod watches;
 

@@ -52,5 +52,6 @@ mod system_calls;
 mod tls;
 #[cfg(target_os = "linux")]
 mod torture;
+mod usage;
 mod users;
 mod watches;
