@@ -70,6 +70,12 @@ impl FromStr for Location {
         let expected = "expected s3://BUCKET/PREFIX, file:///DIRECTORY or the path of a directory";
         match text.split_once("://") {
             None if text.is_empty() || text.starts_with("s3:") => Err(expected.to_owned()),
+            // RFC 8089 allows this short form, and Java writes it.
+            None if text.starts_with("file:/") => Ok(Self::Directory(text["file:".len()..].into())),
+            None if is_relative_by_mistake(text) => Err(format!(
+                "{expected}, without quotes, blanks, ~, a variable or a host at its beginning; if \
+                 such a name below the working directory is meant, write ./ before it"
+            )),
             None => Ok(Self::Directory(text.into())),
             Some(("file", path)) if path.starts_with('/') => Ok(Self::Directory(path.into())),
             Some(("s3", rest)) => {
@@ -93,6 +99,16 @@ impl FromStr for Location {
     }
 }
 
+/// Whether a path is relative only because no shell or template has expanded it, or because it
+/// names another host. Backups below the working directory would be lost with a container.
+fn is_relative_by_mistake(path: &str) -> bool {
+    let first = path.split('/').next().unwrap_or_default();
+    first.starts_with(|c: char| c.is_whitespace() || "~$%{<[\\\"'`“”„‘’«\u{feff}".contains(c))
+        || first.starts_with("--")
+        || first.ends_with(':')
+        || (first.contains(':') && path.contains(['@', '\\']))
+}
+
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -112,6 +128,11 @@ mod tests {
         assert_eq!(read("s3://b/one/two/").unwrap(), "s3://b/one/two");
         assert_eq!(read("file:///srv/b").unwrap(), "/srv/b");
         assert_eq!(read("backups").unwrap(), "backups");
+        assert_eq!(read("file:/srv/b").unwrap(), "/srv/b");
+        for text in ["~/b", "${URL}", "$(URL)", "\"/b\"", "“/b”", " /b", "nas:/b", "me@nas:b"] {
+            assert!(read(text).unwrap_err().contains("write ./ before it"), "{text}");
+            assert_eq!(read(&format!("./{text}")).unwrap(), format!("./{text}"));
+        }
         for text in
             ["", "s3:/b", "s3://", "s3://key:secret@b", "https://b", "file://b", "s3://b/?x=1"]
         {

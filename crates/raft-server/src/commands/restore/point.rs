@@ -42,9 +42,7 @@ pub(super) const FLAGS: [Flag; 4] = [TO_REVISION, TO_TIME, HISTORY, IDENTITY];
 impl Point {
     /// Reads the flags, if `source` is a URL or a directory with histories.
     pub(super) fn read(source: Option<&str>, parsed: &mut Parsed) -> Option<Self> {
-        let Some(source) = source.filter(|it| {
-            it.contains("://") || it.starts_with("s3:/") || has_histories(Path::new(it))
-        }) else {
+        let Some(source) = source.filter(|it| is_location(it)) else {
             let given = FLAGS.iter().find(|flag| parsed.text(flag.name).is_some())?;
             parsed.problems.push(format!(
                 "--{} needs the --backup-url of the cluster in the place of a file, and {:?} is no \
@@ -147,6 +145,13 @@ const QUIET_MILLIS: u64 = 10_000;
 fn has_histories(directory: &Path) -> bool {
     let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().to_str().is_some_and(History::is_name))
+}
+
+/// Whether a source is meant as a `--backup-url`, even as an invalid one, and not as a file.
+fn is_location(source: &str) -> bool {
+    let path = Path::new(source);
+    has_histories(path)
+        || (!path.exists() && source.parse() != Ok(Location::Directory(path.into())))
 }
 
 /// No file of keys is larger.
