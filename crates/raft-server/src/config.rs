@@ -3,12 +3,14 @@
 //! * All violations are reported together, each as one sentence with a correction.
 //! * As with etcd, a setting that is both a flag and a variable is refused, and a file counts
 //!   before both.
-//! * What is accepted without effect leaves a warning in [`Config::warnings`].
+//! * What is accepted without effect, or looks like a slip, leaves a warning in
+//!   [`Config::warnings`].
 
 mod addresses;
 mod auth;
 mod backups;
 mod clients;
+mod companions;
 mod duration;
 mod file;
 mod flag_table;
@@ -17,10 +19,13 @@ mod healing;
 mod help;
 pub mod ids;
 mod ignored_flags;
+mod in_effect;
 pub mod jwt;
 mod logs;
+mod near_misses;
 mod retention;
 pub mod self_signed;
+mod source;
 mod tls;
 mod url;
 mod validate;
@@ -37,6 +42,7 @@ use raft_runtime::{Healing, SnapshotCompression, SyncMode};
 
 use self::go_flags::{Flag, Parsed};
 use self::ids::MemberId;
+use self::source::{Given, Source, Sources};
 
 pub use self::auth::UserConfig;
 pub use self::backups::BackupConfig;
@@ -153,7 +159,7 @@ pub struct Config {
     /// Traces one in this many log entries through this member, in its log. Default 0, which
     /// disables it.
     pub trace_one_in: u64,
-    /// Settings without effect, one sentence each. They are logged at the start.
+    /// Doubtful settings and those without effect, one sentence each. They are logged at the start.
     pub warnings: Vec<String>,
 }
 
@@ -181,19 +187,22 @@ impl Config {
         arguments: &[String],
         environment: &[(String, String)],
     ) -> Result<Self, ConfigError> {
-        Self::examine(arguments, environment, &mut Vec::new())
+        let (parsed, warnings) = Self::read(arguments, environment, &[]);
+        Self::check(parsed, warnings)
     }
 
     /// Like [`Config::parse`], but adds the warnings to `warnings` even if the settings are
-    /// invalid.
+    /// invalid, and also returns the values in effect, one line each.
     pub(crate) fn examine(
         arguments: &[String],
         environment: &[(String, String)],
         warnings: &mut Vec<String>,
-    ) -> Result<Self, ConfigError> {
-        let (parsed, found) = Self::read(arguments, environment, &[]);
+    ) -> Result<(Self, Vec<String>), ConfigError> {
+        let (parsed, sources, found) = Self::read_with_sources(arguments, environment, &[]);
         warnings.extend(found);
-        validate::check(parsed, warnings)
+        let config = validate::check(parsed.clone(), warnings)?;
+        let values = in_effect::lines(&config, &parsed, &sources);
+        Ok((config, values))
     }
 
     /// Reads the settings of a member and the flags in `more`, without validation, and returns them
@@ -204,19 +213,30 @@ impl Config {
         environment: &[(String, String)],
         more: &[Flag],
     ) -> (Parsed, Vec<String>) {
+        let (parsed, _, warnings) = Self::read_with_sources(arguments, environment, more);
+        (parsed, warnings)
+    }
+
+    fn read_with_sources(
+        arguments: &[String],
+        environment: &[(String, String)],
+        more: &[Flag],
+    ) -> (Parsed, Sources, Vec<String>) {
         let rows = rows();
         let mut warnings = Vec::new();
         let arguments = strip_experimental(arguments, &rows, &mut warnings);
         let known: Vec<Flag> =
             rows.iter().map(|row| row.flag).chain(more.iter().copied()).collect();
-        let mut parsed = go_flags::parse(&arguments, &known);
+        let mut parsed = go_flags::parse_with_warnings(&arguments, &known, &mut warnings);
+        let mut sources = sources_of(&parsed, environment, &rows);
+        warnings.extend(environment.iter().filter_map(|(name, _)| wrong_prefix(name, &rows)));
         let mut variables = etcd_variables(environment, &mut warnings);
         let named = variables.iter().find(|(variable, _)| *variable == file::VARIABLE);
         let path = parsed.text(file::FLAG).or_else(|| named.map(|(_, path)| *path));
         let path = path.unwrap_or_default().to_owned();
         let mut file = Parsed::default();
         file.values.insert(file::FLAG, path.clone());
-        file::read(&rows, &mut file, &mut warnings);
+        let in_file = file::read(&rows, &mut file, &mut warnings);
         file.values.remove(file::FLAG);
         if !path.is_empty() {
             variables.retain(|(variable, _)| *variable != file::VARIABLE);
@@ -228,6 +248,7 @@ impl Config {
         read_environment(&variables, &rows, &mut parsed, &mut warnings);
         parsed.problems.append(&mut file.problems);
         let has_file_listeners = file.text("listen-client-urls").is_some();
+        sources.extend(in_file.into_iter().filter(|(name, _)| parsed.text(name).is_none()));
         for (name, value) in file.values {
             parsed.values.entry(name).or_insert(value);
         }
@@ -241,7 +262,8 @@ impl Config {
             ));
         }
         report_unsupported(&rows, &mut parsed, &mut warnings);
-        (parsed, warnings)
+        warnings.extend(near_misses::warnings(&rows, &parsed, &sources));
+        (parsed, sources, warnings)
     }
 
     /// Validates the settings that [`Config::read`] returned.
@@ -371,6 +393,35 @@ fn row_of<'a>(variable: &str, rows: &'a [Row]) -> Option<&'a Row> {
     row.filter(|row| row.group != Group::Information)
 }
 
+/// The sources of the flags and of the variables.
+fn sources_of(flags: &Parsed, environment: &[(String, String)], rows: &[Row]) -> Sources {
+    let variables = environment.iter().filter_map(|(variable, value)| {
+        let (name, text) = (row_of(variable, rows)?.flag.name, value.trim_end_matches('\r'));
+        Some((name, Given { source: Source::Variable(variable.clone()), text: text.to_owned() }))
+    });
+    let flags = flags.values.iter();
+    let flags =
+        flags.map(|(name, text)| (*name, Given { source: Source::Flag, text: text.clone() }));
+    variables.chain(flags).collect()
+}
+
+/// The warning for a variable that names a setting after a near miss of `ETCD_`.
+fn wrong_prefix(variable: &str, rows: &[Row]) -> Option<String> {
+    let (prefix, rest) =
+        variable.split_once(['_', '-']).filter(|_| !variable.starts_with("ETCD_"))?;
+    // A file of variables may leave `export`, a blank or a byte-order mark before the name.
+    let prefix = prefix.rsplit(|c: char| !c.is_ascii_alphanumeric()).next()?.to_ascii_uppercase();
+    go_flags::misspelled(&prefix, ["ETCD", "RAFTD"].into_iter())?;
+    let row = row_of(&format!("ETCD_{rest}"), rows).filter(|row| row.support == Support::Works)?;
+    Some(unknown_variable(variable, Some(row.flag.name)))
+}
+
+fn unknown_variable(variable: &str, near: Option<&str>) -> String {
+    let near = near.map(|name| name.to_ascii_uppercase().replace('-', "_"));
+    let hint = near.map(|name| format!("; did you mean ETCD_{name}?")).unwrap_or_default();
+    format!("unknown environment variable {} is ignored{hint}", variable.escape_debug())
+}
+
 /// Adds the values of `ETCD_` variables.
 fn read_environment(
     variables: &[(&str, &str)],
@@ -380,7 +431,10 @@ fn read_environment(
 ) {
     for (variable, value) in variables {
         let Some(row) = row_of(variable, rows) else {
-            warnings.push(format!("unknown environment variable {variable} is ignored"));
+            let name = variable.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-");
+            let settings = WORKING.iter().filter(|row| row.group != Group::Information);
+            let near = go_flags::misspelled(&name, settings.map(|row| row.flag.name));
+            warnings.push(unknown_variable(variable, near));
             continue;
         };
         let name = row.flag.name;

@@ -19,23 +19,31 @@ pub struct Findings {
     pub warnings: Vec<String>,
     /// Why a member would not start, one sentence each.
     pub violations: Vec<String>,
+    /// With `--print`, the values in effect, one line each.
+    pub values: Vec<String>,
 }
 
 impl Findings {
     /// Reads the settings as a member does, and the files that they name.
     pub fn of(arguments: &[String], environment: &[(String, String)]) -> Self {
         let mut warnings = Vec::new();
-        let violations = match Config::examine(arguments, environment, &mut warnings) {
-            Ok(config) => unusable(&config),
-            Err(error) => error.violations,
+        let is_print = |word: &String| matches!(&**word, "--print" | "-print" | "--print=true");
+        let (print, arguments): (Vec<_>, Vec<_>) = arguments.iter().cloned().partition(is_print);
+        let (violations, values) = match Config::examine(&arguments, environment, &mut warnings) {
+            Ok((config, _)) if print.is_empty() => (unusable(&config), Vec::new()),
+            Ok((config, values)) => (unusable(&config), values),
+            Err(error) => (error.violations, Vec::new()),
         };
-        Self { warnings, violations }
+        Self { warnings, violations, values }
     }
 }
 
 /// Prints the findings. The exit status is a failure if a member would not start.
 pub fn run(findings: &Findings) -> ExitCode {
     let mut text = String::new();
+    for value in &findings.values {
+        text.extend([value.as_str(), "\n"]);
+    }
     for warning in &findings.warnings {
         text.extend(["warning: ", warning, "\n"]);
     }
@@ -95,6 +103,22 @@ mod tests {
         let findings = check(&[&data, "--max-wals=9", "--log-level=loud", "--sync-mode=none"]);
         assert_eq!((findings.warnings.len(), findings.violations.len()), (2, 1), "{findings:?}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn values_in_effect_have_their_units_and_sources() {
+        let flags = ["--print", "--quota-backend-bytes=0", "--self-operation"].map(str::to_owned);
+        let variable = ("ETCD_ELECTION_TIMEOUT".to_owned(), "2e3".to_owned());
+        let Findings { values, .. } = Findings::of(&flags, &[variable]);
+        for line in [
+            "quota-backend-bytes = 2147483648 bytes, 2048 MiB  (flag)",
+            "election-timeout = 2000 ms  (variable ETCD_ELECTION_TIMEOUT)",
+            "initial-cluster-state = auto  (default)",
+            "replace-voter-after = 15s  (default)",
+            "backup-interval = unused  (default)",
+        ] {
+            assert!(values.iter().any(|value| value == line), "{line}: {values:#?}");
+        }
     }
 
     #[test]

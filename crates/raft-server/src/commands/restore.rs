@@ -155,7 +155,10 @@ impl RestoreOptions {
             let text = "--for-mirror needs the revisions of the source; remove --bump-revision";
             parsed.problems.push(text.to_owned());
         }
-        let config = Config::check(parsed, warnings)?;
+        // The later warnings are about a member that serves, which a restore does not do.
+        let about_reading = warnings.len();
+        let mut config = Config::check(parsed, warnings)?;
+        config.warnings.truncate(about_reading);
         check_founder(&config)?;
         let is_etcd_data_dir = data_dir.is_some();
         let file = data_dir.or_else(|| file.map(PathBuf::from)).unwrap_or_default();
@@ -238,6 +241,9 @@ const NEEDED: [(&str, &str); 5] = [
 
 /// Restores a backup and prints the result. Returns the exit status.
 pub fn run(options: &RestoreOptions) -> ExitCode {
+    for warning in &options.config.warnings {
+        _ = writeln!(io::stderr(), "raftd restore: warning: {warning}");
+    }
     let failure = match restore(options) {
         Ok(restored) => {
             // If stdout is closed, the exit status still reports the result.

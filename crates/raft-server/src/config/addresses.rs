@@ -89,7 +89,7 @@ fn urls(
             Err(problem) => parsed.problems.push(format!("--{flag}: {problem}")),
         }
     }
-    if text.is_empty() && !default.is_empty() {
+    if words(&text).next().is_none() && !default.is_empty() {
         parsed.problems.push(format!("--{flag} is empty; write for example --{flag}={default}"));
     }
     urls.into_iter().collect()

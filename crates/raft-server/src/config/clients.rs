@@ -29,9 +29,10 @@ pub struct ClientConfig {
 }
 
 /// Reads the flags. Zero is no limit, as in etcd.
-pub(super) fn clients(parsed: &mut Parsed) -> ClientConfig {
+pub(super) fn clients(parsed: &mut Parsed, warnings: &mut Vec<String>) -> ClientConfig {
     let streams_max = parsed.number(flag("max-concurrent-streams"), u32::MAX, (0, u32::MAX));
-    let keepalive_interval = time(parsed, "grpc-keepalive-interval", INTERVAL);
+    let keepalive_interval = time(parsed, "grpc-keepalive-interval", INTERVAL)
+        .map(|time| unless_spinning(time, Duration::from_secs(1)));
     let keepalive_timeout = time(parsed, "grpc-keepalive-timeout", TIMEOUT);
     ClientConfig {
         streams_max: (1..u32::MAX).contains(&streams_max).then_some(streams_max),
@@ -39,18 +40,34 @@ pub(super) fn clients(parsed: &mut Parsed) -> ClientConfig {
         keepalive_interval: keepalive_interval.filter(|_| keepalive_timeout.is_some()),
         keepalive_timeout: keepalive_timeout.unwrap_or(TIMEOUT),
         progress_interval: time(parsed, "watch-progress-notify-interval", PROGRESS)
-            .unwrap_or(PROGRESS),
-        slow_request: slow_request(parsed),
+            .map_or(PROGRESS, |time| unless_spinning(time, Duration::from_millis(100))),
+        slow_request: slow_request(parsed, warnings),
         has_gateway: parsed.text("enable-grpc-gateway").and_then(switch).unwrap_or(true),
         has_console: parsed.text("console").and_then(switch).unwrap_or(true),
     }
 }
 
+/// Replaces an interval that is too short for any timer by the least one that etcd uses.
+fn unless_spinning(interval: Duration, etcd_min: Duration) -> Duration {
+    if interval < Duration::from_millis(1) { etcd_min } else { interval }
+}
+
 /// etcd has one threshold for a request and one for applying it. A member logs one line for both,
 /// so it uses the lower one. Zero is the default, as in etcd.
-fn slow_request(parsed: &mut Parsed) -> Duration {
-    let request = time(parsed, "warning-unary-request-duration", SLOW).unwrap_or(SLOW);
-    time(parsed, "warning-apply-duration", request).map_or(request, |apply| apply.min(request))
+fn slow_request(parsed: &Parsed, warnings: &mut Vec<String>) -> Duration {
+    let request = lenient_time(parsed, "warning-unary-request-duration", warnings).unwrap_or(SLOW);
+    let apply = lenient_time(parsed, "warning-apply-duration", warnings);
+    apply.map_or(request, |apply| apply.min(request))
+}
+
+/// Reads a time that released versions ignored, so an invalid one must not prevent the start.
+fn lenient_time(parsed: &Parsed, name: &str, warnings: &mut Vec<String>) -> Option<Duration> {
+    let text = parsed.text(name).filter(|text| !text.is_empty())?;
+    let time = duration(text);
+    if time.is_none() {
+        warnings.push(format!("--{name} {text:?} is ignored: expected a time such as 300ms"));
+    }
+    time.filter(|time| !time.is_zero())
 }
 
 /// Reads a time; `None` for zero.
@@ -80,13 +97,13 @@ mod tests {
     fn read(name: &'static str, value: &str) -> (ClientConfig, Vec<String>) {
         let mut parsed = Parsed::default();
         parsed.values.insert(name, value.to_owned());
-        (clients(&mut parsed), parsed.problems)
+        (clients(&mut parsed, &mut Vec::new()), parsed.problems)
     }
 
     /// Values are read as etcd reads them, and the defaults are etcd's.
     #[test]
     fn flags_of_etcd_say_how_connections_are_kept() {
-        let default = clients(&mut Parsed::default());
+        let default = clients(&mut Parsed::default(), &mut Vec::new());
         assert_eq!(default.streams_max, None);
         assert_eq!(default.keepalive_interval, Some(Duration::from_hours(2)));
         assert_eq!(read("max-concurrent-streams", "100").0.streams_max, Some(100));

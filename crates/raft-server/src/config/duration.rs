@@ -16,6 +16,18 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     Some(if text.starts_with('-') { Duration::ZERO } else { time.min(TIME_MAX) })
 }
 
+/// Writes a time in the largest unit that leaves a whole number.
+pub(super) fn format_duration(time: Duration) -> String {
+    let (mut number, mut unit) = (time.as_nanos(), "ns");
+    for (factor, larger) in [(1000, "us"), (1000, "ms"), (1000, "s"), (60, "m"), (60, "h")] {
+        if !number.is_multiple_of(factor) {
+            break;
+        }
+        (number, unit) = (number / factor, larger);
+    }
+    format!("{number}{unit}")
+}
+
 /// A longer time means never, and could overflow a clock.
 const TIME_MAX: Duration = Duration::from_hours(10 * 366 * 24);
 

@@ -8,9 +8,11 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::rc::Rc;
 
-use super::flag_table::{Group, Row, Support};
+use super::flag_table::{Group, Row, Shape, Support};
 use super::go_flags::{self, Kind, Parsed};
+use super::near_misses::has_thousands_point;
 use super::old_name;
+use super::source::{Given, Source, Sources};
 use super::yaml::{self, Entry, Node};
 
 /// The flag that names the file.
@@ -19,15 +21,16 @@ pub(super) const FLAG: &str = "config-file";
 pub(super) const VARIABLE: &str = "ETCD_CONFIG_FILE";
 
 /// Adds the settings of the file, if one is named. Values that `parsed` already has are kept.
-pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>) {
+pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>) -> Sources {
+    let mut sources = Sources::new();
     let Some(path) = parsed.text(FLAG).filter(|path| !path.is_empty()).map(str::to_owned) else {
-        return;
+        return sources;
     };
     let text = match text_of(&path) {
         Ok(text) => text,
         Err(error) => {
             parsed.problems.push(format!("--{FLAG}={path} cannot be read: {error}"));
-            return;
+            return sources;
         }
     };
     let mut remarks = Vec::new();
@@ -38,18 +41,28 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
             // spaces.
             let hint = if text.contains('\u{a0}') { "; replace the no-break spaces" } else { "" };
             parsed.problems.push(format!("{path}:{problem}{hint}"));
-            return;
+            return sources;
         }
     };
     let (mut given, mut unknown) = (BTreeMap::new(), Vec::new());
     for setting in settings {
         let line = setting.line;
+        let text = words_of(&setting.node).unwrap_or_default();
+        let written = Given { source: Source::File, text };
+        let is_null = matches!(*setting.node, Node::Null);
         match setting.resolve(rows) {
+            Ok(Some((row, _))) if is_null => _ = sources.entry(row.flag.name).or_insert(written),
+            // Between braces, YAML takes `key:value` for a key without a value.
+            Ok(None) if is_null => {
+                let key = setting.key.split_once([':', '=']).map(|(key, _)| key);
+                remarks.extend(key.map(|key| format!("{line}: {key} is ignored; write {key}: …")));
+            }
             Ok(Some((row, value))) => {
                 if setting.is_experimental() {
                     remarks.extend(old_name("", row).map(|old| format!("{line}: {old}")));
                 }
                 let name = row.flag.name;
+                sources.insert(name, written);
                 if let Some((earlier, _)) = given.insert(name, (line, value)) {
                     remarks.push(yaml::replaced(name, (earlier, line)));
                 }
@@ -73,6 +86,7 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
             parsed.values.entry(name).or_insert(value);
         }
     }
+    sources
 }
 
 /// Reads the file in the encodings of YAML: UTF-8 and UTF-16, which a byte-order mark announces.
@@ -140,14 +154,15 @@ impl Setting {
     fn value(&self, row: &Row, text: String) -> Result<Option<String>, String> {
         // Templates leave a value empty if they have none, so it selects the default. For the two
         // flags below, an empty value has a meaning of its own.
-        let has_default = !row.default.is_empty()
+        let has_default = (!row.default.is_empty() || row.flag.kind == Kind::Time)
             && !matches!(row.flag.name, "data-dir" | "initial-cluster-token");
-        if text.is_empty() && has_default {
+        if (text.is_empty() && has_default) || matches!(*self.node, Node::Null) {
             return Ok(None);
         }
         let is_plain = matches!(*self.node, Node::Text { is_plain: true, .. });
         let is_number = is_plain && row.default.parse::<u64>().is_ok();
         let number = go_flags::integer(&text).or_else(|| go_flags::whole(&text));
+        let number = number.filter(|number| !is_slip(row, &text, *number));
         Ok(Some(match (row.flag.kind, &*text.to_ascii_lowercase(), number) {
             // etcd reads the words of YAML 1.1 for true and false.
             (Kind::Switch, "y" | "yes" | "on", _) if is_plain => "true".to_owned(),
@@ -163,8 +178,16 @@ impl Setting {
     }
 }
 
-/// Returns the settings in a text, without the keys that have no value. If several set one flag,
-/// the last is the one that etcd would use.
+/// Whether etcd's rules would misread the number of a key that etcd lacks, and so delete backups or
+/// replace voters. Such a number stays as it is written, and is refused as in a flag.
+fn is_slip(row: &Row, text: &str, number: i128) -> bool {
+    let is_short = matches!(row.shape(), Some(Shape::Time { min })
+        if number > 0 && number.unsigned_abs() < min.as_nanos());
+    row.is_own() && (is_short || has_thousands_point(text))
+}
+
+/// Returns the settings in a text. If several set one flag, the last is the one that etcd would
+/// use.
 fn settings(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
     let mut found = Vec::new();
     collect(&yaml::parse(text, warnings)?, "", &mut found)?;
@@ -191,7 +214,6 @@ fn collect(
         match (section, &*lower) {
             ("", section) if SECTIONS.contains(&section) => collect(entry, section, found)?,
             ("discovery-config", "client") => collect(entry, section, found)?,
-            _ if matches!(*entry.node, Node::Null) => {}
             _ => {
                 let key = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
                 let Entry { line, node } = entry.clone();

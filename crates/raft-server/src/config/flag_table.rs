@@ -1,10 +1,13 @@
 //! Every flag: those that work, and those of etcd that do not.
 //!
 //! `docs_tests.rs` generates `docs/server/CONFIGURATION.md` from this table. The flags are listed
-//! in `flag_table/working.rs` and `ignored_flags.rs`.
+//! in `flag_table/working.rs` and `ignored_flags.rs`, and the kinds of their values in
+//! `flag_table/shapes.rs`.
 
+mod shapes;
 mod working;
 
+pub(super) use self::shapes::{Item, Shape};
 pub use self::working::WORKING;
 use super::go_flags::Flag;
 use super::ignored_flags::{INEFFECTIVE, REFUSED};
@@ -22,6 +25,13 @@ pub struct Row {
     pub group: Group,
     /// How the server treats it.
     pub support: Support,
+}
+
+impl Row {
+    /// Whether the flag is in a group that etcd lacks, so that etcd's file prescribes nothing.
+    pub(super) fn is_own(&self) -> bool {
+        matches!(self.group, Group::Healing | Group::Backups)
+    }
 }
 
 /// The headings of the help, in this order.
@@ -116,6 +126,11 @@ pub fn rows() -> Vec<Row> {
 
 /// A working flag by its name.
 pub(super) fn flag(name: &str) -> &'static Flag {
+    &row(name).flag
+}
+
+/// The row of a working flag.
+pub(super) fn row(name: &str) -> &'static Row {
     let row = WORKING.iter().find(|row| row.flag.name == name);
-    &row.expect("the table lists every flag that is read").flag
+    row.expect("the table lists every flag that is read")
 }

@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 /// Parsed flags and errors.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
     /// The given values, by the name of the flag.
     pub values: BTreeMap<&'static str, String>,
@@ -77,6 +77,15 @@ impl Parsed {
 
 /// Reads `arguments` by a table of known flags.
 pub fn parse(arguments: &[String], table: &[Flag]) -> Parsed {
+    parse_with_warnings(arguments, table, &mut Vec::new())
+}
+
+/// Like [`parse`], with a warning for each value that a later one replaces.
+pub(super) fn parse_with_warnings(
+    arguments: &[String],
+    table: &[Flag],
+    warnings: &mut Vec<String>,
+) -> Parsed {
     let mut parsed = Parsed::default();
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
@@ -113,7 +122,14 @@ pub fn parse(arguments: &[String], table: &[Flag]) -> Parsed {
                 words.push_str(if words.is_empty() { "" } else { "," });
                 words.push_str(&value);
             }
-            Ok(value) => drop(parsed.values.insert(flag.name, value)),
+            Ok(value) => {
+                if parsed.text(name).is_some_and(|earlier| earlier != value) {
+                    warnings.push(format!(
+                        "--{name} is given twice; as with etcd, only the last value counts"
+                    ));
+                }
+                parsed.values.insert(flag.name, value);
+            }
             Err(problem) => parsed.problems.push(problem),
         }
     }
@@ -190,12 +206,9 @@ pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&
 
 /// Returns the known word of which `word` is clearly a misspelling: at most one letter in four
 /// differs, and at most two in all.
-pub(crate) fn misspelled<'a>(
-    word: &str,
-    mut known: impl Iterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub(crate) fn misspelled<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let bound = (word.len() / 4).min(2);
-    known.find(|candidate| distance(word, candidate) <= bound)
+    nearest(word, known).filter(|near| distance(word, near) <= bound)
 }
 
 /// How many letters to add, drop, replace or swap with the next one (Damerau, restricted).

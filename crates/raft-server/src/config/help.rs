@@ -52,7 +52,8 @@ Usage:
   raftd [flags]          run a member of a cluster
   raftd dev [flags]      run a cluster on this machine, for development
   raftd demo [flags]     kill leaders under load and check that no acknowledged write is lost
-  raftd check-config ... check flags, variables, files and certificates, and start nothing
+  raftd check-config ... check flags, variables, files and certificates, and start nothing;
+                         with --print, also show the values in effect
   raftd restore FILE ... create the data directory of a new cluster from a backup
   raftd recover ...      make a new cluster from one member when a majority is lost
   raftd help             print this help

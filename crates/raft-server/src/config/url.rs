@@ -99,11 +99,11 @@ impl Url {
                 ));
             }
         };
-        if let Some(end) = rest.find(['/', '?', '#']) {
-            return Err(format!("{text:?} has a path; write {scheme}://{}", &rest[..end]));
-        }
         if rest.contains('@') {
             return Err(format!("{text:?} has a user; write for example http://{EXAMPLE}"));
+        }
+        if let Some(end) = rest.find(['/', '?', '#']) {
+            return Err(format!("{text:?} has a path; write {scheme}://{}", &rest[..end]));
         }
         let split = rest.rsplit_once(':').filter(|(host, _)| !host.ends_with(':'));
         let Some((host, port)) = split.filter(|_| !rest.ends_with(']')) else {

@@ -18,8 +18,9 @@ use super::healing::{discovery, healing, join_secret};
 use super::ids::MemberId;
 use super::logs::{log_format, log_level, log_outputs, log_rotation};
 use super::retention::{quota, retention};
+use super::source::without_secrets;
 use super::url::Url;
-use super::{ClusterState, Config, ConfigError, tls};
+use super::{ClusterState, Config, ConfigError, LogLevel, companions, tls};
 
 /// Fills in defaults, checks every rule, and gives the settings or all violations.
 pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
@@ -45,7 +46,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
     let preferred_leaders =
         preferred_leaders(&mut parsed, &initial_cluster, &initial_cluster_token);
     let (heartbeat_interval, election_timeout) = timing(&mut parsed);
-    let log_outputs = log_outputs(&mut parsed);
+    let (log_outputs, log_level) = (log_outputs(&mut parsed), log_level(&mut parsed));
 
     let config = Config {
         wal_dir: directory(&parsed, "wal-dir"),
@@ -76,7 +77,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         snapshot_compression: snapshot_compression(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
         max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
-        clients: clients(&mut parsed),
+        clients: clients(&mut parsed, warnings),
         cors: allowed(&parsed, "cors"),
         host_whitelist: allowed(&parsed, "host-whitelist"),
         has_extensive_metrics: has_extensive_metrics(&mut parsed),
@@ -85,15 +86,31 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         users: users(&mut parsed, warnings),
         accept_data_loss: accept_data_loss(&parsed, warnings),
         allows_downgrade: parsed.is_on("allow-downgrade"),
-        audit_prefixes: audit_prefixes(&mut parsed),
-        log_level: log_level(&mut parsed),
+        audit_prefixes: audit_prefixes(&mut parsed, log_level),
+        log_level,
         log_format: log_format(&mut parsed),
         log_rotation: log_rotation(&mut parsed, &log_outputs),
         log_outputs,
         trace_one_in: parsed.number(flag("trace-one-in"), 0, (0, u64::MAX)),
-        warnings: warnings.clone(),
+        warnings: Vec::new(),
     };
-    parsed.problems.is_empty().then_some(config).ok_or(ConfigError { violations: parsed.problems })
+    conclude(config, &parsed, warnings)
+}
+
+/// Adds the warnings that need a whole configuration, and takes secrets out of all messages.
+fn conclude(
+    config: Config,
+    parsed: &Parsed,
+    warnings: &mut Vec<String>,
+) -> Result<Config, ConfigError> {
+    let hide = |lines: &[String]| lines.iter().map(|line| without_secrets(line)).collect();
+    if !parsed.problems.is_empty() {
+        *warnings = hide(warnings);
+        return Err(ConfigError { violations: hide(&parsed.problems) });
+    }
+    warnings.extend(companions::warnings(&config, parsed));
+    *warnings = hide(warnings);
+    Ok(Config { warnings: warnings.clone(), ..config })
 }
 
 /// etcd takes any number for these flags, and operators write a huge one to mean no limit.
@@ -129,13 +146,11 @@ fn catchup_entries(parsed: &mut Parsed) -> u64 {
 }
 
 /// Reads the prefixes of audited keys, of which `*` stands for all.
-fn audit_prefixes(parsed: &mut Parsed) -> Vec<String> {
+fn audit_prefixes(parsed: &mut Parsed, level: LogLevel) -> Vec<String> {
     let words = words(parsed.text("audit-prefixes").unwrap_or_default());
     let prefixes: Vec<String> =
         words.map(|word| if word == "*" { "" } else { word }.to_owned()).collect();
-    if !prefixes.is_empty()
-        && matches!(parsed.text("log-level"), Some("warn" | "error" | "panic" | "fatal"))
-    {
+    if !prefixes.is_empty() && matches!(level, LogLevel::Warn | LogLevel::Error) {
         let problem = "--audit-prefixes writes lines of the level info; write --log-level=info";
         parsed.problems.push(problem.to_owned());
     }
@@ -411,7 +426,16 @@ fn checks(parsed: &mut Parsed, warnings: &mut Vec<String>) -> DataChecks {
     let compact = compact || parsed.is_on("compact-hash-check-enabled");
     let on_timer =
         time(parsed, "corrupt-check-time", Duration::ZERO).filter(|time| !time.is_zero());
-    let at_compactions = time(parsed, "compact-hash-check-time", COMPACT_TIME).filter(|_| compact);
+    let at_compactions = time(parsed, "compact-hash-check-time", COMPACT_TIME);
+    let why = match at_compactions {
+        None if compact => Some("is not above zero, so the check never runs; write 1m"),
+        Some(time) if !compact && time != COMPACT_TIME => {
+            Some("has no effect without --compact-hash-check-enabled")
+        }
+        Some(_) | None => None,
+    };
+    warnings.extend(why.map(|why| format!("--compact-hash-check-time {why}")));
+    let at_compactions = at_compactions.filter(|_| compact);
     let interval = on_timer.into_iter().chain(at_compactions).min();
     DataChecks { at_start: initial, interval }
 }

@@ -33,8 +33,12 @@ pub(super) struct Entry {
 pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Entry, String> {
     let spaced = spaced(text);
     let text = spaced.as_deref().unwrap_or(text);
-    let mut reader =
-        Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), warnings };
+    let mut reader = Reader {
+        parser: Parser::new_from_str(text),
+        anchors: BTreeMap::new(),
+        has_tag: false,
+        warnings,
+    };
     let document = reader.next(0)?;
     // etcd also ignores errors in later documents.
     while let Ok(Some(Entry { line, node })) = reader.next(0) {
@@ -78,6 +82,8 @@ fn spaced(text: &str) -> Option<String> {
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, Rc<Node>>,
+    /// Whether a scalar since the last key had a tag of another program, such as `!env`.
+    has_tag: bool,
     warnings: &'a mut Vec<String>,
 }
 
@@ -92,7 +98,10 @@ impl Reader<'_> {
                 return Err(format!("{line}: values are nested more than {DEPTH_MAX} deep"));
             }
             let (node, anchor) = match event {
-                Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
+                Event::Scalar(text, style, anchor, tag) => {
+                    self.has_tag |= tag.is_some_and(|tag| tag.handle == "!");
+                    (scalar(&text, style), anchor)
+                }
                 Event::SequenceStart(anchor, _) => (self.list(depth + 1)?, anchor),
                 Event::MappingStart(anchor, _) => (self.map(depth + 1)?, anchor),
                 Event::Alias(anchor) => {
@@ -130,6 +139,10 @@ impl Reader<'_> {
             else {
                 return Err(format!("{line}: a key has to be a word"));
             };
+            if std::mem::take(&mut self.has_tag) {
+                let why = "has a tag, which is ignored; write the value itself, in quotes";
+                self.warnings.push(format!("{line}: {key} {why}"));
+            }
             let is_merge = key == "<<" && *is_plain;
             let added = if is_merge {
                 merged(&value.node)

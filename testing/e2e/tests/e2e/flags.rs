@@ -209,3 +209,23 @@ async fn a_joining_member_learns_its_id_at_any_peer_url() {
     cluster.set_flags(new, &flags);
     cluster.restart(new).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_near_miss_is_named_by_check_config_by_restore_and_in_the_log() {
+    let (flag, warning) = ("--audit-prefixes=/secrets/*", "(flag) has a wildcard");
+    let checked = raftd(&["check-config", "--print", flag], &[]).await;
+    let printed = String::from_utf8(checked.stdout).unwrap();
+    assert!(checked.status.success() && printed.contains(warning), "{printed}");
+    assert!(printed.contains("election-timeout = 1000 ms  (default)\n"), "{printed}");
+
+    let mut cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    cluster.set_flags(0, &[flag.to_owned()]);
+    for (source, expected) in [("/nowhere/backup", warning), ("~/backups", "write ./ before it")] {
+        let command = vec!["restore".to_owned(), source.to_owned()];
+        let restored = run(&[command, cluster.arguments(0)].concat(), &[]).await;
+        let printed = String::from_utf8(restored.stderr).unwrap();
+        assert!(printed.contains(expected), "{printed}");
+    }
+    cluster.restart(0).await;
+    cluster.log(0).wait_for(0, warning).await;
+}
