@@ -21,8 +21,8 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     let mut broken = Vec::new();
     for release in RELEASES {
         let released = release.sources(root)?;
-        // `raft-etcd` is not in a registry, and the first release did not have it.
-        let names = LIBRARIES.into_iter().chain(["raft-etcd"]);
+        // These two are not in a registry, and the first releases did not have both.
+        let names = LIBRARIES.into_iter().chain(["raft-etcd", "raft-archive"]);
         let names = names.filter(|name| released.join("crates").join(name).exists());
         for features in FEATURES {
             println!("== compared with {}, {features}", release.version);

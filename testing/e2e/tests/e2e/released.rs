@@ -36,6 +36,11 @@ async fn the_data_of_version_0_1_1_opens_whole() {
     opens_whole("released-0.1.1").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_version_0_2_0_opens_whole() {
+    opens_whole("released-0.2.0").await;
+}
+
 /// Keys, their history, a lease, users and their permissions exist, and the cluster serves
 /// requests. It has other addresses than it had.
 async fn opens_whole(release: &str) {
