@@ -146,6 +146,8 @@ mod tests {
         let drawn = match browser.arg(&page).stderr(Stdio::null()).output() {
             Ok(output) => String::from_utf8(output.stdout).unwrap(),
             Err(error) => {
+                let may_skip = std::env::var_os("RAFT_TESTS_NO_SKIPS").is_none_or(|it| it != "1");
+                assert!(may_skip, "RAFT_TESTS_NO_SKIPS=1 demands chromium: {error}");
                 // The test harness captures `eprintln!` of a passing test, but not this write.
                 _ = writeln!(std::io::stderr(), "SKIPPED: no browser draws the page: {error}");
                 return;

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use crate::http::http_with;
+use crate::skip::skip;
 use crate::wait::{TIMEOUT, eventually};
 
 /// A running browser with one page. Dropping it closes it.
@@ -27,8 +28,8 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser. `None` if `chromium` or `chromedriver` is not on the path; then a line on
-    /// stderr reports the skipped test, even if its output is captured.
+    /// Starts a browser. `None` if `chromium` or `chromedriver` is not on the path; then the test
+    /// is [skipped](skip()).
     ///
     /// # Panics
     ///
@@ -38,8 +39,7 @@ impl Browser {
             let mut command = Command::new(program);
             command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null());
             if let Err(error) = command.stderr(Stdio::null()).status().await {
-                // The test harness captures `eprintln!` of a passing test, but not this write.
-                _ = writeln!(io::stderr(), "SKIPPED: no browser, which takes {program}: {error}");
+                skip(&format!("no browser, which takes {program}: {error}"));
                 return None;
             }
         }

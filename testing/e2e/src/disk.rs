@@ -13,10 +13,9 @@ mod content;
 mod server;
 mod tree;
 
-use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::{env, fs, process};
+use std::{fs, io, process};
 
 use fuser::{BackgroundSession, Config, Errno, MountOption, ReplyEmpty, Session};
 use rustix::mount::{UnmountFlags, unmount};
@@ -26,6 +25,7 @@ use tokio::time::timeout;
 
 use self::server::Server;
 use self::tree::Tree;
+use crate::skip::skip;
 use crate::wait::TIMEOUT;
 
 /// The device through which the kernel passes requests to a FUSE file system.
@@ -72,25 +72,11 @@ pub struct Loss {
 }
 
 impl VolatileDisk {
-    /// Mounts an empty disk on a directory of its own. `None` if that is not possible; then a line
-    /// on stderr reports the skipped test, even if its output is captured.
-    ///
-    /// # Panics
-    ///
-    /// If mounting fails under `CI=true` on a machine that has `/dev/fuse` and permits mounts,
-    /// because a skipped test would go unnoticed there.
+    /// Mounts an empty disk on a directory of its own. `None` if that is not possible; then the
+    /// test is [skipped](skip()).
     pub fn mount() -> Option<Self> {
-        let error = match Self::try_mount() {
-            Ok(disk) => return Some(disk),
-            Err(error) => error,
-        };
         let why = format!("no disk can be mounted, which takes {DEVICE} and root or fusermount3");
-        let is_ci = env::var_os("CI").is_some_and(|value| value == "true");
-        let is_forbidden = error.kind() == io::ErrorKind::PermissionDenied;
-        assert!(!is_ci || is_forbidden || !Path::new(DEVICE).exists(), "{why}: {error}");
-        // The test harness captures `eprintln!` of a passing test, but not this write.
-        _ = writeln!(io::stderr(), "SKIPPED: {why}: {error}");
-        None
+        Self::try_mount().inspect_err(|error| skip(&format!("{why}: {error}"))).ok()
     }
 
     fn try_mount() -> io::Result<Self> {

@@ -30,6 +30,7 @@ mod load;
 pub mod lost_disks;
 mod process;
 mod proxy;
+mod skip;
 mod switch;
 #[cfg(target_os = "linux")]
 pub mod torture;
@@ -46,6 +47,7 @@ pub use http::{http, http_with};
 pub use load::{History, Load};
 pub use process::{Log, ended, run, start};
 pub use proxy::{Network, Route};
+pub use skip::skip;
 pub use switch::Switch;
 pub use wait::{TIMEOUT, eventually};
 pub use wal::{Batch, Segment, newest_segment};

@@ -10,10 +10,11 @@
 mod namespace;
 
 use std::fmt::Write as _;
-use std::io::{self, Write as _};
+use std::io;
 
 use self::namespace::Namespace;
 pub(crate) use self::namespace::{Entrance, PortForward};
+use crate::skip::skip;
 
 /// A virtual switch and the members connected to it.
 #[derive(Debug)]
@@ -32,8 +33,8 @@ const MTU_NARROW: u32 = 576;
 const MTU_TUNNEL: u32 = 1280;
 
 impl Switch {
-    /// Makes a switch with a place for each member. `None` if that is not possible; then a line on
-    /// stderr reports the skipped test, even if its output is captured.
+    /// Makes a switch with a place for each member. `None` if that is not possible; then the test
+    /// is [skipped](skip()).
     ///
     /// # Panics
     ///
@@ -44,8 +45,7 @@ impl Switch {
             Ok(switch) => switch,
             Err(error) => {
                 let why = "no networks can be made, which takes root, unshare, nsenter and ip";
-                // The test harness captures `eprintln!` of a passing test, but not this write.
-                _ = writeln!(io::stderr(), "SKIPPED: {why}: {error}");
+                skip(&format!("{why}: {error}"));
                 return None;
             }
         };

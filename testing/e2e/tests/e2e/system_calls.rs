@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, DirEntry, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::time::Duration;
 
 use raft_api::etcdserverpb::PutRequest;
-use raft_tests::{Cluster, Settings};
+use raft_tests::{Cluster, Settings, skip};
 use tokio::process::Command;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -48,11 +48,6 @@ fn threads_of_puts(process: u32) -> Vec<OsString> {
         fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.starts_with("raft-"))
     };
     threads.filter(is_reached).map(|thread| thread.file_name()).collect()
-}
-
-fn skip(why: &str) {
-    // The test harness captures `eprintln!` of a passing test, but not this write.
-    _ = writeln!(io::stderr(), "SKIPPED: {why}");
 }
 
 /// Timers and a busy machine add calls, so one undisturbed series is enough.
