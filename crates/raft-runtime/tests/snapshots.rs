@@ -1,8 +1,8 @@
 //! Snapshots in complete nodes: they shorten the log, and restore restarted and new nodes.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -295,4 +295,69 @@ async fn a_host_that_stops_gives_up_the_snapshot_of_a_group() {
     let host = host.await.unwrap();
     host.create_groups([id], [(1, "")]).await.unwrap();
     stop_during_snapshot(&host.raft(id).unwrap(), &state, root.path(), host.shutdown()).await;
+}
+
+/// A state that tells the test when it is asked for a snapshot, and gives none until the test drops
+/// the sender.
+struct Held {
+    asked: Arc<Notify>,
+    release: Mutex<mpsc::Receiver<()>>,
+}
+
+impl StateMachine for Held {
+    fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
+        Ok(Bytes::new())
+    }
+
+    fn query(&self, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        self.asked.notify_one();
+        _ = self.release.lock().expect("no holder panics").recv();
+        Ok(Box::new(Some(Bytes::from_static(b"x"))))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        snapshot.read_all().map(drop)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_for_a_snapshot_is_answered_by_one_that_is_installed_meanwhile() {
+    let (network, root) = (Loopback::network(), tempfile::tempdir().unwrap());
+    // The leader keeps no entries for the learner.
+    let mut forgetful = config(RaftConfig::new(1, vec![]));
+    forgetful.snapshots.pinned_bytes_max = 0;
+    let leader = start(&network, root.path(), forgetful);
+    let (asked, (release, released)) = (Arc::new(Notify::new()), mpsc::channel());
+    let learner = Raft::builder(config(RaftConfig::join(2)))
+        .storage(MemoryStorage::new())
+        .state_machine(Held { asked: Arc::clone(&asked), release: Mutex::new(released) })
+        .transport(network.join())
+        .start()
+        .unwrap();
+    fill(&leader, 0..1).await;
+    let (node, promotion) = (learner.id(), Promotion::Manual);
+    let add = Change::AddLearner { node, address: "".into(), promotion };
+    leader.change_membership(ChangeRequest::new([add])).await.unwrap();
+    learner.wait_applied(leader.applied_index()).await.unwrap();
+
+    network.isolate(node);
+    let overtake = async {
+        asked.notified().await;
+        fill(&leader, 1..50).await;
+        let taken = leader.snapshot().await.unwrap();
+        network.heal();
+        taken
+    };
+    let both = async { tokio::join!(learner.snapshot(), overtake) };
+    let answers = timeout(Duration::from_secs(30), both).await;
+    drop(release);
+    let (answer, taken) = answers.expect("the caller gets an answer");
+    assert_eq!(answer.unwrap().last_included, taken.last_included);
+    for node in [learner, leader] {
+        node.shutdown().await;
+    }
 }

@@ -259,3 +259,20 @@ async fn a_member_whose_program_cannot_split_stops_the_group_and_continues_after
     check_halves(&cluster, 3).await;
     cluster.end().await;
 }
+
+/// Groups are created some hundreds at a time, and the claimed id is not among the first of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_that_a_split_has_claimed_is_refused_before_any_group_is_created() {
+    let mut cluster = prepared(1, 1).await;
+    cluster.stop(1).await;
+    // The claim of a refused split lasts for some multiple of this timeout.
+    let host = cluster.builder(1).operation_timeout(PATIENCE).replicate_groups(|_| Word::default());
+    cluster.hosts.insert(1, host.await.unwrap());
+    refusal(in_time(cluster[1].split(OLD, GroupId::new(300), "another end")).await);
+
+    let created = in_time(cluster[1].create_groups((2..=300).map(GroupId::new), nodes(&[1]))).await;
+    let error = created.unwrap_err().to_string();
+    assert!(error.contains("a split has claimed the id"), "{error}");
+    assert_eq!(cluster[1].groups().unwrap(), [OLD]);
+    cluster.end().await;
+}
