@@ -1,33 +1,46 @@
 //! The rolling upgrade from each released version, with real members of both.
 //!
-//! A released version is built once from its commit, below `target/upgrade`. The test itself is
-//! `testing/e2e/src/bin/upgrade.rs`.
+//! A released version is built once from its commit, and kept as `target/upgrade/raftd-VERSION`.
+//! The test itself is `testing/e2e/src/bin/upgrade.rs`.
 
 use std::error::Error;
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sources::RELEASES;
-use crate::succeed;
+use crate::sources::{RELEASES, Release};
+use crate::{cargo, succeed};
 
 /// Builds all versions, and upgrades a cluster of each released one.
 pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
-    let (target, built) = (root.join("target"), root.join("target/upgrade"));
-    cargo(root, &target, &["--bin", "raftd"])?;
-    cargo(root, &target, &["--package", "raft-tests", "--bin", "upgrade"])?;
+    let target = root.join("target");
+    let new = build_raftd(root, &target)?;
+    // The test mostly waits for members, so it needs no optimization. With a test among the
+    // targets, cargo selects the features of `cargo test` and shares its build.
+    let mut build = cargo();
+    build.args(["build", "--locked", "--workspace", "--test", "e2e", "--bin", "upgrade"]);
+    succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
     for release in RELEASES {
-        // The releases share their dependencies, and each build replaces the program.
-        cargo(&release.sources(root)?, &built, &["--bin", "raftd"])?;
+        let old = released_raftd(root, release)?;
         println!("== upgrade from {}", release.version);
-        let [old, new] = [&built, &target].map(|built| built.join("release/raftd"));
-        succeed(Command::new(target.join("release/upgrade")).arg(old).arg(new))?;
+        succeed(Command::new(target.join("debug/upgrade")).arg(old).arg(&new))?;
     }
     Ok(())
 }
 
-fn cargo(source: &Path, target: &Path, what: &[&str]) -> Result<(), Box<dyn Error>> {
-    let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(program);
-    command.args(["build", "--release", "--locked"]).args(what).arg("--target-dir").arg(target);
-    succeed(command.current_dir(source))
+fn released_raftd(root: &Path, release: Release) -> Result<PathBuf, Box<dyn Error>> {
+    // The releases share their dependencies, so each build replaces the program of the last one.
+    let target = root.join("target/upgrade");
+    let kept = target.join(format!("raftd-{}", release.version));
+    if !kept.exists() {
+        fs::rename(build_raftd(&release.sources(root)?, &target)?, &kept)?;
+    }
+    Ok(kept)
+}
+
+fn build_raftd(source: &Path, target: &Path) -> Result<PathBuf, Box<dyn Error>> {
+    let mut build = cargo();
+    build.args(["build", "--release", "--locked", "--bin", "raftd", "--target-dir"]).arg(target);
+    succeed(build.current_dir(source))?;
+    Ok(target.join("release/raftd"))
 }

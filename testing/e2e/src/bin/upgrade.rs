@@ -5,11 +5,14 @@
 //! ```
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
-//! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster does
-//! what `docs/server/UPGRADING.md` says about `--allow-downgrade`. At each stage writes must make
-//! progress and all members must hold the same data; otherwise the program panics.
+//! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster goes
+//! back as `docs/server/UPGRADING.md` says, and a third compacts while its versions are mixed. At
+//! each stage all members must hold the same data; otherwise the program panics.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
+
+#[path = "upgrade/compactions.rs"]
+mod compactions;
 
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +39,18 @@ async fn main() -> Result<(), Status> {
     let [old, new] = &programs[..] else { panic!("OLD_RAFTD NEW_RAFTD are needed") };
     let [old, new] = [old, new].map(Path::new);
     upgrade(old, new).await?;
-    go_back(old, new).await
+    if is_0_1(old) {
+        go_back_to_0_1(old, new).await?;
+    } else {
+        go_back(old, new).await?;
+    }
+    compactions::run(old, new).await
+}
+
+/// Version 0.1 cannot read the history that later versions give to a cluster.
+fn is_0_1(program: &Path) -> bool {
+    let output = Command::new(program).arg("--version").output().expect("the program runs");
+    String::from_utf8_lossy(&output.stdout).contains("raftd Version: 0.1.")
 }
 
 /// The upgrade without further flags.
@@ -55,13 +69,31 @@ async fn upgrade(old: &Path, new: &Path) -> Result<(), Status> {
     run.replace("two members are upgraded", 0, new).await?;
     run.replace("all are upgraded", 1, new).await?;
     run.replace("one starts once more", 1, new).await?;
-    run.cannot_go_back("all are upgraded without --allow-downgrade", 0, old, new).await;
+    if is_0_1(old.0) {
+        run.cannot_go_back("all are upgraded without --allow-downgrade", 0, old, new).await;
+    } else {
+        run.replace_all("all go back", old).await?;
+    }
+    run.finish().await;
+    Ok(())
+}
+
+/// From 0.2 on, the way back stays open without a flag, with `auto` and after a restore.
+async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
+    let mut run = Run::start(old).await?;
+    run.replace_all("all are upgraded with auto", (new, &[AUTO])).await?;
+    let mut cluster = run.restore_backup(new).await?;
+    cluster.set_program(0, old);
+    cluster.restart(0).await;
+    assert!(cluster.client(0).read("compared").await?.is_some(), "the old version opens it");
+    println!("the new version has restored a backup: the old version opens it");
+    run.replace_all("all go back with auto", (old, &[AUTO])).await?;
     run.finish().await;
     Ok(())
 }
 
 /// The section "Going back" of `docs/server/UPGRADING.md`.
-async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
+async fn go_back_to_0_1(old: &Path, new: &Path) -> Result<(), Status> {
     let mut run = Run::start(old).await?;
     let allowing: Version<'_> = (new, &[ALLOW_DOWNGRADE, AUTO]);
     let (old, new): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[AUTO]));
@@ -77,13 +109,7 @@ async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
     run.replace_all("all get the flag again", allowing).await?;
     run.cannot_go_back("the flag removes no history", 2, old, allowing).await;
 
-    let backup = run.cluster.dir().join("backup");
-    let bytes = run.cluster.client(0).backup().await?;
-    std::fs::write(&backup, bytes).expect("a file can be written");
-    let mut cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
-    let mut restore = Command::new(new.0);
-    let restored = restore.arg("restore").arg(backup).args(cluster.arguments(0)).output();
-    assert!(restored.as_ref().is_ok_and(|output| output.status.success()), "{restored:?}");
+    let mut cluster = run.restore_backup(new.0).await?;
     is_refused("the new version has restored a backup", &mut cluster, 0, old).await;
     set_version(&mut cluster, 0, new);
     cluster.restart(0).await;
@@ -167,6 +193,18 @@ impl Run {
         set_version(&mut self.cluster, member, new);
         self.cluster.restart(member).await;
         compare(&self.cluster).await;
+    }
+
+    /// Restores a backup with this program into a cluster of one, which does not run yet.
+    async fn restore_backup(&self, program: &Path) -> Result<Cluster, Status> {
+        let backup = self.cluster.dir().join("backup");
+        let bytes = self.cluster.client(0).backup().await?;
+        std::fs::write(&backup, bytes).expect("a file can be written");
+        let cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+        let mut restore = Command::new(program);
+        let restored = restore.arg("restore").arg(backup).args(cluster.arguments(0)).output();
+        assert!(restored.as_ref().is_ok_and(|output| output.status.success()), "{restored:?}");
+        Ok(cluster)
     }
 
     /// Every member leads and commits commands of every kind, and all hold the same data.
