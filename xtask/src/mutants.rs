@@ -5,6 +5,8 @@
 //! sources as they are, its index the same with the patches: there, `git diff clean` shows every
 //! switch, and `git diff` what was edited since.
 
+mod named_tests;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::ffi::OsStr;
@@ -36,7 +38,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<ExitCode> {
     }
     copy.refresh()?;
     let mut command = match arguments {
-        [] => copy.simulator(&["mutants"]),
+        [] => {
+            let searched = succeed(&mut copy.simulator(&["mutants"]));
+            return searched.and(named_tests::run(&copy, &[])).map(|()| ExitCode::SUCCESS);
+        }
+        ["--named", ids @ ..] => return named_tests::run(&copy, ids).map(|()| ExitCode::SUCCESS),
         ["--fast"] => copy.simulator(&["mutants", "--only", FAST]),
         ["--simulator", words @ ..] => copy.simulator(words),
         ["--tests", id] => copy.tests(id)?,

@@ -120,12 +120,14 @@ pub const REGISTRY: &[Mutant] = &[
         "After a restart a voter forgets that it promised not to vote for a while.",
     ),
     mutant("F1", "EO", "A doubled message appends its proposals again."),
-    mutant("F2", "LIN", "A leader that restarted reports that it never appended a proposal."),
+    mutant("F2", "LIN", "A leader that restarted reports that it never appended a proposal.")
+        .unseen("no seed has found it in 420 core-seconds"),
     mutant(
         "S1",
         "SMS ES",
         "A log that contradicts an offered snapshot is taken for one that holds it.",
-    ),
+    )
+    .unseen("the seeds that find it are too rare for the time limit"),
     mutant("S4", "CFG ES", "Installing a snapshot leaves later, uncommitted memberships in force."),
     mutant("S17", "RES", "A snapshot that falls due while another is taken is forgotten."),
     mutant(
@@ -153,7 +155,8 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("D4", "REC MT", "SUPER is emptied and written anew, with one sync at the end."),
     mutant("D5", "LM DUR", "A new suffix is written without a record that cuts the old one."),
     mutant("D6", "DUR", "Writes are acknowledged and never synced."),
-    mutant("D8", "REC DUR", "Segments are removed before it is durable that they are obsolete."),
+    mutant("D8", "REC DUR", "Segments are removed before it is durable that they are obsolete.")
+        .unseen("the seeds that find it are too rare for the time limit"),
     mutant("D9", "REC", "A torn tail is taken for corruption."),
     mutant("D10b", "DUR", "Damage to what was acknowledged is taken for a torn tail."),
     mutant("D11", "REC DUR", "The oldest segment that is still needed is removed with the others."),
@@ -161,15 +164,18 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("D13", "LM", "Cutting the log leaves the places of cut entries in the index."),
     mutant("D14", "LM", "Reads see bytes from before a later write."),
     mutant("D17a", "DUR", "A log is cut where the checksum of an entry does not match."),
-    mutant("D17c", "LIVE", "Missing entries are not requested from other members."),
+    mutant("D17c", "LIVE", "Missing entries are not requested from other members.")
+        .unseen("the seeds that find it are too rare for the time limit"),
     mutant("D18", "SMS", "Payloads read from the disk are not compared with their seals."),
     mutant("D21", "DUR REC", "The name of a new segment is not made durable."),
     mutant("D22", "LM REC", "A recycled segment keeps its salt, so that its old batches look new."),
     mutant("D23a", "DUR QC", "A follower acknowledges entries before its disk holds them."),
     mutant("D24", "LM SMS", "A follower keeps entries that conflict with its leader's."),
     mutant("D26", "LIVE", "A leader with a stalled disk keeps leading."),
-    mutant("D28a", "DUR", "SUPER is believed although only the memory of the system may have it."),
-    mutant("D30b", "REC", "An update of SUPER begins with the only half that is whole."),
+    mutant("D28a", "DUR", "SUPER is believed although only the memory of the system may have it.")
+        .unseen("no seed has found it in 420 core-seconds"),
+    mutant("D30b", "REC", "An update of SUPER begins with the only half that is whole.")
+        .unseen("no seed has found it in 420 core-seconds"),
     mutant("D32", "DUR", "What a restart believed is not noted as durable."),
     mutant("G1", "DUR", "A group that was deleted is there again after a restart."),
     mutant("G2", "ES", "A node that left a group forgets how it voted there."),

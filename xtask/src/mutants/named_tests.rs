@@ -1,0 +1,84 @@
+//! Known bugs that the simulator misses have to be found by the tests that the ledger names.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use super::{Result, SourceCopy};
+
+const LEDGER: &str = "docs/evidence/KNOWN_BUGS.md";
+
+/// The test that plays all golden scripts, and names those that differ.
+const SCRIPTS: &str = "every_script_tells_the_story_it_recorded";
+
+/// Checks these known bugs or, without any, those for which the simulator does not search.
+pub(super) fn run(copy: &SourceCopy, ids: &[&str]) -> Result<()> {
+    let list;
+    let ids = if ids.is_empty() {
+        list = passed(&mut copy.simulator(&["mutants", "--list"]))?;
+        &unseen(&list)?
+    } else {
+        ids
+    };
+    let ledger = fs::read_to_string(copy.root.join(LEDGER))?;
+    let mut missed = Vec::new();
+    for id in ids {
+        let names = named(&ledger, id)?;
+        let mut tests = copy.tests(id)?;
+        tests.args(["--tests", "--"]);
+        tests.args(names.iter().map(|name| if is_script(name) { SCRIPTS } else { name }));
+        // A failure shows the bug only if the same tests pass without it.
+        passed(tests.env_remove("RAFT_MUTANT"))?;
+        let output = tests.env("RAFT_MUTANT", id).stderr(Stdio::null()).output()?;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let found: Vec<&str> =
+            names.into_iter().filter(|name| has_failed(&printed, name)).collect();
+        if found.is_empty() {
+            println!("{id:<5} NOT FOUND");
+            missed.push(*id);
+        } else {
+            println!("{id:<5} found by {}", found.join(", "));
+        }
+    }
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(format!("the tests that {LEDGER} names do not find {}", missed.join(", ")).into())
+}
+
+/// Runs a command that has to succeed, and returns its output.
+fn passed(command: &mut Command) -> Result<String> {
+    let output = command.output()?;
+    let printed = String::from_utf8(output.stdout)?;
+    if output.status.success() {
+        return Ok(printed);
+    }
+    let errors = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{command:?}: {}\n{printed}{errors}", output.status).into())
+}
+
+/// The ids in the output of `raft-sim mutants --list` that have an indented reason below them.
+fn unseen(list: &str) -> Result<Vec<&str>> {
+    let marked = list.lines().zip(list.lines().skip(1)).filter(|(_, next)| next.starts_with(' '));
+    let ids: Vec<&str> = marked.filter_map(|(line, _)| line.split(' ').next()).collect();
+    if ids.is_empty() {
+        return Err("`raft-sim mutants --list` marks no known bug as skipped".into());
+    }
+    Ok(ids)
+}
+
+/// The tests and scripts in the last cell of a row of the ledger.
+fn named<'a>(ledger: &'a str, id: &str) -> Result<Vec<&'a str>> {
+    let row = ledger.lines().find(|line| line.starts_with(&format!("| {id} |")));
+    let cell = row.and_then(|row| row.rsplit('|').nth(1));
+    let cell = cell.ok_or_else(|| format!("{id}: {LEDGER} has no such row"))?;
+    Ok(cell.split('`').skip(1).step_by(2).collect())
+}
+
+fn is_script(name: &str) -> bool {
+    name.contains('.')
+}
+
+fn has_failed(printed: &str, name: &str) -> bool {
+    let sign = if is_script(name) { format!("/{name}:") } else { format!("{name} ... FAILED") };
+    printed.contains(&sign)
+}
