@@ -1,13 +1,18 @@
-//! The steps of CI, each with its time. `.ci/run` prepares a machine and then calls this module.
+//! The steps of CI and of the check of a release, each with its time. `.ci/run` prepares a machine
+//! and then calls this module.
 //!
 //! All steps run even when one fails, so that a developer sees all failures at once.
 
-use std::io;
+use std::error::Error;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use std::{env, io};
 
 use crate::cargo;
+
+/// With this variable and value, a skipped test or a missing tool is a failure.
+const NO_SKIPS: (&str, &str) = ("RAFT_TESTS_NO_SKIPS", "1");
 
 /// Whether the tests and the model are among the steps.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +27,7 @@ struct Step {
     name: &'static str,
     arguments: &'static [&'static str],
     environment: Option<(&'static str, &'static str)>,
-    /// A cargo command that fails if the tool is missing; the step is then reported as not run.
+    /// A cargo command that fails if the tool is missing; the step is then skipped.
     needs: Option<&'static [&'static str]>,
 }
 
@@ -34,6 +39,21 @@ const fn step(name: &'static str, arguments: &'static [&'static str]) -> Step {
 const CHECKS: &[Step] = &[
     step("fmt", &["fmt", "--all", "--check"]),
     step("tidy", &["run", "--quiet", "--locked", "--package", "xtask", "--", "tidy"]),
+    Step {
+        name: "deny",
+        arguments: &[
+            "deny",
+            "--workspace",
+            "--all-features",
+            "--log-level=error",
+            "check",
+            "bans",
+            "licenses",
+            "sources",
+        ],
+        environment: None,
+        needs: Some(&["deny", "--version"]),
+    },
     step("clippy", &["clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"]),
     Step {
         name: "doc",
@@ -46,12 +66,6 @@ const CHECKS: &[Step] = &[
         "torture",
         &["run", "--quiet", "--locked", "--package", "xtask", "--", "torture", "--brief"],
     ),
-    Step {
-        name: "deny",
-        arguments: &["deny", "--workspace", "check"],
-        environment: None,
-        needs: Some(&["deny", "--version"]),
-    },
 ];
 
 const LAST: &[Step] = &[
@@ -59,16 +73,48 @@ const LAST: &[Step] = &[
     step("test", &["test", "--workspace"]),
 ];
 
+const fn part(name: &'static str, arguments: &'static [&'static str]) -> Step {
+    Step { environment: Some(NO_SKIPS), ..step(name, arguments) }
+}
+
+/// The checklist of a release.
+const RELEASE: &[Step] = &[
+    part("ci", &["xtask", "ci"]),
+    // The database of advisories is in no package registry, and CI reaches nothing else.
+    part("advisories", &["deny", "--workspace", "--all-features", "check", "advisories"]),
+    part("mutants", &["xtask", "mutants"]),
+    part("disks", &["xtask", "disks"]),
+    part("torture", &["xtask", "torture", "--seeds", "60"]),
+    part("upgrade", &["xtask", "upgrade"]),
+    part("api", &["xtask", "api"]),
+    part("package", &["xtask", "package"]),
+    part("crates", &["xtask", "crates"]),
+];
+
 enum Outcome {
     Passed,
     Failed,
-    NotRun,
+    Skipped,
 }
 
 /// Runs the steps in the repository at `root` and prints a summary.
 pub(crate) fn run(root: &Path, tests: Tests) -> ExitCode {
+    run_steps(root, CHECKS.iter().chain(if tests == Tests::Run { LAST } else { &[] }))
+}
+
+/// Runs the named parts of the checklist of a release, or all, and prints a line for each.
+pub(crate) fn check_release(root: &Path, names: &[&str]) -> Result<ExitCode, Box<dyn Error>> {
+    let known: Vec<&str> = RELEASE.iter().map(|part| part.name).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!("unknown part {name:?}: expected {}", known.join(", ")).into());
+    }
+    let is_wanted = |part: &&Step| names.is_empty() || names.contains(&part.name);
+    Ok(run_steps(root, RELEASE.iter().filter(is_wanted)))
+}
+
+fn run_steps(root: &Path, steps: impl Iterator<Item = &'static Step>) -> ExitCode {
     let mut results = Vec::new();
-    for step in CHECKS.iter().chain(if tests == Tests::Run { LAST } else { &[] }) {
+    for step in steps {
         println!("== {}: cargo {}", step.name, step.arguments.join(" "));
         let started = now();
         let outcome = step.run(root).unwrap_or_else(|error| {
@@ -83,9 +129,10 @@ pub(crate) fn run(root: &Path, tests: Tests) -> ExitCode {
 impl Step {
     fn run(&self, root: &Path) -> io::Result<Outcome> {
         if let Some(question) = self.needs
+            && env::var_os(NO_SKIPS.0).is_none_or(|value| value != NO_SKIPS.1)
             && !cargo().current_dir(root).args(question).output()?.status.success()
         {
-            return Ok(Outcome::NotRun);
+            return Ok(Outcome::Skipped);
         }
         let mut command = cargo();
         command.current_dir(root).args(self.arguments).envs(self.environment);
@@ -99,13 +146,13 @@ fn summarize(results: &[(&str, Outcome, Duration)]) -> ExitCode {
     for (name, outcome, took) in results {
         let outcome = match outcome {
             Outcome::Passed => "passed",
-            Outcome::NotRun => "not run: cargo does not know this command here",
+            Outcome::Skipped => "SKIPPED: cargo does not know this command here",
             Outcome::Failed => {
                 code = ExitCode::FAILURE;
                 "FAILED"
             }
         };
-        println!("{name:<8} {:>7.1} s  {outcome}", took.as_secs_f64());
+        println!("{name:<10} {:>7.1} s  {outcome}", took.as_secs_f64());
     }
     code
 }

@@ -12,6 +12,7 @@
 //! * `package` builds the Debian package, and `crates` the packages of the libraries.
 //! * `api` compares the public API of the libraries with the released ones.
 //! * `ci` runs what CI runs, with the time each step took.
+//! * `release-check` runs the checklist of a release in the same way.
 //!
 //! This crate depends on no other crate of the workspace, so it runs even if those do not build.
 
@@ -42,10 +43,14 @@ usage: cargo xtask COMMAND
   ci                 format, lints, tidy, docs, dependencies, simulation, all tests
   ci --without-tests-and-model
                      the same without the two steps that .ci/run runs side by side
+  release-check [PART...]
+                     the checklist of a release, or these parts of it: ci, advisories, mutants,
+                     disks, torture, upgrade, api, package, crates
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
   mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon
   mutants --tests ID run the tests with one of them
+  mutants --named [ID...]  run the tests that are named for these, or for the simulator's misses
   mutants --renew    write the patches anew after the copy in target/mutants/source was edited
   mutants --simulator ...  run raft-sim from the copy
   model              check the TLA+ model, its mistakes, and traces of the simulator
@@ -85,6 +90,7 @@ fn main() -> ExitCode {
         }
         ["ci"] => ci::run(&root(), ci::Tests::Run),
         ["ci", "--without-tests-and-model"] => ci::run(&root(), ci::Tests::LeaveToCaller),
+        ["release-check", parts @ ..] => done("release-check", ci::check_release(&root(), parts)),
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             ExitCode::SUCCESS
