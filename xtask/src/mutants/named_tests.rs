@@ -1,5 +1,6 @@
 //! Known bugs that the simulator misses have to be found by the tests that the ledger names.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Command, Stdio};
 
@@ -7,7 +8,7 @@ use super::{Result, SourceCopy};
 
 const LEDGER: &str = "docs/evidence/KNOWN_BUGS.md";
 
-/// The test that plays all golden scripts, and names those that differ.
+/// The test that plays all golden scripts. An assertion ends it without the name of a script.
 const SCRIPTS: &str = "every_script_tells_the_story_it_recorded";
 
 /// Checks these known bugs or, without any, those for which the simulator does not search.
@@ -24,14 +25,15 @@ pub(super) fn run(copy: &SourceCopy, ids: &[&str]) -> Result<()> {
     for id in ids {
         let names = named(&ledger, id)?;
         let mut tests = copy.tests(id)?;
-        tests.args(["--tests", "--"]);
-        tests.args(names.iter().map(|name| if is_script(name) { SCRIPTS } else { name }));
+        tests.args(["--tests", "--"]).args(&names);
         // A failure shows the bug only if the same tests pass without it.
         passed(tests.env_remove("RAFT_MUTANT"))?;
         let output = tests.env("RAFT_MUTANT", id).stderr(Stdio::null()).output()?;
         let printed = String::from_utf8_lossy(&output.stdout);
-        let found: Vec<&str> =
-            names.into_iter().filter(|name| has_failed(&printed, name)).collect();
+        let found: Vec<&str> = names
+            .into_iter()
+            .filter(|name| printed.contains(&format!("{name} ... FAILED")))
+            .collect();
         if found.is_empty() {
             println!("{id:<5} NOT FOUND");
             missed.push(*id);
@@ -66,19 +68,11 @@ fn unseen(list: &str) -> Result<Vec<&str>> {
     Ok(ids)
 }
 
-/// The tests and scripts in the last cell of a row of the ledger.
-fn named<'a>(ledger: &'a str, id: &str) -> Result<Vec<&'a str>> {
+/// The tests for the names in the last cell of a row of the ledger.
+fn named<'a>(ledger: &'a str, id: &str) -> Result<BTreeSet<&'a str>> {
     let row = ledger.lines().find(|line| line.starts_with(&format!("| {id} |")));
     let cell = row.and_then(|row| row.rsplit('|').nth(1));
     let cell = cell.ok_or_else(|| format!("{id}: {LEDGER} has no such row"))?;
-    Ok(cell.split('`').skip(1).step_by(2).collect())
-}
-
-fn is_script(name: &str) -> bool {
-    name.contains('.')
-}
-
-fn has_failed(printed: &str, name: &str) -> bool {
-    let sign = if is_script(name) { format!("/{name}:") } else { format!("{name} ... FAILED") };
-    printed.contains(&sign)
+    let names = cell.split('`').skip(1).step_by(2);
+    Ok(names.map(|name| if name.contains(".script") { SCRIPTS } else { name }).collect())
 }
