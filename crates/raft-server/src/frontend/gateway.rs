@@ -6,39 +6,38 @@
 //!   default value is left out. Unknown fields are ignored.
 //! * A streamed answer has one line for each message: `{"result":{…}}`, or `{"error":{…}}` at its
 //!   end.
+//! * A long message is translated while it is sent. If the call fails in the middle of one, the
+//!   response breaks off.
 //! * A header `Grpc-Metadata-NAME` is the metadata NAME of the call, and `Grpc-Timeout` the time
 //!   until its answer.
 
+mod answers;
 pub(crate) mod cors;
 mod counted_socket;
+mod translator;
 mod websocket;
 
-use std::fmt::Display;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt as _, stream};
 use http::header::{
     ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, ORIGIN,
 };
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Frame;
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions,
-};
+use http_body_util::{Full, StreamBody};
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
 use raft_api::EtcdError;
 use raft_api::tonic::body::Body;
-use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use raft_api::tonic::codegen::tokio_stream::{self, StreamExt as _};
 use raft_api::tonic::{Code, Status};
 use serde_json::json;
-use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::api::encoding::framing::{PREFIX_BYTES, framed, message_len, too_long};
+use self::answers::{Answers, Piece};
+use crate::api::encoding::framing::{framed, message_len, too_long};
 use crate::api::memory_budget::Reservation;
 use crate::frontend::connection_info::Client;
 use crate::frontend::grpc::{Services, deadline};
@@ -112,36 +111,37 @@ pub(crate) async fn answer(
     }
 }
 
-/// Translates a response. Returns at the first message of a stream, or when a single message is
-/// complete.
+/// Translates a response. Returns at its first piece, because an error in its place sets the HTTP
+/// status.
 async fn begin(
     answering: impl Future<Output = Response<Body>>,
     method: MethodDescriptor,
     reservation: Arc<Reservation>,
 ) -> Response<Body> {
-    let answer = answering.await;
-    let mut answers = Answers::new(answer, method, Arc::clone(&reservation));
-    if answers.method.is_server_streaming() {
-        return stream_response(answers).await;
-    }
-    match answers.next().await {
-        Some(Ok(message)) => in_pieces(reservation.offer(message.into())),
-        Some(Err(status)) => refuse(&status),
-        None => refuse(&Status::internal("the call had no answer")),
-    }
-}
-
-/// A response that is sent piece by piece. HTTP/1.1 would copy a whole one into its buffer, where
-/// the memory budget no longer counts it.
-fn in_pieces(message: Bytes) -> Response<Body> {
-    let len = message.len();
-    let pieces = (0..len)
-        .step_by(PIECE_BYTES)
-        .map(move |at| Ok::<_, Status>(Frame::data(message.slice(at..len.min(at + PIECE_BYTES)))));
-    let mut answer =
-        as_json(StatusCode::OK, Body::new(StreamBody::new(tokio_stream::iter(pieces))));
-    answer.headers_mut().insert(CONTENT_LENGTH, len.into());
-    answer
+    let is_stream = method.is_server_streaming();
+    let mut answers = Answers::new(answering.await, method, Arc::clone(&reservation));
+    let first = match answers.next().await {
+        Some(Ok(Piece { json, ends_message: true, code })) if !is_stream || code != Code::Ok => {
+            let len = json.len();
+            let body = Full::from(reservation.offer(json.into()));
+            let mut answer = as_json(status_code(code), Body::new(body));
+            answer.headers_mut().insert(CONTENT_LENGTH, len.into());
+            return answer;
+        }
+        Some(first) => first,
+        None if is_stream => return as_json(StatusCode::OK, Body::empty()),
+        None => return refuse(&Status::internal("the call had no answer")),
+    };
+    let rest =
+        stream::unfold(answers, |mut answers| async { Some((answers.next().await?, answers)) });
+    let frames = stream::iter([first]).chain(rest).map(move |piece| {
+        let Piece { mut json, ends_message, .. } = piece?;
+        if is_stream && ends_message {
+            json.push('\n');
+        }
+        Ok::<_, Status>(Frame::data(Bytes::from(json)))
+    });
+    as_json(StatusCode::OK, Body::new(StreamBody::new(frames.fuse())))
 }
 
 /// A call of a method, with the metadata that its client gave in headers.
@@ -216,103 +216,6 @@ fn translate_request(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, se
     Ok(messages.freeze())
 }
 
-/// The messages of an answer, as JSON, and its status if that is an error.
-struct Answers {
-    body: Body,
-    buffer: BytesMut,
-    /// The status, once it is known.
-    status: Option<Status>,
-    method: MethodDescriptor,
-    /// Accounts for the memory of a long unary response, which may be the whole store.
-    reservation: Option<Arc<Reservation>>,
-}
-
-impl Answers {
-    fn new(
-        answer: Response<Body>,
-        method: MethodDescriptor,
-        reservation: Arc<Reservation>,
-    ) -> Self {
-        let (parts, body) = answer.into_parts();
-        let reservation = (!method.is_server_streaming()).then_some(reservation);
-        Self { body, buffer: BytesMut::new(), status: failure(&parts.headers), method, reservation }
-    }
-
-    async fn next(&mut self) -> Option<Result<String, Status>> {
-        loop {
-            if let Some(len) = message_len(&self.buffer).filter(|len| *len >= LONG_BYTES)
-                && let Some(reservation) = self.reservation.take()
-            {
-                // The message and its JSON, which is a third longer, are in memory together.
-                reservation.grow_for_answer(len as u64 * 5 / 2).await;
-            }
-            if let Some(len) = message_len(&self.buffer)
-                && self.buffer.len() >= PREFIX_BYTES + len
-            {
-                self.buffer.advance(PREFIX_BYTES);
-                let (message, method) = (self.buffer.split_to(len).freeze(), self.method.clone());
-                if len < LONG_BYTES {
-                    return Some(translate(&method, message));
-                }
-                // A long translation would delay the other connections of this thread.
-                let translated = spawn_blocking(move || translate(&method, message)).await;
-                return Some(translated.unwrap_or_else(|_| Err(EtcdError::Stopped.into())));
-            }
-            if let Some(status) = self.status.take() {
-                return Some(Err(status));
-            }
-            match self.body.frame().await?.map(Frame::into_data) {
-                Ok(Ok(data)) => self.buffer.extend_from_slice(&data),
-                Ok(Err(frame)) => {
-                    self.status = frame.into_trailers().ok().as_ref().and_then(failure);
-                }
-                Err(status) => self.status = Some(status),
-            }
-        }
-    }
-}
-
-/// Translates a message of a response to JSON.
-fn translate(method: &MethodDescriptor, message: Bytes) -> Result<String, Status> {
-    let internal = |error: &dyn Display| Status::internal(error.to_string());
-    let message =
-        DynamicMessage::decode(method.output(), message).map_err(|error| internal(&error))?;
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    let mut json = serde_json::Serializer::new(Vec::new());
-    message.serialize_with_options(&mut json, &options).map_err(|error| internal(&error))?;
-    String::from_utf8(json.into_inner()).map_err(|error| internal(&error))
-}
-
-/// The status in headers or trailers, unless it is a success.
-fn failure(headers: &HeaderMap) -> Option<Status> {
-    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
-}
-
-/// Translates a streamed response message by message. If it begins with an error, that sets the
-/// HTTP status.
-async fn stream_response(mut answers: Answers) -> Response<Body> {
-    let mut next = answers.next().await;
-    if let Some(Err(status)) = next {
-        let code = status_code(status.code());
-        return as_json(code, Body::new(Full::from(describe_next(Err(status)))));
-    }
-    let (lines, waiting) = mpsc::channel(LINES_MAX);
-    tokio::spawn(async move {
-        while let Some(answer) = next {
-            let line = describe_next(answer) + "\n";
-            if lines.send(Bytes::from(line)).await.is_err() {
-                return;
-            }
-            next = tokio::select! {
-                next = answers.next() => next,
-                () = lines.closed() => return,
-            };
-        }
-    });
-    let lines = ReceiverStream::new(waiting).map(|line| Ok::<_, Status>(Frame::data(line)));
-    as_json(StatusCode::OK, Body::new(StreamBody::new(lines)))
-}
-
 /// The JSON response for an error.
 pub(crate) fn refuse(status: &Status) -> Response<Body> {
     as_json(status_code(status.code()), Body::new(Full::from(describe(status))))
@@ -324,19 +227,12 @@ fn describe(status: &Status) -> String {
     format!("{{\"error\":{message},\"code\":{code},\"message\":{message}}}")
 }
 
-/// One line of a streamed response: a message, or the error at its end.
-fn describe_next(answer: Result<String, Status>) -> String {
-    match answer {
-        Ok(message) => format!("{{\"result\":{message}}}"),
-        Err(status) => format!("{{\"error\":{}}}", describe_end(&status)),
-    }
-}
-
 /// An error of a streamed answer, with the code under its names in etcd 3.6 and 3.5.
 fn describe_end(status: &Status) -> String {
     let (code, message) = (i32::from(status.code()), json!(status.message()));
     let http = status_code(status.code()).as_u16();
-    format!("{{\"code\":{code},\"grpc_code\":{code},\"http_code\":{http},\"message\":{message}}}")
+    let codes = format!("\"code\":{code},\"grpc_code\":{code},\"http_code\":{http}");
+    format!("{{\"error\":{{{codes},\"message\":{message}}}}}")
 }
 
 fn as_json(code: StatusCode, body: Body) -> Response<Body> {
@@ -378,15 +274,6 @@ pub(crate) const ARRIVAL_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// The limit of elements in a request. Each is much larger in memory than in JSON.
 const JSON_ELEMENTS_MAX: usize = 50_000;
-
-/// A message of this size takes milliseconds to translate, and so moves to a blocking thread.
-const LONG_BYTES: usize = 256 << 10;
-
-/// The size of the pieces in which a response is sent.
-const PIECE_BYTES: usize = 64 << 10;
-
-/// The limit of lines that wait for the client to read them.
-const LINES_MAX: usize = 4;
 
 /// The methods behind `/v3/`, as etcd has them.
 pub const ROUTES: &[(&str, &str)] = &[
@@ -445,7 +332,10 @@ pub const ROUTES: &[(&str, &str)] = &[
 
 #[cfg(test)]
 mod tests {
+    use bytes::Buf as _;
+
     use super::*;
+    use crate::api::encoding::framing::PREFIX_BYTES;
 
     fn messages(path: &str, body: &str) -> Result<Vec<DynamicMessage>, String> {
         let (_, method) = find(path).unwrap();

@@ -1,9 +1,11 @@
 //! The API in JSON, as used with `curl`.
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use raft_tests::{Cluster, Settings, http_with};
+use raft_tests::{Cluster, Settings, TIMEOUT, eventually, http, http_with};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::Message;
 
@@ -106,4 +108,86 @@ async fn the_gateway_can_be_left_out() {
     let port = cluster.ports().client(0);
     let answer = http_with(port, ("POST", "/v3/kv/range"), &[], "{}").await.unwrap();
     assert_eq!(answer.status, 404);
+}
+
+/// A connection on which a test writes HTTP/1.1 itself.
+struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    /// Sends the first line of a request, and `rest` behind it.
+    async fn post(port: u16, path: &str, rest: &str) -> Self {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        // The write fails if the member refuses the request before its end.
+        _ = stream.write_all(format!("POST /v3/{path} HTTP/1.1\r\n{rest}").as_bytes()).await;
+        Self(BufReader::new(stream))
+    }
+
+    async fn wait_for(&mut self, text: &str) {
+        let mut read = String::new();
+        while !read.contains(text) {
+            let len = timeout(TIMEOUT, self.0.read_line(&mut read)).await.expect(text).unwrap();
+            assert!(len > 0, "no {text} in {read}");
+        }
+    }
+}
+
+async fn metric(port: u16, name: &str) -> f64 {
+    let all = http(port, "GET", "/metrics").await.unwrap().body;
+    all.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
+}
+
+/// Waits until the scrape is the only request that holds memory.
+async fn all_calls_end(port: u16) {
+    eventually("the calls end with their clients", async || {
+        let held = metric(port, "raftd_client_inflight_bytes ").await;
+        if held < 10e3 { Ok(()) } else { Err(held) }
+    })
+    .await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_pause_in_a_long_answer_hold_little_memory() {
+    let cluster = Cluster::with_members(1).await;
+    let port = cluster.ports().client(0);
+    for number in 0..16 {
+        cluster.client(0).write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+    }
+    let before = metric(port, "process_resident_memory_bytes ").await;
+    let (body, mut paused) = (r#"{"key": "AA==", "range_end": "AA=="}"#, Vec::new());
+    for _ in 0..4 {
+        let rest = format!("content-length: {}\r\n\r\n{body}", body.len());
+        let mut connection = Connection::post(port, "kv/range", &rest).await;
+        connection.wait_for("200 OK").await;
+        paused.push(connection);
+    }
+    let grown = metric(port, "process_resident_memory_bytes ").await - before;
+    assert!(grown < 30e6, "{grown}");
+    let held = metric(port, "raftd_client_inflight_bytes ").await;
+    assert!(held > 250e3, "the requests count until they are answered: {held}");
+    drop(paused);
+    all_calls_end(port).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_answer_arrives_whole_and_a_short_one_has_its_length() {
+    let cluster = Cluster::with_members(1).await;
+    let (port, key) = (cluster.ports().client(0), json!({ "key": "a2V5" }));
+    let short = http_with(port, ("POST", "/v3/kv/range"), &[], &key.to_string()).await.unwrap();
+    assert_eq!(short.header("content-length"), Some(&*short.body.len().to_string()));
+    cluster.client(0).write("key", &"vvv".repeat(50_000)).await.unwrap();
+    let (_, long) = post(port, "kv/range", "", &key).await;
+    assert_eq!(long["kvs"][0]["value"], "dnZ2".repeat(50_000));
+
+    let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let url = format!("ws://127.0.0.1:{port}/v3/watch");
+    let (mut socket, _) = client_async(url, stream).await.unwrap();
+    for _ in 0..2 {
+        let request = json!({ "create_request": { "key": "a2V5", "start_revision": 1 } });
+        socket.send(Message::text(request.to_string())).await.unwrap();
+        let _created = socket.next().await;
+        let event = socket.next().await.unwrap().unwrap();
+        let event: Value = serde_json::from_str(event.to_text().unwrap()).unwrap();
+        assert_eq!(event["result"]["events"][0]["kv"], long["kvs"][0]);
+    }
 }

@@ -29,13 +29,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as Fragment;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::counted_socket::{Count, CountedSocket};
-use super::{
-    ARRIVAL_TIME_MAX, Answers, call, cors, describe, describe_next, find, identify, read, refuse,
-    text_bytes_max,
-};
+use super::{ARRIVAL_TIME_MAX, Answers, call, cors, find, identify, read, refuse, text_bytes_max};
 use crate::api::memory_budget::Reservation;
 use crate::frontend::connection_info::Client;
 use crate::frontend::grpc::Services;
@@ -123,7 +122,7 @@ async fn serve(
                 Ok(None) | Err(_) => return,
             }
         };
-        send(Answers::new(answer, method.clone(), reservation), &method, answers).await;
+        send(Answers::new(answer, method.clone(), reservation), answers).await;
     };
     let mut stopping = services.member.stopping.subscribe();
     tokio::select! {
@@ -161,19 +160,23 @@ async fn receive(
     }
 }
 
-/// Sends the answers, and closes the socket after the last one.
-async fn send(
-    mut answers: Answers,
-    method: &MethodDescriptor,
-    mut client: SplitSink<Socket, Message>,
-) {
-    while let Some(answer) = answers.next().await {
-        let text = match answer {
-            Ok(message) if !method.is_server_streaming() => message,
-            Err(status) if !method.is_server_streaming() => describe(&status),
-            answer => describe_next(answer),
+/// Sends the answers, a long one in fragments, and closes the socket after the last one.
+async fn send(mut answers: Answers, mut client: SplitSink<Socket, Message>) {
+    let mut kind = Data::Text;
+    while let Some(piece) = answers.next().await {
+        let message = match piece {
+            Ok(piece) => {
+                let part = Fragment::message(piece.json, OpCode::Data(kind), piece.ends_message);
+                kind = if piece.ends_message { Data::Text } else { Data::Continue };
+                Message::Frame(part)
+            }
+            Err(status) => {
+                let ascii = status.message().chars().filter(char::is_ascii);
+                let reason = ascii.take(REASON_BYTES_MAX).collect::<String>().into();
+                Message::Close(Some(CloseFrame { code: CloseCode::Error, reason }))
+            }
         };
-        if client.send(Message::text(text)).await.is_err() {
+        if client.send(message).await.is_err() {
             return;
         }
     }
@@ -197,6 +200,9 @@ fn token_in_protocol(headers: &HeaderMap) -> Option<HeaderValue> {
 
 /// The constant of the handshake in RFC 6455.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// The room for a reason in a close frame (RFC 6455 section 5.5).
+const REASON_BYTES_MAX: usize = 123;
 
 /// Most messages are short, and an idle socket keeps this buffer.
 const READ_BUFFER_BYTES: usize = 4 << 10;
