@@ -14,6 +14,7 @@
 mod answers;
 pub(crate) mod cors;
 mod counted_socket;
+mod open_body;
 mod translator;
 mod websocket;
 
@@ -40,7 +41,7 @@ use self::answers::{Answers, Piece};
 use crate::api::encoding::framing::{framed, message_len, too_long};
 use crate::api::memory_budget::Reservation;
 use crate::frontend::connection_info::Client;
-use crate::frontend::grpc::{Services, deadline};
+use crate::frontend::grpc::{IncomingBody, Services, deadline};
 use crate::member::HAS_LEADER;
 
 pub(crate) use self::websocket::{accept, is_websocket};
@@ -53,6 +54,11 @@ pub(crate) fn is_method(path: &str) -> bool {
 /// Whether the method at this path has a streamed response.
 pub(crate) fn is_stream(path: &str) -> bool {
     find(path).is_some_and(|(_, method)| method.is_server_streaming())
+}
+
+/// Whether the method at this path takes any number of messages.
+pub(crate) fn is_client_stream(path: &str) -> bool {
+    find(path).is_some_and(|(_, method)| method.is_client_streaming())
 }
 
 /// The limit of a JSON body, for a given limit of messages. It is larger, because base64 adds a
@@ -71,7 +77,7 @@ fn method_at(path: &str) -> Option<&'static str> {
 pub(crate) async fn answer(
     services: &Services,
     parts: &Parts,
-    body: Bytes,
+    body: IncomingBody,
     reservation: Arc<Reservation>,
     client: &Client,
 ) -> Response<Body> {
@@ -84,11 +90,19 @@ pub(crate) async fn answer(
     let Some((path, method)) = find(parts.uri.path()) else {
         return refuse(&Status::not_found("Not Found"));
     };
-    let messages = match read(&method, &body, services.member.config.message_bytes_max()) {
+    let bytes_max = services.member.config.message_bytes_max();
+    let messages = match body {
+        IncomingBody::Complete(body) => read(&method, &body, bytes_max).map(IncomingBody::Complete),
+        IncomingBody::Streaming(body) => {
+            let body =
+                open_body::translate(body, method.clone(), bytes_max, Arc::clone(&reservation));
+            body.await.map(IncomingBody::Streaming)
+        }
+    };
+    let messages = match messages {
         Ok(messages) => messages,
         Err(status) => return refuse(&status),
     };
-    drop(body);
     let mut request = call(&path, &parts.headers);
     identify(&mut request, &parts.headers, client);
     request.extensions_mut().insert(Arc::clone(&reservation));
@@ -99,7 +113,15 @@ pub(crate) async fn answer(
     {
         return refuse(&status);
     }
-    let answering = begin(services.call_with(request, messages, client.from), method, reservation);
+    let calling = Box::pin(async {
+        match messages {
+            IncomingBody::Complete(all) => services.call_with(request, all, client.from).await,
+            IncomingBody::Streaming(body) => {
+                services.call_for(request.map(|_| body), client.from).await
+            }
+        }
+    });
+    let answering = begin(calling, method, reservation);
     let Some(limit) = parts.headers.get("grpc-timeout") else { return answering.await };
     match deadline::read(limit.as_bytes()) {
         Ok(limit) => {
@@ -214,6 +236,11 @@ fn translate_request(method: &MethodDescriptor, body: &[u8]) -> Result<Bytes, se
     }
     rest.end()?;
     Ok(messages.freeze())
+}
+
+/// The error for a request that takes longer than [`ARRIVAL_TIME_MAX`].
+pub(crate) fn late() -> Status {
+    Status::deadline_exceeded("the request did not arrive")
 }
 
 /// The JSON response for an error.

@@ -117,7 +117,6 @@ impl Router {
     /// Answers a request over HTTP/2 that is not gRPC.
     fn answer_http2(self: &Arc<Self>, incoming: IncomingRequest, client: &Client) -> PendingReply {
         let IncomingRequest { head, body, refusal, reservation } = incoming;
-        let body = if let IncomingBody::Complete(body) = body { body } else { Bytes::new() };
         let Some(request) = request(&head, Body::empty(), client) else {
             return malformed(None);
         };
@@ -180,7 +179,8 @@ impl Router {
         answer
     }
 
-    /// Calls a method of the gateway over HTTP/1.1: in a web socket, or once its body has arrived.
+    /// Calls a method of the gateway over HTTP/1.1: in a web socket, while a stream of unknown
+    /// length arrives, or once its body has arrived.
     async fn call_http1(
         &self,
         request: &Parts,
@@ -195,18 +195,19 @@ impl Router {
             let request = Request::from_parts(request.clone(), body);
             return gateway::accept(&self.services, request, reservation, client);
         }
+        if body.size_hint().exact().is_none() && gateway::is_client_stream(request.uri.path()) {
+            let body = IncomingBody::Streaming(Body::new(body));
+            return gateway::answer(&self.services, request, body, reservation, client).await;
+        }
         let bytes_max = gateway::text_bytes_max(self.member.config.message_bytes_max());
         let arriving = timeout(gateway::ARRIVAL_TIME_MAX, take_body(body, &reservation, bytes_max));
         let body = match arriving.await {
-            Ok(Ok(body)) => body,
+            Ok(Ok(body)) => IncomingBody::Complete(body),
             Ok(Err(Some(status))) => return gateway::refuse(&status),
             Ok(Err(None)) => return gateway::refuse(&self.refuse_busy(client)),
-            Err(_elapsed) => {
-                return gateway::refuse(&Status::deadline_exceeded("the request did not arrive"));
-            }
+            Err(_elapsed) => return gateway::refuse(&gateway::late()),
         };
-        // The clone keeps the reservation until the answer, even if the service drops it earlier.
-        gateway::answer(&self.services, request, body, Arc::clone(&reservation), client).await
+        gateway::answer(&self.services, request, body, reservation, client).await
     }
 
     /// Whether the gateway is enabled and has a method at this path.

@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use crate::users;
 
@@ -122,6 +123,10 @@ impl Connection {
         Self(BufReader::new(stream))
     }
 
+    async fn send_chunk(&mut self, text: &str) {
+        self.0.write_all(format!("{:x}\r\n{text}\r\n", text.len()).as_bytes()).await.unwrap();
+    }
+
     async fn wait_for(&mut self, text: &str) {
         let mut read = String::new();
         while !read.contains(text) {
@@ -189,5 +194,60 @@ async fn a_long_answer_arrives_whole_and_a_short_one_has_its_length() {
         let event = socket.next().await.unwrap().unwrap();
         let event: Value = serde_json::from_str(event.to_text().unwrap()).unwrap();
         assert_eq!(event["result"]["events"][0]["kv"], long["kvs"][0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_are_answered_while_their_request_body_is_open() {
+    let cluster = Cluster::with_members(1).await;
+    let (port, chunked) = (cluster.ports().client(0), "transfer-encoding: chunked\r\n\r\n");
+    let expecting = format!("expect: 100-continue\r\n{chunked}");
+    let mut watch = Connection::post(port, "watch", &expecting).await;
+    watch.wait_for("100 Continue").await;
+    let mut renewals = Connection::post(port, "lease/keepalive", chunked).await;
+    post(port, "lease/grant", "", &json!({ "ID": 7, "TTL": 300 })).await;
+    for _ in 0..2 {
+        watch.send_chunk(r#"{"create_request": {"key": "a2V5"}}"#).await;
+        watch.wait_for("created").await;
+        renewals.send_chunk(r#"{"ID": 7}"#).await;
+        renewals.wait_for(r#""TTL":"300""#).await;
+    }
+    cluster.client(0).write("key", "v").await.unwrap();
+    watch.wait_for("dg==").await;
+    renewals.send_chunk("").await;
+    renewals.wait_for("\n0\r\n").await;
+    drop(watch);
+    all_calls_end(port).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_web_socket_takes_the_cookie_unless_a_foreign_page_opens_it() {
+    let mut cluster = users::cluster(1).await;
+    users::lock(&cluster.client(0)).await;
+    let (port, ann) = (cluster.ports().client(0), json!({ "name": "ann", "password": "a secret" }));
+    for (cors, origin, expected) in [
+        ("*", None, "header"),
+        ("*", Some(&*cluster.url(0)), "header"),
+        ("*", Some("http://127.0.0.1"), "user name is empty"),
+        ("*", Some("null"), "user name is empty"),
+        ("http://ui.example", Some("http://ui.example"), "header"),
+    ] {
+        if cors != "*" {
+            cluster.kill(0).await;
+            cluster.set_flags(0, &[format!("--cors={cors}")]);
+            cluster.restart(0).await;
+        }
+        let (_, answer) = post(port, "auth/authenticate", "", &ann).await;
+        let cookie = format!("other_token=1; token={}", answer["token"].as_str().unwrap());
+        let mut asked = format!("ws://127.0.0.1:{port}/v3/kv/range").into_client_request().unwrap();
+        asked.headers_mut().insert("cookie", cookie.parse().unwrap());
+        if let Some(origin) = origin {
+            asked.headers_mut().insert("origin", origin.parse().unwrap());
+        }
+        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let (mut socket, _) = client_async(asked, stream).await.unwrap();
+        socket.send(Message::text(r#"{"key": "ci8x"}"#)).await.unwrap();
+        let answer = socket.next().await.unwrap().unwrap().to_string();
+        assert!(answer.contains(expected), "{origin:?}: {answer}");
     }
 }

@@ -5,7 +5,7 @@
 
 use http::HeaderMap;
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
     HeaderValue, ORIGIN,
 };
 
@@ -16,6 +16,16 @@ use crate::frontend::console;
 pub(super) fn is_allowed(origins: &[String], request: &HeaderMap) -> bool {
     let asked = request.get(ORIGIN);
     allows_any(origins) || asked.is_none_or(|asked| origins.iter().any(|origin| asked == origin))
+}
+
+/// Whether a request may act with the cookies that a browser adds for the pages of every site: it
+/// comes from no page, from one of the host that it asks, or from one that `origins` has by name.
+pub(super) fn may_use_cookies(origins: &[String], request: &HeaderMap) -> bool {
+    let Some(asked) = request.get(ORIGIN) else { return true };
+    let parts = asked.to_str().ok().and_then(|origin| origin.split_once("://"));
+    parts.is_some_and(|(_, host)| {
+        request.get(HOST).is_some_and(|own| own == host) || origins.iter().any(|it| asked == it)
+    })
 }
 
 fn allows_any(origins: &[String]) -> bool {

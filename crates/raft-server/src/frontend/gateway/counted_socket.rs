@@ -115,7 +115,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
 }
 
 /// A message is in the buffer of the socket, in the queue to its service, and in that service.
-const COPIES: u64 = 3;
+pub(super) const COPIES: u64 = 3;
 
 /// The limit of pongs that wait to be written. They take 64 KiB at most.
 const UNANSWERED_PINGS_MAX: u64 = 500;

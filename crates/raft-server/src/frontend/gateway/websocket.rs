@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
 use http::header::{
-    AUTHORIZATION, CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+    AUTHORIZATION, CONNECTION, COOKIE, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
     SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -77,6 +77,10 @@ pub(crate) fn accept(
     if let Some(token) = token {
         answer.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
         headers.insert(AUTHORIZATION, token);
+    } else if cors::may_use_cookies(&services.member.config.cors, &headers)
+        && let Some(token) = token_in_cookie(&headers)
+    {
+        headers.entry(AUTHORIZATION).or_insert(token);
     }
     let mut request = call(&path, &headers);
     identify(&mut request, &headers, client);
@@ -196,6 +200,14 @@ fn token_in_protocol(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let token = protocols.strip_prefix("Bearer")?.trim_start().strip_prefix(',')?.trim();
     HeaderValue::from_str(&format!("Bearer {token}")).ok()
+}
+
+/// The value of the cookie `token`.
+fn token_in_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
+    let lines = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+    let mut cookies = lines.flat_map(|line| line.split(|byte| *byte == b';'));
+    let token = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(b"token="))?;
+    HeaderValue::from_str(std::str::from_utf8(token).ok()?.trim_matches('"')).ok()
 }
 
 /// The constant of the handshake in RFC 6455.
