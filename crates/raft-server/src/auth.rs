@@ -14,6 +14,7 @@ mod method_permissions;
 mod opener;
 mod passwords;
 mod simple_tokens;
+mod turns;
 
 use core::fmt;
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ pub(crate) use self::opener::Opener;
 pub use self::passwords::Passwords;
 pub(crate) use self::simple_tokens::TOKEN_COMMAND;
 pub use self::simple_tokens::Tokens;
+pub(crate) use self::turns::address_key;
 pub use crate::config::jwt;
 
 /// An identified user, as an extension of the request.
@@ -287,7 +289,7 @@ impl Users {
                 // The time of the answer must not reveal whether a user exists.
                 Err(_) => None,
             };
-            if !self.passwords.verify(password.clone(), hash).await? {
+            if !self.passwords.verify_for(user, password.clone(), hash).await? {
                 return Err(EtcdError::AuthFailed.into());
             }
             let issued = match &self.kind {

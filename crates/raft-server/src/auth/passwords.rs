@@ -1,20 +1,23 @@
 //! Hashes and verifies passwords with bcrypt, on blocking threads and a few at a time.
 //!
 //! A comparison takes some ten milliseconds on purpose. A client that sends many of them only
-//! delays other logins.
+//! delays its own logins (`turns.rs`).
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
-use tokio::sync::Semaphore;
+
+use super::audit::CLIENT;
+use super::turns::Turns;
 
 /// Hashes and verifies passwords.
 #[derive(Clone, Debug)]
 pub struct Passwords {
     cost: u32,
-    permits: Arc<Semaphore>,
+    turns: Arc<Turns>,
 }
 
 impl Passwords {
@@ -22,7 +25,7 @@ impl Passwords {
     pub fn new(cost: u32) -> Self {
         // Half of the CPUs stay free for other requests.
         let threads = available_parallelism().map_or(1, |all| all.get().div_ceil(2));
-        Self { cost, permits: Arc::new(Semaphore::new(threads)) }
+        Self { cost, turns: Turns::new(threads) }
     }
 
     /// Hashes a new password. An empty one closes the account, as with etcd.
@@ -38,7 +41,7 @@ impl Passwords {
             return Ok(self.hash_without_password());
         }
         let cost = self.cost;
-        let hashed = self.run(move || bcrypt::hash(password, cost)).await?;
+        let hashed = self.run("", move || bcrypt::hash(password, cost)).await?;
         hashed.map_err(|error| Status::internal(format!("etcdserver: bcrypt: {error}")))
     }
 
@@ -48,9 +51,19 @@ impl Passwords {
     ///
     /// Only if the server stops.
     pub async fn verify(&self, password: String, hash: Option<String>) -> Result<bool, Status> {
+        self.verify_for("", password, hash).await
+    }
+
+    /// Verifies a password when this user name has its turn.
+    pub(super) async fn verify_for(
+        &self,
+        user: &str,
+        password: String,
+        hash: Option<String>,
+    ) -> Result<bool, Status> {
         let can_be = hash.is_some() && !password.is_empty() && password.len() <= PASSWORD_BYTES_MAX;
         let hash = hash.unwrap_or_else(|| self.hash_without_password());
-        let is_right = self.run(move || bcrypt::verify(password, &hash)).await?;
+        let is_right = self.run(user, move || bcrypt::verify(password, &hash)).await?;
         Ok(is_right.unwrap_or(false) && can_be)
     }
 
@@ -60,13 +73,14 @@ impl Passwords {
 
     async fn run<T: Send + 'static>(
         &self,
+        user: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let permit = Arc::clone(&self.permits).acquire_owned().await;
-        let permit = permit.map_err(|_| EtcdError::Stopped)?;
+        let from = CLIENT.try_get().map_or(Ipv4Addr::UNSPECIFIED.into(), |from| from.ip());
+        let turn = self.turns.take(from, user).await;
         let done = tokio::task::spawn_blocking(move || {
             let done = work();
-            drop(permit);
+            drop(turn);
             done
         });
         done.await.map_err(|_| EtcdError::Stopped.into())

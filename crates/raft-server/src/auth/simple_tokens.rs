@@ -4,6 +4,8 @@
 //!   member that has not applied it yet knows that it must wait.
 //! * Tokens are not part of the state. Each member drops those that were not used at *that member*
 //!   for a while, and all of them when it stops. Clients then log in again.
+//! * Their number is limited. The users with the most tokens lose those that they used least
+//!   recently, so a client that logs in for each call does not log other users out.
 //! * Replaying the log must not revive an expired token. So a starting member stores no tokens
 //!   until it has caught up with the others.
 //!
@@ -13,6 +15,7 @@
 //! ```
 
 use core::fmt;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -125,9 +128,26 @@ impl Memory {
         if self.issued.len() >= self.sweep_at {
             let ttl = self.ttl;
             self.issued.retain(|_, issued| issued.used_at.elapsed() <= ttl);
+            self.keep(KEPT_MAX);
             self.sweep_at = (2 * self.issued.len()).max(SWEEP_MIN);
         }
         self.issued.insert(hash, issued);
+    }
+
+    /// Keeps `count` tokens: the last used one of each user, then the one before it, and so on.
+    fn keep(&mut self, count: usize) {
+        if self.issued.len() <= count {
+            return;
+        }
+        let mut tokens: Vec<_> = self.issued.iter().collect();
+        tokens.sort_unstable_by_key(|&(_, token)| (&token.user, Reverse(token.used_at)));
+        let by_user = tokens.chunk_by(|(_, one), (_, next)| one.user == next.user);
+        let mut ranked: Vec<_> =
+            by_user.flat_map(|own| own.iter().map(|(hash, _)| **hash).enumerate()).collect();
+        ranked.select_nth_unstable(count);
+        for (_, hash) in &ranked[count..] {
+            self.issued.remove(hash);
+        }
     }
 }
 
@@ -165,6 +185,8 @@ const ALPHABET: &[u8; 52] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 const LETTERS: usize = 16;
 /// The least number of tokens for which a sweep is worthwhile.
 const SWEEP_MIN: usize = 1024;
+/// The tokens that a sweep keeps. Twice as many gather until the next one, in about 15 MB.
+const KEPT_MAX: usize = 50_000;
 
 #[cfg(test)]
 mod tests {
@@ -222,6 +244,20 @@ mod tests {
         let answer = tokens.apply(id(8), &command[1..], &auth).unwrap();
         assert_eq!(issued_at(&answer), None);
         assert!(tokens.apply(id(9), &command[1..20], &auth).is_err());
+    }
+
+    #[test]
+    fn endless_logins_displace_only_the_old_tokens_of_their_own_user() {
+        let mut memory = Memory { is_listening: true, ttl: Duration::MAX, ..Memory::default() };
+        let hash = |number: usize| Hash::try_from(format!("{number:032}").as_bytes()).unwrap();
+        for number in 0..=2 * KEPT_MAX {
+            let user = if number == 0 { "root" } else { "ann" }.into();
+            let token = IssuedToken { user, auth_revision: 1, used_at: clock::now() };
+            memory.remember(hash(number), token);
+        }
+        assert!(memory.issued.len() <= 2 * KEPT_MAX);
+        let kept = [0, 1, KEPT_MAX].map(|number| memory.issued.contains_key(&hash(number)));
+        assert_eq!(kept, [true, false, true]);
     }
 
     #[test]

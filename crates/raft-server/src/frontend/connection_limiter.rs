@@ -7,7 +7,7 @@
 //! * The clients at one address get at most seven eighths of the limit, so that others can connect.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::auth::address_key;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusal;
 
@@ -175,15 +176,6 @@ impl Drop for ConnectionPermit {
                 taken.by_address.remove(&self.address);
             }
         }
-    }
-}
-
-/// The key by which addresses are counted: a host with an IPv6 address usually has all with the
-/// same first 64 bits.
-fn address_key(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(own) => IpAddr::V6(Ipv6Addr::from_bits(own.to_bits() >> 64 << 64)),
-        own @ IpAddr::V4(_) => own,
     }
 }
 

@@ -166,6 +166,11 @@ pub(crate) fn is_probe(path: &str) -> bool {
     !matches!(Endpoint::parse(path), None | Some(Endpoint::Version))
 }
 
+/// Whether a path is that of a health check, whose answer is short.
+pub(crate) fn is_health_check(path: &str) -> bool {
+    matches!(Endpoint::parse(path), Some(Endpoint::Health | Endpoint::Checks(..)))
+}
+
 /// A path that is answered.
 enum Endpoint {
     Health,

@@ -16,19 +16,21 @@ use raft_api::EtcdError;
 use raft_api::tonic::Status;
 use raft_api::tonic::body::Body;
 use raft_http2::Head;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::api::encoding::Reply;
 use crate::api::encoding::framing::{is_grpc, too_long};
 use crate::api::memory_budget::Reservation;
+use crate::auth::audit::CLIENT;
 use crate::frontend::connection_info::Client;
 use crate::frontend::console::Console;
 use crate::frontend::gateway::{self, cors};
 use crate::frontend::grpc::{
     IncomingBody, IncomingRequest, PendingReply, Services, malformed, request,
 };
-use crate::frontend::probes::{Operations, not_found, overloaded};
+use crate::frontend::probes::{Operations, is_health_check, not_found, overloaded};
 use crate::member::{HAS_LEADER, Member};
 use crate::telemetry::rejected_clients::{Refusal, Refusals};
 
@@ -40,7 +42,12 @@ pub(crate) struct Router {
     operations: Operations<Api>,
     console: Console,
     refusals: Arc<Refusals>,
+    /// Admits health checks at the memory limit, or a supervisor would restart a busy member.
+    spare_checks: Semaphore,
 }
+
+/// The limit of health checks in progress that the memory budget has no room for.
+const SPARE_CHECKS_MAX: usize = 256;
 
 /// A read without an answer returns its own error before the health check times out.
 const CHECK_MARGIN: Duration = Duration::from_secs(1);
@@ -55,6 +62,7 @@ impl Router {
             operations: Operations::new(api, metrics, timeout),
             console: Console::new(Arc::clone(&member)),
             refusals,
+            spare_checks: Semaphore::new(SPARE_CHECKS_MAX),
             member,
         }
     }
@@ -147,7 +155,10 @@ impl Router {
         let (mut request, body) = request.into_parts();
         client.extend(&mut request.extensions);
         let reservation = client.budget.begin();
-        if reservation.is_refused() && request.method != Method::OPTIONS {
+        if reservation.is_refused()
+            && request.method != Method::OPTIONS
+            && !is_health_check(request.uri.path())
+        {
             self.refuse(Refusal::Busy, client);
         }
         let call = |reservation| self.call_http1(&request, body, reservation, client);
@@ -222,6 +233,11 @@ impl Router {
         client: &Client,
         reservation: &Arc<Reservation>,
     ) -> Response<Full<Bytes>> {
+        if is_health_check(request.uri.path()) {
+            let spare = reservation.is_refused().then(|| self.spare_checks.try_acquire());
+            let Ok(_spare) = spare.transpose() else { return overloaded() };
+            return self.operations.answer(&request.method, &request.uri).await;
+        }
         if reservation.is_refused() {
             return overloaded();
         }
@@ -231,10 +247,11 @@ impl Router {
             metrics.client_request_bytes.set_count(memory.used());
             metrics.client_request_bytes_max.set_count(memory.max());
         }
-        let answer = match self.console.answer(request, client.from).await {
-            Some(answer) => answer,
-            None => self.operations.answer(&request.method, &request.uri).await,
-        };
+        let answer =
+            match CLIENT.scope(client.from, self.console.answer(request, client.from)).await {
+                Some(answer) => answer,
+                None => self.operations.answer(&request.method, &request.uri).await,
+            };
         // A scrape is long, and stays in memory while its client does not read it.
         let len = answer.body().size_hint().lower();
         if reservation.grow(len).is_ok() { answer } else { overloaded() }

@@ -251,3 +251,27 @@ async fn a_web_socket_takes_the_cookie_unless_a_foreign_page_opens_it() {
         assert!(answer.contains(expected), "{origin:?}: {answer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_checks_are_answered_while_other_clients_hold_all_memory() {
+    let cluster = Cluster::with_members(1).await;
+    let port = cluster.ports().client(0);
+    // Each stream keeps the memory of its message. Ever shorter ones fill what is left.
+    let (mut len, mut streams) = (1 << 20, Vec::new());
+    while len > 0 {
+        let message = format!("{{\"unknown\":\"{}\"}}", "x".repeat(len));
+        let rest = format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n{message}", message.len());
+        let mut stream = Connection::post(port, "lease/keepalive", &rest).await;
+        let mut line = String::new();
+        _ = timeout(TIMEOUT, stream.0.read_line(&mut line)).await.unwrap();
+        if line.contains("200 OK") {
+            streams.push(stream);
+        } else {
+            len /= 4;
+        }
+    }
+    assert_eq!(http(port, "GET", "/version").await.unwrap().status, 429);
+    for path in ["/health", "/livez", "/readyz"] {
+        assert_eq!(http(port, "GET", path).await.unwrap().status, 200, "{path}");
+    }
+}
