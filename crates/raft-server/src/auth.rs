@@ -10,6 +10,7 @@
 //! * All errors are in etcd's codes and words.
 
 pub mod audit;
+pub(crate) mod lockout;
 mod method_permissions;
 mod opener;
 mod passwords;
@@ -24,7 +25,7 @@ use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
 use raft_api::EtcdError;
 use raft_api::tonic::{Request, Status};
-use raft_kv::{AuthChange, Command, Response, SharedStore};
+use raft_kv::{AuthChange, AuthStore, Command, Response, SharedStore};
 use raft_runtime::{EntryId, WriteError};
 
 use crate::config::ids::ClientName;
@@ -258,10 +259,24 @@ impl Users {
         caller: Option<Caller>,
         change: &AuthChange<'_>,
     ) -> Result<i64, Status> {
+        self.change_if(caller, change, |_| Ok(())).await
+    }
+
+    /// Makes a change if `check` accepts it for the current users.
+    pub(crate) async fn change_if(
+        &self,
+        caller: Option<Caller>,
+        change: &AuthChange<'_>,
+        check: impl FnOnce(&AuthStore) -> Result<(), Status>,
+    ) -> Result<i64, Status> {
         let caller = match caller {
             Some(caller) => Some(self.renewed(caller).await?),
-            None => None,
+            None => self.log.linearizable().await.map(|()| None)?,
         };
+        if let Err(status) = check(&self.store.auth()) {
+            // The reason tells about users, and the caller may have lost its role meanwhile.
+            return self.must_be_root(caller.as_ref()).and(Err(status));
+        }
         let answer = self.log.propose(change.encode_for(known(caller.as_ref()))).await?;
         let Response::Auth(answer) = answer else {
             return Err(Status::internal("etcdserver: another change was made"));

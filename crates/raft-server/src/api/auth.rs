@@ -7,10 +7,11 @@ use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::auth_server::Auth;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_api::{EtcdError, authpb};
-use raft_kv::{AuthChange, AuthError, PasswordHash};
+use raft_kv::{AuthChange, AuthError, AuthStore, PasswordHash};
 
 use super::Api;
-use crate::auth::{Access, Caller, Remote, audit};
+use crate::auth::{Access, Caller, Remote, audit, lockout};
+use crate::config::jwt::TokenKind;
 use crate::store::protobuf;
 
 impl Api {
@@ -21,7 +22,14 @@ impl Api {
         change: &AuthChange<'_>,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         self.0.must_not_be_corrupt()?;
-        let revision = self.0.users.change(caller, change).await?;
+        // An operator can make a certificate or a signed token for root outside of the cluster.
+        let needs_password =
+            matches!(self.0.users.kind, TokenKind::Simple) && !self.0.config.ports.client_cert_auth;
+        let check = |auth: &AuthStore| {
+            lockout::must_take_effect(auth, change)?;
+            if needs_password { lockout::must_leave_root(auth, change) } else { Ok(()) }
+        };
+        let revision = self.0.users.change_if(caller, change, check).await?;
         Ok(self.0.header(revision))
     }
 
@@ -93,13 +101,20 @@ impl Auth for Api {
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
         let (caller, request) = Caller::take(request);
-        let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request;
+        let pb::AuthUserAddRequest { name, password, options, hashed_password } = request;
         if name.is_empty() {
             return Err(EtcdError::UserEmpty.into());
         }
         let has_password = !options.is_some_and(|options| options.no_password);
-        let hash =
-            if has_password { Some(self.0.users.passwords.hash(password).await?) } else { None };
+        let hash = if has_password {
+            Some(self.0.users.passwords.hash_or_take(password, &hashed_password).await?)
+        } else {
+            // etcd accepts this too, and the user gets less access than the request names.
+            if !password.is_empty() || !hashed_password.is_empty() {
+                tracing::warn!(user = name, "ignoring the password of a new user with no_password");
+            }
+            None
+        };
         let password = hash.as_deref().map(PasswordHash);
         let change = AuthChange::UserAdd { name: &name, password };
         let header = self.change_users(caller, &change).await?;
@@ -143,8 +158,8 @@ impl Auth for Api {
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         let (caller, request) = Caller::take(request);
-        let pb::AuthUserChangePasswordRequest { name, password, hashed_password: _ } = request;
-        let hash = self.0.users.passwords.hash(password).await?;
+        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request;
+        let hash = self.0.users.passwords.hash_or_take(password, &hashed_password).await?;
         let change = AuthChange::UserChangePassword { name: &name, password: PasswordHash(&hash) };
         let header = self.change_users(caller, &change).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))

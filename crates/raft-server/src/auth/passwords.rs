@@ -7,6 +7,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
 
@@ -43,6 +45,37 @@ impl Passwords {
         let cost = self.cost;
         let hashed = self.run("", move || bcrypt::hash(password, cost)).await?;
         hashed.map_err(|error| Status::internal(format!("etcdserver: bcrypt: {error}")))
+    }
+
+    /// The hash for the fields `password` and `hashedPassword` of a request.
+    pub(crate) async fn hash_or_take(
+        &self,
+        password: String,
+        hashed: &str,
+    ) -> Result<String, Status> {
+        if hashed.is_empty() {
+            return self.hash(password).await;
+        }
+        let costs = COST_MIN..=self.cost.max(GIVEN_COST_MAX);
+        let hash = BASE64_STANDARD.decode(hashed).ok().and_then(|it| String::from_utf8(it).ok());
+        let is_usable = |hash: &String| {
+            hash.parse::<bcrypt::HashParts>().is_ok_and(|parts| costs.contains(&parts.get_cost()))
+        };
+        let Some(hash) = hash.filter(is_usable) else {
+            return Err(Status::invalid_argument(format!(
+                "raftd: invalid hashedPassword: expected the base64 of a bcrypt hash with a cost \
+                 from {COST_MIN} to {}",
+                costs.end()
+            )));
+        };
+        if !password.is_empty() && !self.verify(password, Some(hash.clone())).await? {
+            let text = "raftd: hashedPassword is not the hash of password; send only one of them";
+            return Err(Status::invalid_argument(text));
+        }
+        // The empty password never logs in, so its hash closes the account as well.
+        let given = hash.clone();
+        let is_empty = self.run("", move || bcrypt::verify("", &given).unwrap_or(true)).await?;
+        Ok(if is_empty { self.hash_without_password() } else { hash })
     }
 
     /// Verifies a password. Without a hash the result is `false`, after the same time.
@@ -86,6 +119,17 @@ impl Passwords {
         done.await.map_err(|_| EtcdError::Stopped.into())
     }
 }
+
+/// Whether a hash is that of an account which an empty password has closed.
+pub(super) fn is_closed(hash: &str) -> bool {
+    hash.ends_with(NO_PASSWORD)
+}
+
+/// bcrypt has no lower cost.
+const COST_MIN: u32 = 4;
+
+/// A check at this cost takes a thread for about a second, and one at the highest for days.
+const GIVEN_COST_MAX: u32 = 14;
 
 /// bcrypt ignores further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use raft_api::EtcdError;
@@ -454,4 +456,58 @@ async fn auth_7_a_certificate_names_a_user() {
         let request = request.body(r#"{"key": "dy9r"}"#.to_owned()).unwrap();
         assert_eq!(sender.send_request(request).await.unwrap().status(), status, "{header:?}");
     }
+}
+
+/// The hashes of the password `changed` and of the empty one, from crypt(3).
+const CHANGED: &str = "$2a$04$abcdefghijklmnopqrstuu5XQl64I3WPWSJw.ftK7xXCrRn1r6QJi";
+const EMPTY: &str = "$2a$04$abcdefghijklmnopqrstuubyCG3zY1GIXMyxfivm.ClDiInHzxjiq";
+
+async fn set_password(client: &Client, name: &str, password: &str, hash: &str) -> Result<(), Code> {
+    let (name, password) = (name.to_owned(), password.to_owned());
+    let hashed_password = BASE64_STANDARD.encode(hash);
+    let request = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
+    client.user_change_password(request).await.map(drop).map_err(|status| status.code())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hashed_password_is_set_or_refused() {
+    let cluster = cluster(1).await;
+    let root = lock(&cluster.client(0)).await;
+    let endless = CHANGED.replace("$04$", "$31$");
+    for (password, hash) in [("", "changed"), ("", &endless), ("another", CHANGED)] {
+        assert_eq!(set_password(&root, "root", password, hash).await, Err(Code::InvalidArgument));
+    }
+    let (name, hashed_password) = ("bob".to_owned(), BASE64_STANDARD.encode(CHANGED));
+    let request = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
+    root.user_add(request).await.unwrap();
+    set_password(&root, "ann", "changed", CHANGED).await.unwrap();
+    set_password(&root, "root", "", CHANGED).await.unwrap();
+    for user in ["bob", "ann", "root"] {
+        cluster.client(0).as_user(user, "changed").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_change_locks_the_last_root_out() {
+    let cluster = cluster(1).await;
+    let (client, refusal) = (cluster.client(0), Code::FailedPrecondition);
+    let (name, options) = ("root".to_owned(), Some(UserAddOptions { no_password: true }));
+    client.user_add(pb::AuthUserAddRequest { name, options, ..Default::default() }).await.unwrap();
+    grant_role(&client, "root", "root").await.unwrap();
+    assert_eq!(set_password(&client, "root", "dropped", "").await, Err(refusal));
+    assert_eq!(client.auth_enable(pb::AuthEnableRequest {}).await.unwrap_err().code(), refusal);
+
+    for user in ["ann", "bob"] {
+        add_user(&client, user, "top").await.unwrap();
+        grant_role(&client, user, "root").await.unwrap();
+    }
+    client.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let ann = client.as_user("ann", "top").await.unwrap();
+    set_password(&ann, "bob", "", "").await.unwrap();
+    for hash in ["", EMPTY] {
+        assert_eq!(set_password(&ann, "ann", "", hash).await, Err(refusal));
+    }
+    assert_eq!(revoke_role(&ann, "ann", "root").await.unwrap_err().code(), refusal);
+    let deleted = ann.user_delete(pb::AuthUserDeleteRequest { name: "ann".to_owned() }).await;
+    assert_eq!(deleted.unwrap_err().code(), refusal);
 }
