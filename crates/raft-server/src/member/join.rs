@@ -80,16 +80,21 @@ impl MemberIdentity {
             let ours: Vec<Self> =
                 theirs.filter(|it| it.cluster_id() == first.cluster_id()).collect();
             let is_expected = config.is_initial_member() && (found.is_empty() || !ours.is_empty());
-            if config.initial_cluster_state != ClusterState::Auto || is_expected {
+            if config.initial_cluster_state != ClusterState::Auto
+                || is_expected && !self_join::has_other_id(config, &found).await
+            {
                 return Ok(ours
                     .into_iter()
                     .find(|it| it.cluster != first.cluster)
                     .unwrap_or(first));
             }
-            agreed(first.member, &found)?;
+            agreed(&found)?;
             notify("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=asking the cluster to add this member");
-            match self_join::ask(config, first.member, found).await {
-                Ok((member, cluster)) => return Ok(Self { member, cluster, is_founder: false }),
+            match self_join::ask_for_id(config, &found).await {
+                Ok((member, cluster)) => {
+                    must_be_free(member, &found)?;
+                    return Ok(Self { member, cluster, is_founder: false });
+                }
                 Err(reasons) if reasons.is_empty() => self_join::log_refusals(errors, &mut logged),
                 Err(reasons) => self_join::log_refusals(reasons, &mut logged),
             }
@@ -108,10 +113,11 @@ impl MemberIdentity {
         notify(&format!(
             "EXTEND_TIMEOUT_USEC={extension_micros}\nSTATUS=looking for the cluster to join"
         ));
-        let (cluster, round) = learn_cluster(config).await?;
+        let (cluster, found, round) = learn_cluster(config).await?;
         // A name server that was slow for this member is slow for those that dial it. They may have
         // to wait for a lookup that began before the name existed, and then for their next one.
-        let member = learn_member(config, cluster, INVITATION_TIME_MAX + 2 * round).await;
+        let member = learn_member(config, cluster, &found, INVITATION_TIME_MAX + 2 * round).await;
+        must_be_free(member, &found)?;
         Ok(Self { member, cluster, is_founder: false })
     }
 
@@ -122,6 +128,16 @@ impl MemberIdentity {
     }
 }
 
+/// The members that answered, by address.
+pub(super) type Found = BTreeMap<String, Identity>;
+
+/// The ids for a new member at these URLs, that of the flags first. A member keeps its id when it
+/// moves, so the next member at its former URLs needs another one.
+pub(super) fn ids_at(urls: &[Url], token: &str) -> impl Iterator<Item = MemberId> {
+    let later = (1..IDS_MAX).map(move |number| MemberId::of(urls, &format!("{token}\0{number}")));
+    std::iter::once(MemberId::of(urls, token)).chain(later)
+}
+
 /// Whether the disk belongs to the cluster of the flags, but to another member than they name.
 fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -> bool {
     let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
@@ -129,16 +145,22 @@ fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -
     let members = newest.into_iter().flat_map(Membership::members);
     let is_at =
         |urls: &[Url], address: &[u8]| urls.iter().any(|url| url.authority().as_bytes() == address);
+    let own_urls = &config.initial_advertise_peer_urls;
+    // The flags may list a later member at the URLs from which the owner has moved here.
+    let is_owner_here = members
+        .clone()
+        .any(|(node, member)| node.get() == owner.get() && is_at(own_urls, &member.address));
+    let is_listed = config.initial_member_ids().into_values().any(|id| id == owner);
     let has_other_place = members.into_iter().any(|(node, member)| {
-        let is_here = is_at(&config.initial_advertise_peer_urls, &member.address);
+        let is_here = is_at(own_urls, &member.address);
         if node.get() == owner.get() {
             !is_here && config.initial_cluster.values().any(|urls| is_at(urls, &member.address))
         } else {
             is_here
         }
     });
-    owner != config.member_id()
-        && (has_other_place || config.initial_member_ids().into_values().any(|id| id == owner))
+    ids_at(own_urls, &config.initial_cluster_token).all(|id| id != owner)
+        && (has_other_place || is_listed && !is_owner_here)
 }
 
 /// The other members of `--initial-cluster`, with each of their addresses.
@@ -196,7 +218,8 @@ pub enum JoinError {
     /// A member with the same id is running at another address.
     #[error(
         "{address} is listed as the URL of another member, but member {member} answers, which is \
-         the id of this one: correct --initial-cluster"
+         the id of this one: correct --initial-cluster; if that member has moved away from the \
+         URL of this one, run raftctl member add first"
     )]
     Taken {
         /// The id.
@@ -208,9 +231,27 @@ pub enum JoinError {
 
 /// Learns the id under which the members of the cluster dial this one. They computed it with their
 /// own token, so the token of the flags need not be right.
-async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> MemberId {
+async fn learn_member(
+    config: &Config,
+    cluster: ClusterId,
+    found: &Found,
+    limit: Duration,
+) -> MemberId {
+    // Members try the URLs of all founders for any member that is down. So at a URL that a founder
+    // has left, the first connection may be meant for another member.
+    if let Some(id) = self_join::later_id(config, found).await {
+        return id;
+    }
     let listen = transport::addresses(&config.listen_peer_urls);
-    let wanted = wanted_node_at_any(&listen, &config.ports.peers, cluster);
+    let wanted = async {
+        loop {
+            match wanted_node_at_any(&listen, &config.ports.peers, cluster).await {
+                // A member that is behind still looks here for one that has moved away.
+                Ok(node) if must_be_free(node.get().into(), found).is_err() => {}
+                wanted => return wanted,
+            }
+        }
+    };
     // The members try the URLs of this one in turn.
     let turns = u32::try_from(config.initial_advertise_peer_urls.len()).unwrap_or(u32::MAX);
     let limit = limit.saturating_mul(turns).min(LEARN_TIME_MAX / 2);
@@ -223,8 +264,8 @@ async fn learn_member(config: &Config, cluster: ClusterId, limit: Duration) -> M
 }
 
 /// Asks the other listed members for their cluster, and retries up to a time limit. Also returns
-/// how long the slowest round of probes took.
-async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinError> {
+/// their answers, and how long the slowest round of probes took.
+async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), JoinError> {
     let addresses = other_addresses(config);
     if addresses.is_empty() {
         return Err(JoinError::Alone);
@@ -236,13 +277,13 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Duration), JoinErr
         let asked = clock::now();
         let (found, last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         slowest = slowest.max(asked.elapsed());
-        if let Some(cluster) = agreed(config.member_id(), &found)? {
+        if let Some(cluster) = agreed(&found)? {
             tracing::info!(
                 cluster = %format_args!("{cluster}"),
                 answers = found.len(),
                 "found the cluster to join"
             );
-            return Ok((cluster, slowest));
+            return Ok((cluster, found, slowest));
         }
         if began.elapsed() > LEARN_TIME_MAX {
             return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });
@@ -264,7 +305,7 @@ pub(super) async fn probe_all(
     addresses: &[(String, String)],
     protection: &Protection,
     limit: Duration,
-) -> (BTreeMap<String, Identity>, Vec<String>) {
+) -> (Found, Vec<String>) {
     let mut asked = JoinSet::new();
     for (name, address) in addresses.iter().cloned() {
         let protection = protection.clone();
@@ -289,15 +330,17 @@ pub(super) async fn probe_all(
     (found, last)
 }
 
-/// The cluster of all members that answered; `None` if none did.
-fn agreed(
-    own: MemberId,
-    found: &BTreeMap<String, Identity>,
-) -> Result<Option<ClusterId>, JoinError> {
+/// Refuses an id with which another member has answered.
+pub(super) fn must_be_free(own: MemberId, found: &Found) -> Result<(), JoinError> {
     let is_own = |identity: &Identity| identity.peer.node.get() == own.get();
     if let Some((address, _)) = found.iter().find(|(_, identity)| is_own(identity)) {
         return Err(JoinError::Taken { member: own, address: address.clone() });
     }
+    Ok(())
+}
+
+/// The cluster of all members that answered; `None` if none did.
+fn agreed(found: &Found) -> Result<Option<ClusterId>, JoinError> {
     let mut clusters: Vec<ClusterId> = found.values().map(|identity| identity.cluster).collect();
     clusters.sort_unstable();
     clusters.dedup();
@@ -355,6 +398,9 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
         }
     }
 }
+
+/// The limit of members of a cluster that began at the same URLs. Clusters are far smaller.
+const IDS_MAX: usize = 64;
 
 /// The time limit for finding the cluster, long enough to start the other members manually.
 pub(super) const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
@@ -449,7 +495,8 @@ mod tests {
             let found = answers
                 .iter()
                 .map(|(node, cluster)| (format!("h{node}:1"), identity(*node, *cluster)));
-            agreed(own, &found.collect())
+            let found = found.collect();
+            must_be_free(own, &found).and_then(|()| agreed(&found))
         };
         assert_eq!(found(&[]), Ok(None));
         assert_eq!(found(&[(1, 9), (2, 9)]), Ok(Some(ClusterId::new(9))));

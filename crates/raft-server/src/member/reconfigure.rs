@@ -6,7 +6,8 @@
 //! * A request is retried until the time limit, but only if it was certainly not executed.
 //! * Errors are in etcd's codes and words where it has them.
 //! * The id of a new member is made of its peer URLs and the token of the cluster, as the member
-//!   itself makes it: it need not be configured.
+//!   itself makes it: it need not be configured. If a member has moved away with that id, the new
+//!   one gets the next of `ids_at`.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -26,11 +27,11 @@ use raft_runtime::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
+use super::join::ids_at;
 use super::peer_client::connect_to_member;
 use super::state_machine::announcement;
 use crate::auth::{Caller, TOKEN};
 use crate::config::Url;
-use crate::config::ids::MemberId;
 use crate::store::proposer::{partly_applied, write_refused};
 
 /// Whether a request came from a client or from another member.
@@ -289,7 +290,9 @@ impl Member {
             Kind::Add(add) => {
                 let urls = peer_urls(&add.peer_urls)?;
                 self.check_urls(&urls, membership, None)?;
-                let id = MemberId::of(&urls, &self.config.initial_cluster_token).get();
+                let id = ids_at(&urls, &self.config.initial_cluster_token)
+                    .find(|id| membership.members().keys().all(|node| node.get() != id.get()));
+                let id = id.ok_or(EtcdError::MemberExist)?.get();
                 let promotion = match (add.promotion(), add.replaces) {
                     (_, old @ 1..) => Promotion::Replaces(node(old)?),
                     (own::Promotion::Automatic, 0) => Promotion::Automatic,

@@ -14,12 +14,12 @@ use raft_api::etcdserverpb as pb;
 use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_runtime::{
-    Change, ChangeRequest, ClusterId, Identity, Membership, NodeId, Promotion, Protection, Tls,
-    Trouble, Trust, request_as_guest,
+    Change, ChangeRequest, ClusterId, Membership, NodeId, Promotion, Protection, Tls, Trouble,
+    Trust, request_as_guest,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::join::{other_addresses, probe_all};
+use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
 use super::{Member, transport};
 use crate::config::ids::MemberId;
@@ -28,6 +28,9 @@ use crate::store::proposer::{partly_applied, write_refused};
 
 /// The time between two requests of a member.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A running member looks an id up in a round trip or two, and a founding waits no longer for it.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Message)]
 #[prost(prost_path = "prost")]
@@ -40,6 +43,10 @@ struct Request {
     flags_id: u64,
     #[prost(bytes = "vec", tag = "3")]
     proof: Vec<u8>,
+    /// Whether the member asks only for the id that it has. It then sends no `flags_id`, so that
+    /// version 0.2, which does not know this field, refuses it and adds no member.
+    #[prost(bool, tag = "4")]
+    is_lookup: bool,
 }
 
 #[derive(Message)]
@@ -50,6 +57,9 @@ struct Answer {
     id: u64,
     #[prost(string, tag = "2")]
     refusal: String,
+    /// Whether the id belongs to another member, which has moved away from these peer URLs.
+    #[prost(bool, tag = "3")]
+    is_taken: bool,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -57,25 +67,70 @@ fn signed(cluster: ClusterId, member: &pb::Member) -> Vec<u8> {
     [&b"raftd join"[..], &cluster.get().to_le_bytes(), &member.encode_to_vec()].concat()
 }
 
-/// Asks the members at these addresses in turn. Returns the id of this member and its cluster, or
-/// the reasons why it is none.
-pub(super) async fn ask(
+impl Request {
+    /// The request of this member, without a proof.
+    fn new(config: &Config, id: MemberId) -> Self {
+        let peer_urls = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
+        let name = config.name.clone();
+        let member = pb::Member { id: id.get(), name, peer_urls, ..pb::Member::default() };
+        Self { member, flags_id: config.member_id().get(), ..Self::default() }
+    }
+}
+
+/// Whether the cluster knows that the id of the flags is not that of this member.
+pub(super) async fn has_other_id(config: &Config, members: &Found) -> bool {
+    let answer = look_up(config, members).await;
+    answer.is_some_and(|answer| answer.is_taken || answer.id != config.member_id().get())
+}
+
+/// The id that this member was added under, if another member had that of its flags.
+pub(super) async fn later_id(config: &Config, members: &Found) -> Option<MemberId> {
+    let answer = look_up(config, members).await?;
+    let ids = ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token);
+    ids.skip(1).find(|id| id.get() == answer.id)
+}
+
+async fn look_up(config: &Config, members: &Found) -> Option<Answer> {
+    let request =
+        Request { is_lookup: true, flags_id: 0, ..Request::new(config, config.member_id()) };
+    let (answer, _) = timeout(LOOKUP_TIME_MAX, ask(config, request, members)).await.ok()?.ok()?;
+    Some(answer)
+}
+
+/// Asks to be added under the first id that no other member has. Returns the id of this member and
+/// its cluster, or the reasons why it is none.
+pub(super) async fn ask_for_id(
     config: &Config,
-    id: MemberId,
-    members: impl IntoIterator<Item = (String, Identity)>,
+    members: &Found,
 ) -> Result<(MemberId, ClusterId), Vec<String>> {
-    let peer_urls = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
-    let member =
-        pb::Member { id: id.get(), name: config.name.clone(), peer_urls, ..pb::Member::default() };
+    for id in ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token) {
+        // Version 0.2 does not say that an id is taken, but the member that has it may answer.
+        if must_be_free(id, members).is_ok() {
+            let (answer, cluster) = ask(config, Request::new(config, id), members).await?;
+            if !answer.is_taken {
+                return Ok((answer.id.into(), cluster));
+            }
+        }
+    }
+    Err(vec!["other members have all ids for its peer URLs; give it another URL".to_owned()])
+}
+
+/// Asks these members in turn. Returns the first answer with an id, or the reasons of all.
+async fn ask(
+    config: &Config,
+    mut request: Request,
+    members: &Found,
+) -> Result<(Answer, ClusterId), Vec<String>> {
     let mut reasons = Vec::new();
-    for (address, node) in members {
-        let proof = config.join_secret.as_ref().map(|it| it.sign(&signed(node.cluster, &member)));
-        let (flags_id, proof) = (config.member_id().get(), proof.unwrap_or_default());
-        let request = Request { member: member.clone(), flags_id, proof }.encode_to_vec();
+    for (address, &node) in members {
+        if let Some(secret) = config.join_secret.as_ref().filter(|_| !request.is_lookup) {
+            request.proof = secret.sign(&signed(node.cluster, &request.member));
+        }
+        let request = request.encode_to_vec();
         let limit = 2 * config.operation_timeout();
-        let answer = request_as_guest(&address, &config.ports.peers, node, &request, limit).await;
+        let answer = request_as_guest(address, &config.ports.peers, node, &request, limit).await;
         reasons.push(match answer.and_then(|answer| Ok(Answer::decode(answer)?)) {
-            Ok(Answer { id: id @ 1.., .. }) => return Ok((id.into(), node.cluster)),
+            Ok(answer @ Answer { id: 1.., .. }) => return Ok((answer, node.cluster)),
             Ok(answer) => answer.refusal,
             Err(error) => format!("{address} does not answer, or has version 0.1: {error}"),
         });
@@ -109,7 +164,7 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
         addresses.extend(known.map(|address| (String::new(), address)));
         let (mut found, _) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         found.retain(|_, node| node.cluster == member.raft_cluster);
-        if let Err(reasons) = ask(config, member.id().into(), found).await {
+        if let Err(reasons) = ask(config, Request::new(config, member.id().into()), &found).await {
             log_refusals(reasons, &mut logged);
         }
     }
@@ -128,40 +183,43 @@ pub(crate) type Doorkeeper = Arc<OnceLock<Weak<Member>>>;
 
 /// Answers the request of a new member.
 pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
-    let id = match (doorkeeper.get().and_then(Weak::upgrade), Request::decode(request)) {
+    let answer = match (doorkeeper.get().and_then(Weak::upgrade), Request::decode(request)) {
         (Some(member), Ok(request)) => member.admit(&request).await,
         (None, _) => Err("a member is starting or stopping".to_owned()),
         (_, Err(error)) => Err(format!("the request is malformed: {error}")),
     };
-    let answer =
-        Answer { id: id.clone().unwrap_or_default(), refusal: id.err().unwrap_or_default() };
+    let answer = answer.unwrap_or_else(|refusal| Answer { refusal, ..Answer::default() });
     answer.encode_to_vec().into()
 }
 
 impl Member {
     /// Adds a member, unless it is one. Returns its id.
-    async fn admit(&self, request: &Request) -> Result<u64, String> {
+    async fn admit(&self, request: &Request) -> Result<Answer, String> {
         let new = &request.member;
         let urls: Result<Vec<Url>, _> = new.peer_urls.iter().map(|url| Url::parse(url)).collect();
         let urls = urls?;
         let (Some(first), Some(node)) = (urls.first(), NodeId::new(new.id)) else {
             return Err("the request has no id or no peer URL".to_owned());
         };
-        if MemberId::of(&urls, &self.config.initial_cluster_token).get() != request.flags_id {
+        let flags_id = if request.is_lookup { new.id } else { request.flags_id };
+        if MemberId::of(&urls, &self.config.initial_cluster_token).get() != flags_id {
             return Err("the cluster has another --initial-cluster-token".to_owned());
         }
         // A member that has lost its disk gets its id without a quorum, so that it can start and
         // the others see that it is empty.
-        if let Some(id) = Self::listed_id(&self.raft.membership().await, new) {
-            return Ok(id);
+        if let Some(answer) = self.listed(&self.raft.membership().await, new) {
+            return Ok(answer);
+        }
+        if request.is_lookup {
+            return Err("it is not a member".to_owned());
         }
         let proof = self.check_proof(request)?;
         let failed =
             |error: &dyn std::fmt::Display| format!("the cluster cannot add it now: {error}");
         self.log.linearizable().await.map_err(|status| failed(&status.message()))?;
         let membership = self.raft.membership().await;
-        if let Some(id) = Self::listed_id(&membership, new) {
-            return Ok(id);
+        if let Some(answer) = self.listed(&membership, new) {
+            return Ok(answer);
         }
         let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
         if !self.former_members(&membership, new).is_empty() {
@@ -182,7 +240,7 @@ impl Member {
             .record(format!("added {name} at {peer_urls} as a learner: it asked with {proof}"));
         // The member announces itself as well, so a failure only delays its name.
         _ = self.raft.propose(announcement(&pb::Member { is_learner: false, ..new.clone() })).await;
-        Ok(new.id)
+        Ok(Answer { id: new.id, ..Answer::default() })
     }
 
     /// Checks that a new member belongs, and returns how it has shown that.
@@ -207,15 +265,20 @@ impl Member {
         Err(format!("{refusal}; correct that, or run {command}"))
     }
 
-    /// The id of the member that has this id or one of these peer URLs.
-    fn listed_id(membership: &Membership, new: &pb::Member) -> Option<u64> {
+    /// The id of the member that has one of these peer URLs, or else this id.
+    fn listed(&self, membership: &Membership, new: &pb::Member) -> Option<Answer> {
         let urls: Vec<Url> = new.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let addresses = transport::addresses(&urls);
         let mut members = membership.members().iter();
-        let (node, _) = members.find(|(node, member)| {
-            node.get() == new.id || addresses.iter().any(|address| member.address == *address)
-        })?;
-        Some(node.get())
+        if let Some((node, _)) =
+            members.find(|(_, it)| addresses.iter().any(|own| it.address == *own))
+        {
+            return Some(Answer { id: node.get(), ..Answer::default() });
+        }
+        membership.members().get(&NodeId::new(new.id)?)?;
+        // Under the same name it is the member itself, whose flags do not have its new URLs.
+        let is_taken = self.announced.get(new.id).is_some_and(|known| known.name != new.name);
+        Some(Answer { id: new.id, is_taken, ..Answer::default() })
     }
 
     /// The ids of the removed members that had this id or one of these peer URLs.

@@ -7,7 +7,7 @@ use raft_api::etcdserverpb as pb;
 use raft_api::membership as own;
 use raft_api::membership::change::Kind;
 use raft_api::tonic::Status;
-use raft_tests::{Client, Cluster, Load, eventually, http};
+use raft_tests::{Client, Cluster, Load, Settings, eventually, http};
 
 /// Waits until the membership, asked through this client, is as wanted.
 pub(crate) async fn wait_for(
@@ -240,7 +240,7 @@ async fn a_sole_member_moves_and_another_joins() {
 /// A joining member without an answer keeps asking, and logs the addresses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_finds_no_cluster_asks_on() {
-    let mut cluster = Cluster::prepare(raft_tests::Settings::default());
+    let mut cluster = Cluster::prepare(Settings::default());
     let new = cluster.add_place();
     cluster.launch(new);
     let line = cluster.log(new).wait_for(0, "asking the members of --initial-cluster").await;
@@ -383,4 +383,58 @@ async fn a_changed_membership_outlives_a_restart_of_all() {
             assert_eq!(ids, expected);
         }
     }
+}
+
+/// Moves the last of three members, and starts member 3 at the URL that it has left, with `listed`
+/// in its `--initial-cluster`. Both have to come back from their disks as well.
+async fn reuse_a_url(state: &str, listed: &[usize]) {
+    let auto = ["--initial-cluster-state=auto", "--join-secret=sixteen-characters"];
+    let flags = if state == "auto" { auto.map(str::to_owned).to_vec() } else { Vec::new() };
+    let mut cluster = Cluster::start(Settings { spares: 1, flags, ..Settings::default() }).await;
+    let (client, moved) = (cluster.client(0), cluster.member_id(2));
+    let urls = [0, 1, 3, 2].map(|place| cluster.peer_url(place));
+    let start = async |cluster: &mut Cluster, member: usize, state: &str, listed: &[usize]| {
+        let list = listed.iter().map(|it| format!("{}={}", cluster.name(*it), urls[*it]));
+        let flags = [
+            format!("--listen-peer-urls={}", urls[member]),
+            format!("--initial-advertise-peer-urls={}", urls[member]),
+            format!("--initial-cluster={}", list.collect::<Vec<_>>().join(",")),
+            format!("--initial-cluster-state={state}"),
+        ];
+        cluster.set_flags(member, &flags);
+        cluster.restart(member).await;
+        let status = cluster.client(member).status(pb::StatusRequest {}).await.unwrap();
+        status.header.unwrap().member_id
+    };
+    cluster.stop(2).await;
+    let update = pb::MemberUpdateRequest { id: moved, peer_urls: vec![urls[2].clone()] };
+    eventually("the member moves", || client.member_update(update.clone())).await;
+    start(&mut cluster, 2, state, &[0, 1, 2]).await;
+    if state == "existing" {
+        client.add_member(&urls[3], false).await.unwrap();
+    }
+    let new = start(&mut cluster, 3, state, listed).await;
+    assert_ne!(new, moved);
+    cluster.client(3).write("key", "value").await.unwrap();
+    for (member, id) in [(2, moved), (3, new)] {
+        cluster.stop(member).await;
+        assert_eq!(start(&mut cluster, member, "auto", &[0, 1, 2, 3]).await, id);
+    }
+    wait_for(&client, "it has four members", |it| it.members.len() == 4 && votes(it, moved)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_added_at_a_url_that_another_has_left() {
+    reuse_a_url("existing", &[0, 1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_by_itself_at_a_url_that_another_has_left() {
+    reuse_a_url("auto", &[0, 1, 2, 3]).await;
+}
+
+/// Its flags give the ids of the cluster and of the member that has moved.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_the_urls_of_the_founders_joins_at_one_that_another_has_left() {
+    reuse_a_url("auto", &[0, 1, 3]).await;
 }
