@@ -59,6 +59,22 @@ pub trait StateMachine: Send + 'static {
     /// [`FatalError`] stops the node.
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError>;
 
+    /// Applies a command whose answer no client session keeps. It must change the state exactly as
+    /// [`apply`](Self::apply) does, which is the default. A state machine with costly answers
+    /// leaves them out where no caller waits: on the other nodes, and in a replay of the log.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] stops the node.
+    fn apply_awaited(
+        &mut self,
+        id: EntryId,
+        command: &[u8],
+        _awaited: Awaited,
+    ) -> Result<Bytes, FatalError> {
+        self.apply(id, command)
+    }
+
     /// Called after a batch of commands or a snapshot, when the state holds everything up to entry
     /// `last` and before any of it is answered. A state machine that keeps its data on disk writes
     /// the changes and `last` in one transaction here. That need not be synced, because the log is.
@@ -110,6 +126,15 @@ pub trait StateMachine: Send + 'static {
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         None
     }
+}
+
+/// Whether a caller waits at this node for the answer to a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// The node passes the answer to a caller.
+    Yes,
+    /// The node drops the answer.
+    No,
 }
 
 /// A [`StateMachine`] that can hand a part of its state to a new group.

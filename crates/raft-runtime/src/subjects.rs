@@ -7,7 +7,7 @@
 /// sessions, and the check of types before a release.
 pub mod application {
     pub use raft_core::{
-        EntryId, InMemoryStateMachine, Index, SessionTag, SnapshotCursor, SnapshotItems,
+        Awaited, EntryId, InMemoryStateMachine, Index, SessionTag, SnapshotCursor, SnapshotItems,
         SnapshotMeta, SnapshotSource, Splittable, Term,
     };
 

@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft_core::codec::put_varint;
 use raft_core::{
-    Applied, Apply, Capture, Checksum, Entry, EntryId, Execution, FatalError, GroupId, Index,
-    Payload, PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor, SnapshotError,
-    SnapshotMeta, SnapshotSource, StateMachine, Ticket,
+    Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, GroupId,
+    Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor,
+    SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
 };
 
 use self::split::{Context, NOT_SPLITTABLE, Splits};
@@ -253,7 +253,8 @@ impl Applier {
             let (mut id, mut bytes) = (entry.id, Ok(Bytes::new()));
             if id.index > self.reached.index {
                 assert!(id.index == self.reached.index.next(), "entries are applied without gaps");
-                Execution { id, answer: bytes } = self.execute(entry)?;
+                let awaited = if ticket.is_some() { Awaited::Yes } else { Awaited::No };
+                Execution { id, answer: bytes } = self.execute(entry, awaited)?;
                 self.reached = entry.id;
             }
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));
@@ -274,7 +275,7 @@ impl Applier {
             if entry.id.index != next {
                 return Err(FatalError::new(format!("expected entry {next}, found {}", entry.id)));
             }
-            self.execute(entry)?;
+            self.execute(entry, Awaited::No)?;
             self.reached = entry.id;
         }
         self.machine.end_batch(self.applied())
@@ -287,7 +288,7 @@ impl Applier {
 
     /// Executes an entry, unless it took effect before: in a state machine that kept its data
     /// across a restart, or by an earlier attempt of its session.
-    fn execute(&mut self, entry: &Entry) -> Result<Execution, FatalError> {
+    fn execute(&mut self, entry: &Entry, awaited: Awaited) -> Result<Execution, FatalError> {
         let Entry { id, payload } = entry;
         if !self.is_verified && !is_sealed(payload) {
             return Err(FatalError::new(format!(
@@ -314,7 +315,12 @@ impl Applier {
         let (machine, held) = (&mut self.machine, self.held.index);
         let mut apply = || {
             let is_fresh = id.index > held;
-            is_fresh.then(|| machine.apply(*id, payload.bytes())).transpose()
+            // The answers of a session are in snapshots, so all nodes need the same.
+            let answer = is_fresh.then(|| match payload.session() {
+                Some(_) => machine.apply(*id, payload.bytes()),
+                None => machine.apply_awaited(*id, payload.bytes(), awaited),
+            });
+            answer.transpose()
         };
         if let Some(tag) = payload.session() {
             return self.sessions.execute(*id, tag, payload.bytes(), apply);
