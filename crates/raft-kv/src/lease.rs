@@ -131,8 +131,9 @@ impl Leases {
     }
 
     /// The keys attached to a lease, in order; none if there is no such lease.
-    pub(crate) fn keys(&self, lease: i64) -> impl Iterator<Item = &SharedBytes> {
-        self.all.get(&lease).into_iter().flat_map(|lease| &lease.keys)
+    pub(crate) fn keys(&self, lease: i64) -> &BTreeSet<SharedBytes> {
+        static NONE: BTreeSet<SharedBytes> = BTreeSet::new();
+        self.all.get(&lease).map_or(&NONE, |lease| &lease.keys)
     }
 
     /// The keys of a lease that sort after `after`.
@@ -358,6 +359,7 @@ impl Command<'_> {
             Self::Txn(txn) => collect_leases(txn.success.iter().chain(&txn.failure), &mut leases),
             Self::DeleteRange(_) | Self::Compact(_) => {}
         }
+        leases.dedup();
         leases
     }
 }

@@ -230,7 +230,7 @@ impl KvStore {
     /// The status of a lease; `None` if it does not exist.
     pub fn lease(&self, lease: i64) -> Option<LeaseStatus> {
         let (ttl, left) = self.leases.times(lease)?;
-        Some(LeaseStatus { ttl, left, keys: self.leases.keys(lease).cloned().collect() })
+        Some(LeaseStatus { ttl, left, keys: self.leases.keys(lease).iter().cloned().collect() })
     }
 
     /// The time to live of a lease and what is left of it, in seconds.

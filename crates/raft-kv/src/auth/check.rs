@@ -7,6 +7,8 @@
 //!   authenticated, the write is refused and the client retries.
 //! * A read is checked against the state it reads.
 
+use std::collections::BTreeSet;
+
 use super::cover::is_covered;
 use super::{Access, AuthStore, Caller, ROOT, User};
 use crate::mvcc::KeyRange;
@@ -72,16 +74,33 @@ impl AuthStore {
 
     /// Checks the permissions of the caller for a change of a lease with these keys. Revoking it,
     /// renewing it or attaching a key requires write access to all of them.
-    pub(crate) fn check_attached<'a>(
+    ///
+    /// It passes over all keys within a granted range at once, so a large lease costs no more than
+    /// a small one.
+    pub(crate) fn check_attached(
         &self,
         caller: Option<Caller<'_>>,
-        mut keys: impl Iterator<Item = &'a SharedBytes>,
+        keys: &BTreeSet<SharedBytes>,
     ) -> Result<(), AuthError> {
-        let rights = self.rights_at(caller)?;
-        if matches!(rights, Rights::All) {
-            return Ok(());
+        let Rights::Granted { auth, user } = self.rights_at(caller)? else { return Ok(()) };
+        let mut next = keys.first();
+        while let Some(key) = next {
+            let range = auth.granted(user, Need::Write).find(|range| range.holds(key));
+            next = match range.ok_or(AuthError::PermissionDenied)? {
+                KeyRange::One(_) => keys.range(key..).nth(1),
+                KeyRange::Between(_, end) => keys.range(SharedBytes::from(end)..).next(),
+                KeyRange::From(_) => None,
+            };
         }
-        keys.try_for_each(|key| rights.need(Need::Write, key, b""))
+        Ok(())
+    }
+
+    /// The ranges to which the roles of a user give this access.
+    fn granted<'a>(&'a self, user: &'a User, need: Need) -> impl Iterator<Item = KeyRange<'a>> {
+        let permissions = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+        permissions
+            .filter(move |(_, access)| access.permits(need))
+            .map(|((key, range_end), _)| KeyRange::new(key, range_end))
     }
 
     /// Checks that the caller may read these keys.
@@ -181,11 +200,7 @@ impl Rights<'_> {
 
     fn need(&self, need: Need, key: &[u8], range_end: &[u8]) -> Result<(), AuthError> {
         let Self::Granted { auth, user } = self else { return Ok(()) };
-        let permissions = user.roles.iter().filter_map(|role| auth.roles.get(role)).flatten();
-        let granted = permissions
-            .filter(|(_, access)| access.permits(need))
-            .map(|((key, range_end), _)| KeyRange::new(key, range_end));
-        if is_covered(KeyRange::new(key, range_end), granted) {
+        if is_covered(KeyRange::new(key, range_end), auth.granted(user, need)) {
             Ok(())
         } else {
             Err(AuthError::PermissionDenied)

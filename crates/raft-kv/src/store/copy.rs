@@ -75,7 +75,7 @@ impl KvStore {
     pub fn copy_lease(&mut self, lease: i64, ttl: Option<i64>) {
         match ttl {
             Some(ttl) => self.leases.set_ttl(lease, ttl),
-            None if self.leases.keys(lease).next().is_none() => drop(self.leases.remove(lease)),
+            None if self.leases.keys(lease).is_empty() => drop(self.leases.remove(lease)),
             None => {}
         }
     }

@@ -361,3 +361,17 @@ fn golden_bytes_of_changes() {
     assert!(matches!(unknown, Err(DecodeError::UnknownKind { .. })), "{unknown:?}");
     assert!(Proposal::decode(b"\x01\x20\x04\x01\xff").is_err(), "a name is text");
 }
+
+#[test]
+fn one_foreign_key_among_granted_ones_forbids_a_lease() {
+    for (foreign, is_allowed) in [("w/z", true), ("a", false), ("w0", false), ("x", false)] {
+        let mut store = guarded();
+        let action = Action::Lease(raft_kv::LeaseChange::Grant { lease: 7, ttl: 9 });
+        store.apply_proposal(&Proposal { caller: Some(caller(&store, "root")), action }).unwrap();
+        let leased = |key| Command::Put(PutRequest { lease: 7, ..put(key, "") });
+        for key in ["w/", "w/a", "w/b", foreign] {
+            apply_as(&mut store, "root", leased(key)).unwrap();
+        }
+        assert_eq!(apply_as(&mut store, "ann", leased("w/c")).is_ok(), is_allowed, "{foreign}");
+    }
+}
