@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::cover::is_valid;
 use crate::AuthError;
 
-pub use self::proposal::{Action, Proposal, forget};
-pub(crate) use self::proposal::{encode_for, is_compaction_or_signed};
+pub use self::proposal::{Action, Proposal, forget, overlapping};
+pub(crate) use self::proposal::{encode_for, is_compaction_or_signed, overlap_of};
 
 /// The name of the user and the role with full access. Both have to be created like others.
 pub const ROOT: &str = "root";

@@ -52,6 +52,7 @@
 //! | `command.rs`, `response.rs` | requests and answers: types, bytes |
 //! | `validate.rs` | what is refused before the log |
 //! | `store.rs`, `shared.rs` | [`KvStore`], the state machine; [`SharedStore`], read by a server |
+//! | `shared/serving.rs` | what `raftd` needs to bound the cost of requests |
 //! | `store/copy.rs` | revisions and leases of another store, taken as they are |
 //! | `mvcc.rs`, `mvcc/*` | the multi-version map: index, history, reads, writes, compaction |
 //! | `auth.rs`, `auth/*` | users, roles and permissions |
@@ -109,6 +110,12 @@ pub use self::shared::{Events, KeysHash, SharedStore};
 pub use self::shared_bytes::SharedBytes;
 pub use self::store::{Event, EventKind, KvStore, Stats};
 pub use self::validate::Limits;
+#[doc(hidden)]
+pub use self::{
+    auth::overlapping,
+    mvcc::{AnswerReader, Changes, Cost, Unread, View},
+    shared::{Executed, Mark, News},
+};
 
 /// The example of the README is tested.
 #[cfg(doctest)]

@@ -9,10 +9,13 @@
 //! * [`Mvcc::record`] makes every change: puts and deletions, also restored ones.
 //! * The newest revision is read from the index alone; only a read at an older one enters the
 //!   history, and only for keys that changed since.
-//! * A clone freezes: it shares everything and costs about one counter per hundred changes.
+//! * A clone freezes: it shares everything and costs about one counter per ten thousand keys.
 //! * No read depends on the progress of reclaiming.
 
+mod answer;
+mod changes;
 mod compact;
+mod cost;
 mod history;
 mod index;
 mod node;
@@ -25,17 +28,21 @@ mod txn;
 mod usage;
 mod version;
 
+pub(crate) use self::answer::Detail;
+pub use self::answer::{AnswerReader, Unread};
+pub use self::changes::{Changes, View};
+pub use self::cost::Cost;
 pub(crate) use self::history::Change;
 use self::history::History;
 use self::index::Index;
 pub(crate) use self::index::Place;
-pub(crate) use self::range::KeyRange;
+pub(crate) use self::range::{KeyRange, SHORT_KEYS};
 pub use self::reader::RangeReader;
 pub(crate) use self::revision::{ChangeNumber, Revision};
 pub use self::usage::KeyUsage;
 use self::version::Links;
 pub(crate) use self::version::{Version, Written};
-use crate::SharedBytes;
+use crate::{Event, SharedBytes};
 
 /// The multi-version map.
 #[derive(Clone, Debug)]
@@ -50,6 +57,12 @@ pub(crate) struct Mvcc {
     unreclaimed: ChangeNumber,
     /// Memory held by keys, values and their bookkeeping, as far as it can be counted.
     bytes: u64,
+    /// The first change that is not released, unless reclaiming is past it.
+    unreleased: ChangeNumber,
+    /// The part of `bytes` that the tombstones of released changes hold.
+    released_bytes: u64,
+    /// All that was ever added to `bytes`.
+    written: u64,
 }
 
 impl Default for Mvcc {
@@ -61,6 +74,9 @@ impl Default for Mvcc {
             compacted: Revision::NEVER,
             unreclaimed: 0,
             bytes: 0,
+            unreleased: 0,
+            released_bytes: 0,
+            written: 0,
         }
     }
 }
@@ -84,9 +100,15 @@ impl Mvcc {
         as_u64(self.index.live())
     }
 
-    /// Memory held by keys, values and their bookkeeping.
+    /// Memory held by keys, values and their bookkeeping, without the tombstones at the compacted
+    /// revision.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes.saturating_sub(self.released_bytes)
+    }
+
+    /// The bytes that this map has ever allocated: for changes, and for copies of what it shared.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.written + self.index.copied + self.history.copied
     }
 
     /// The current version of a key; `None` if the key does not exist.
@@ -130,14 +152,21 @@ impl Mvcc {
     }
 
     /// The version of the changed key before the revision of the change, unless that is compacted.
+    /// As in etcd, a put that creates its key has none, also if the same revision deleted the key.
     pub(crate) fn before(&self, change: &Change) -> Option<&Version> {
-        if change.version.modified() <= self.compacted {
+        if change.version.modified() <= self.compacted || change.version.written().puts == 1 {
             return None;
         }
         let before = Revision::new(change.version.modified().get() - 1);
         let change = self.history.get(change.version.links().change)?;
         let version = self.history.version_at(&change.version, before)?;
         (!version.is_tombstone()).then_some(version)
+    }
+
+    /// A change as watchers see it.
+    pub(crate) fn event(&self, change: &Change) -> Event {
+        let prev_kv = self.before(change).map(Version::key_value);
+        Event { prev_kv, ..Event::from_version(&change.version) }
     }
 
     /// The *base versions*, in key order from behind `after`: the version of each key at the
@@ -176,17 +205,20 @@ impl Mvcc {
         let links = self.history.next_links(self.index.at(place));
         let version = Version::new(key, revision, written, links);
         let replaced = self.index.write(place, &version);
-        self.bytes += CHANGE_BYTES + version_bytes(&version);
-        if replaced.is_none() {
-            self.bytes += SLOT_BYTES;
-        }
+        let slot_bytes = if replaced.is_none() { SLOT_BYTES } else { 0 };
+        self.grow(CHANGE_BYTES + version_bytes(&version) + slot_bytes);
         self.history.push(version, replaced);
+    }
+
+    fn grow(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.written += bytes;
     }
 
     /// Restores a base version from a snapshot, before any change.
     pub(crate) fn restore_base(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
         let version = Version::new(key, modified, written, Links::FORGOTTEN);
-        self.bytes += SLOT_BYTES + version_bytes(&version);
+        self.grow(SLOT_BYTES + version_bytes(&version));
         self.index.write(self.index.locate(key), &version);
     }
 

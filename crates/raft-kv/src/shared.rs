@@ -4,20 +4,23 @@
 //! the caller first waits until its read index is applied.
 //!
 //! * A command holds the lock for about a microsecond, and decodes and encodes outside of it.
-//! * A short read holds it as long. A long one freezes the store, which takes some hundred
+//! * A short read holds it as long. A long one freezes the store, which takes some
 //!   microseconds with a million keys, and reads the frozen one: it never keeps a command waiting
 //!   for longer.
 //! * The lock is not fair in theory; the one of `std` lets a waiting writer go first.
+
+mod serving;
 
 use core::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use raft_core::{EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 
-use crate::auth::{Action, AuthStore, Caller, Proposal, is_compaction_or_signed};
-use crate::mvcc::{KeyRange, KeyUsage, RangeReader, Revision};
+pub use self::serving::{Executed, Mark, News};
+use crate::auth::{Action, AuthStore, Caller, Proposal, is_compaction_or_signed, overlap_of};
+use crate::mvcc::{Cost, Detail, KeyRange, KeyUsage, RangeReader, Revision, Unread};
 use crate::response::{Answer, RangeResponse, Response, TxnResponse, encode_answer};
 use crate::snapshot;
 use crate::store::{Event, KvStore, Stats, decode_proposal};
@@ -82,6 +85,9 @@ struct Shared {
     /// Copies of frequently read values, which are read without the lock.
     is_auth_enabled: AtomicBool,
     bytes: AtomicU64,
+    /// The bytes that the store has ever allocated, with those of the stores that it replaced.
+    allocated: AtomicU64,
+    allocated_before: AtomicU64,
 }
 
 impl SharedStore {
@@ -149,14 +155,7 @@ impl SharedStore {
         caller: Option<Caller<'_>>,
         request: &RangeRequest<'_>,
     ) -> Result<RangeReader, RequestError> {
-        let store = self.read();
-        store.auth().check_range(caller, request)?;
-        if store.mvcc().is_short(request) {
-            return store.range(request).map(RangeReader::from);
-        }
-        let frozen = store.mvcc().clone();
-        drop(store);
-        frozen.read_range(request)
+        self.range_reader(caller, request, &AtomicBool::new(false))
     }
 
     /// Whether reading a range takes only microseconds. Run other ranges where they cannot delay
@@ -329,7 +328,7 @@ impl SharedStore {
             }
             last = modified;
             if range.holds(change.version.key()) {
-                found.events.push(store.event(change));
+                found.events.push(store.mvcc().event(change));
             }
         }
         Ok(found)
@@ -422,6 +421,7 @@ impl SharedStore {
     pub fn replace(&self, other: KvStore) {
         let mut store = self.write();
         let before = core::mem::replace(&mut *store, other);
+        self.0.allocated_before.fetch_add(before.mvcc().allocated(), Ordering::Relaxed);
         self.copy_auth_enabled(&store);
         self.copy_bytes(&store);
         // Freeing a large store takes long, so it is dropped outside of the lock.
@@ -445,21 +445,31 @@ impl SharedStore {
         command: &[u8],
         see: impl FnOnce(&Action<'_>, &Answer),
     ) -> Result<Bytes, FatalError> {
-        let answer = match decode_proposal(command)? {
-            Ok(proposal) => {
-                let mut store = self.write();
-                let answer = store.apply_proposal(&proposal);
-                self.copy_bytes(&store);
-                if let Action::Auth(_) = proposal.action {
-                    self.copy_auth_enabled(&store);
-                }
-                drop(store);
-                see(&proposal.action, &answer);
-                answer
-            }
-            Err(refused) => Err(refused),
+        Ok(encode_answer(&self.execute_in(Detail::Whole, command, see)?.answer))
+    }
+
+    fn execute_in(
+        &self,
+        mut detail: Detail,
+        command: &[u8],
+        see: impl FnOnce(&Action<'_>, &Answer),
+    ) -> Result<Executed, FatalError> {
+        let proposal = match decode_proposal(command)? {
+            Ok(proposal) => proposal,
+            Err(refused) => return Ok(Executed { answer: Err(refused), unread: None }),
         };
-        Ok(encode_answer(&answer))
+        let mut store = self.write();
+        let first = store.mvcc().next_change();
+        let answer = store.execute(&proposal, overlap_of(command), &mut detail);
+        self.copy_bytes(&store);
+        if let Action::Auth(_) = proposal.action {
+            self.copy_auth_enabled(&store);
+        }
+        let unread =
+            (detail == Detail::Counts).then(|| Box::new(Unread::new(store.mvcc().clone(), first)));
+        drop(store);
+        see(&proposal.action, &answer);
+        Ok(Executed { answer, unread })
     }
 
     /// Whether a command is a compaction.
@@ -486,6 +496,8 @@ impl SharedStore {
 
     fn copy_bytes(&self, store: &KvStore) {
         self.0.bytes.store(store.bytes(), Ordering::Relaxed);
+        let before = self.0.allocated_before.load(Ordering::Relaxed);
+        self.0.allocated.store(before + store.mvcc().allocated(), Ordering::Relaxed);
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, KvStore> {
@@ -498,6 +510,18 @@ impl StateMachine for SharedStore {
         self.apply_seen(command, |_, _| ())
     }
 
+    fn apply_awaited(
+        &mut self,
+        id: EntryId,
+        command: &[u8],
+        awaited: Awaited,
+    ) -> Result<Bytes, FatalError> {
+        match awaited {
+            Awaited::Yes => self.apply(id, command),
+            Awaited::No => self.execute(command, awaited, |_, _| ()).map(|_| Bytes::new()),
+        }
+    }
+
     /// A single key is found and written in a few steps; everything else may concern many.
     fn is_quick(&self, command: &[u8]) -> bool {
         let Ok(Proposal { action: Action::Command(command), .. }) = Proposal::decode(command)
@@ -505,7 +529,8 @@ impl StateMachine for SharedStore {
             return false;
         };
         match command {
-            Command::Put(_) => true,
+            // A batch of small entries could copy gigabytes of kept values.
+            Command::Put(put) => !put.ignore_value,
             Command::DeleteRange(delete) => delete.range_end.is_empty(),
             Command::Txn(txn) => is_of_few_keys(&txn),
             Command::Compact(_) => false,
@@ -534,7 +559,7 @@ impl StateMachine for SharedStore {
 /// Whether a transaction names a few single keys, as each write of Kubernetes does.
 fn is_of_few_keys(txn: &TxnRequest<'_>) -> bool {
     let is_of_one_key = |op: &RequestOp<'_>| match op {
-        RequestOp::Put(_) => true,
+        RequestOp::Put(put) => !put.ignore_value,
         RequestOp::Range(range) => range.range_end.is_empty(),
         RequestOp::DeleteRange(delete) => delete.range_end.is_empty(),
         RequestOp::Txn(_) | RequestOp::Unset => false,
@@ -549,16 +574,7 @@ fn is_of_few_keys(txn: &TxnRequest<'_>) -> bool {
 const QUICK_KEYS_MAX: usize = 4;
 
 fn is_short(request: &TxnRequest<'_>, store: &KvStore) -> bool {
-    let range = |key, range_end| RangeRequest { key, range_end, ..RangeRequest::default() };
-    let compares = request.compare.iter().map(|compare| range(compare.key, compare.range_end));
-    let ops = request.success.iter().chain(&request.failure).filter_map(|op| match op {
-        RequestOp::Range(request) => Some(*request),
-        // The store rejects these operations before it reads anything.
-        RequestOp::Put(_) | RequestOp::DeleteRange(_) | RequestOp::Txn(_) | RequestOp::Unset => {
-            None
-        }
-    });
-    compares.chain(ops).all(|range| store.mvcc().is_short(&range))
+    Cost::of_txn(request, &|| store.mvcc()).is_short()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@
 //! its last change was before. Every later change follows in order. So the bytes are the same on
 //! each node, however far it has reclaimed and whatever it was restored from.
 //!
-//! * Freezing clones pointers: about one counter per ten thousand keys and per hundred changes.
+//! * Freezing clones pointers: about one counter per ten thousand keys.
 //!   Keys and values are not copied; a write afterwards copies the nodes of the index it touches.
 //! * The snapshot is one byte stream, split into chunks of [`CHUNK_BYTES`]. Chunk boundaries have
 //!   no meaning.
@@ -255,7 +255,9 @@ pub(crate) fn restore(
             tag => return Err(stream.malformed(&format!("unknown record {tag}"))),
         }
     }
-    let mvcc = restored.end(&mut stream)?;
+    let mut mvcc = restored.end(&mut stream)?;
+    // The tombstones at the compacted revision must not make a restored store full.
+    mvcc.reclaim(usize::MAX);
     if mvcc.attached().any(|(key, lease)| !leases.attach(lease, key)) {
         return Err(stream.malformed("a key is attached to a lease that does not exist"));
     }

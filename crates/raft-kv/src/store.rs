@@ -5,16 +5,17 @@ mod copy;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::{EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 
-use crate::auth::{Action, AuthChange, AuthStore, Caller, Proposal};
+use crate::auth::{Action, AuthChange, AuthStore, Caller, Proposal, overlap_of};
 use crate::lease::Leases;
-use crate::mvcc::{Change, Mvcc, Revision, Version, as_u64};
+use crate::mvcc::{Change, Detail, Mvcc, Revision, Version, as_u64};
 use crate::response::{
     Answer, AuthResponse, KeyValue, LeaseResponse, RangeResponse, Response, TxnResponse,
     encode_answer,
 };
 use crate::snapshot::{self, FrozenStore};
+use crate::validate::{Limits, Overlap};
 use crate::{
     Command, CompactionRequest, DecodeError, Export, LeaseChange, LeaseStatus, Query, RangeRequest,
     RequestError, SharedBytes, TxnRequest,
@@ -84,8 +85,8 @@ pub struct Stats {
     pub changes: u64,
     /// The number of compacted changes that are not reclaimed yet.
     pub reclaimable_changes: u64,
-    /// Memory used by keys, values and metadata, in bytes. Nodes may differ, depending on their
-    /// progress in reclaiming.
+    /// Memory used by keys, values and metadata, in bytes, without the keys that the compacted
+    /// revision deleted. Nodes may differ, depending on their progress in reclaiming.
     pub bytes: u64,
 }
 
@@ -101,6 +102,22 @@ impl KvStore {
     ///
     /// Any [`RequestError`]; the store is unchanged.
     pub fn apply_proposal(&mut self, proposal: &Proposal<'_>) -> Answer {
+        self.execute(proposal, Overlap::Refused, &mut Detail::Whole)
+    }
+
+    /// Applies a proposal as if it had the mark of [`overlapping`](crate::overlapping), and builds
+    /// no answer: for the log of etcd.
+    #[doc(hidden)]
+    pub fn replay(&mut self, proposal: &Proposal<'_>) {
+        _ = self.execute(proposal, Overlap::Allowed, &mut Detail::Nothing);
+    }
+
+    pub(crate) fn execute(
+        &mut self,
+        proposal: &Proposal<'_>,
+        overlap: Overlap,
+        detail: &mut Detail,
+    ) -> Answer {
         let caller = proposal.caller;
         match &proposal.action {
             Action::Command(command) => {
@@ -110,7 +127,7 @@ impl KvStore {
                         self.auth.check_attached(caller, self.leases.keys(lease))?;
                     }
                 }
-                self.apply_command(command)
+                self.execute_command(command, overlap, detail)
             }
             Action::Auth(change) => self.change_auth(caller, change),
             Action::Lease(change) => self.change_lease(caller, change),
@@ -179,15 +196,29 @@ impl KvStore {
     /// Applies a command without checking permissions, and reclaims a limited number of compacted
     /// changes.
     ///
-    /// The command is validated again, except for [`Limits`](crate::Limits), so an invalid command
+    /// The command is validated again, except for [`Limits`], so an invalid command
     /// in the log cannot harm the store.
     ///
     /// # Errors
     ///
     /// Any [`RequestError`]; the store is unchanged.
     pub fn apply_command(&mut self, command: &Command<'_>) -> Answer {
+        self.execute_command(command, Overlap::Refused, &mut Detail::Whole)
+    }
+
+    fn execute_command(
+        &mut self,
+        command: &Command<'_>,
+        overlap: Overlap,
+        detail: &mut Detail,
+    ) -> Answer {
+        if let (Command::Txn(txn), Overlap::Allowed) = (command, overlap) {
+            txn.validate_overlapping(&Limits::NONE)?;
+        } else {
+            command.validate(&Limits::NONE)?;
+        }
         let first = self.mvcc.next_change();
-        let answer = self.mvcc.apply(command, &self.leases);
+        let answer = self.mvcc.apply(command, &self.leases, detail);
         for change in self.mvcc.made_since(first) {
             self.leases.follow(change);
         }
@@ -243,6 +274,11 @@ impl KvStore {
         self.leases.next_change()
     }
 
+    /// How many keys a lease has.
+    pub(crate) fn lease_len(&self, lease: i64) -> u64 {
+        as_u64(self.leases.keys(lease).len())
+    }
+
     /// The keys of a lease that sort after `after`, in order.
     pub(crate) fn lease_keys_after(
         &self,
@@ -293,7 +329,7 @@ impl KvStore {
     /// [`RequestError::Compacted`] if changes since `revision` were compacted. A future revision is
     /// not an error: there are no changes yet.
     pub fn events(&self, revision: i64) -> Result<impl Iterator<Item = Event>, RequestError> {
-        Ok(self.changes(revision)?.map(|change| self.event(change)))
+        Ok(self.changes(revision)?.map(|change| self.mvcc.event(change)))
     }
 
     pub(crate) fn changes(
@@ -392,11 +428,6 @@ impl KvStore {
         let (mvcc, auth, leases) = snapshot::restore(snapshot)?;
         Ok(Self { mvcc, auth: Arc::new(auth), leases })
     }
-
-    pub(crate) fn event(&self, change: &Change) -> Event {
-        let prev_kv = self.mvcc.before(change).map(Version::key_value);
-        Event { prev_kv, ..Event::from_version(&change.version) }
-    }
 }
 
 impl Event {
@@ -414,10 +445,25 @@ impl Event {
 impl StateMachine for KvStore {
     fn apply(&mut self, _: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         let answer = match decode_proposal(command)? {
-            Ok(proposal) => self.apply_proposal(&proposal),
+            Ok(proposal) => self.execute(&proposal, overlap_of(command), &mut Detail::Whole),
             Err(refused) => Err(refused),
         };
         Ok(encode_answer(&answer))
+    }
+
+    fn apply_awaited(
+        &mut self,
+        id: EntryId,
+        command: &[u8],
+        awaited: Awaited,
+    ) -> Result<Bytes, FatalError> {
+        if awaited == Awaited::Yes {
+            return self.apply(id, command);
+        }
+        if let Ok(proposal) = decode_proposal(command)? {
+            _ = self.execute(&proposal, overlap_of(command), &mut Detail::Nothing);
+        }
+        Ok(Bytes::new())
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -101,12 +101,24 @@ impl TxnRequest<'_> {
     ///
     /// Those of [`Command::validate`].
     pub fn validate(&self, limits: &Limits) -> Result<(), RequestError> {
+        self.validate_by(*limits, Overlap::Refused)
+    }
+
+    /// Like [`validate`](Self::validate), but a nested transaction may delete a key that an earlier
+    /// one beside it has put, as in etcd. Such a transaction needs
+    /// [`overlapping`](crate::overlapping).
+    #[doc(hidden)]
+    pub fn validate_overlapping(&self, limits: &Limits) -> Result<(), RequestError> {
+        self.validate_by(*limits, Overlap::Allowed)
+    }
+
+    fn validate_by(&self, limits: Limits, overlap: Overlap) -> Result<(), RequestError> {
         self.validate_ops(limits.max_txn_ops, 1)?;
         for branch in [&self.success, &self.failure] {
             let mut writing = branch.iter().filter(|op| !matches!(op, RequestOp::Range(_)));
             // Most transactions write once, and one write cannot be a duplicate.
             if !matches!((writing.next(), writing.next()), (None | Some(RequestOp::Put(_)), None)) {
-                Writes::collect(branch)?;
+                Writes::collect(branch, overlap)?;
             }
         }
         Ok(())
@@ -133,11 +145,16 @@ impl TxnRequest<'_> {
     }
 }
 
-/// The keys that a list of operations may write. A transaction must not write a key twice.
-///
-/// etcd accepts a put in one nested transaction before a delete of the same key in a later sibling,
-/// and rejects the opposite order. Here both are rejected, because a key has at most one event per
-/// revision. The only exception is a delete without an end, which etcd allows and clients use.
+/// Whether a nested transaction may delete a key that an earlier one beside it has put. etcd allows
+/// it; versions before 0.3.0 refuse it when they apply the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    Refused,
+    Allowed,
+}
+
+/// The keys that a list of operations may write. A transaction must not write a key twice, except
+/// by an [`Overlap`], or by a delete without an end, which etcd allows and clients use.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -149,16 +166,16 @@ struct Writes<'a> {
 
 impl<'a> Writes<'a> {
     /// Collects the writes of a branch; an error if the branch may write a key twice.
-    fn collect(branch: &'a [RequestOp<'a>]) -> Result<Self, RequestError> {
+    fn collect(branch: &'a [RequestOp<'a>], overlap: Overlap) -> Result<Self, RequestError> {
         let mut writes = Self::default();
         for op in branch {
             if let RequestOp::Txn(txn) = op {
-                let then = Self::collect(&txn.success)?;
-                let otherwise = Self::collect(&txn.failure)?;
+                let then = Self::collect(&txn.success, overlap)?;
+                let otherwise = Self::collect(&txn.failure, overlap)?;
                 // Only one of the two is executed: they may overlap each other, not what is
                 // outside.
-                writes.refuse_overlap(&then)?;
-                writes.refuse_overlap(&otherwise)?;
+                writes.refuse_overlap(&then, overlap)?;
+                writes.refuse_overlap(&otherwise, overlap)?;
                 writes.absorb(then);
                 writes.absorb(otherwise);
             }
@@ -182,18 +199,18 @@ impl<'a> Writes<'a> {
                 return Err(RequestError::DuplicateKey);
             }
         }
-        self.refuse_overlap(&level)?;
+        self.refuse_overlap(&level, Overlap::Refused)?;
         self.absorb(level);
         Ok(())
     }
 
     /// Rejects a key that both sets write, for sets that may both be executed. The keys of the
     /// smaller set are looked up in the larger one, so that nesting does not multiply the work.
-    fn refuse_overlap(&self, other: &Self) -> Result<(), RequestError> {
+    fn refuse_overlap(&self, other: &Self, overlap: Overlap) -> Result<(), RequestError> {
         let (small, large) =
             if self.puts.len() < other.puts.len() { (self, other) } else { (other, self) };
         let is_duplicate = small.puts.iter().any(|key| large.puts.contains(key))
-            || Self::is_any_deleted(self, other)
+            || overlap == Overlap::Refused && Self::is_any_deleted(self, other)
             || Self::is_any_deleted(other, self);
         if is_duplicate { Err(RequestError::DuplicateKey) } else { Ok(()) }
     }

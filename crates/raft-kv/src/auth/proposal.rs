@@ -1,7 +1,8 @@
 //! Proposals: a client's request as it is stored in the log, with its user.
 //!
 //! ```text
-//! proposal    [caller]  action
+//! proposal    [overlap]  [caller]  action
+//! overlap     version=1  kind=0x24
 //! caller      version=1  kind=0x21  user  auth_revision
 //! action      a command (command/bytes.rs), a change of users and roles (bytes.rs)
 //!             or of leases (../lease.rs), or to forget
@@ -14,6 +15,7 @@ use super::{AuthChange, Caller};
 use crate::codec::{Encode, Reader, Sink};
 use crate::command::bytes::{KIND_COMPACT, VERSION};
 use crate::lease::KIND_LEASE;
+use crate::validate::Overlap;
 use crate::{Command, DecodeError, LeaseChange};
 
 /// A client's request as it is stored in the log.
@@ -45,6 +47,7 @@ impl<'a> Proposal<'a> {
     ///
     /// Any [`DecodeError`]; the bytes are not applied.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let bytes = bytes.strip_prefix(&OVERLAP).unwrap_or(bytes);
         let (caller, bytes) = match bytes {
             [VERSION, KIND_CALLER, rest @ ..] => {
                 let mut reader = Reader::new(rest);
@@ -90,6 +93,18 @@ pub fn forget(revision: i64) -> Vec<u8> {
     proposal
 }
 
+/// Marks the proposal of a transaction in which a nested one deletes what an earlier one has put.
+/// A version before 0.3.0 stops at the mark; without it, that version alone would refuse the writes.
+#[doc(hidden)]
+pub fn overlapping(proposal: &[u8]) -> Vec<u8> {
+    [&OVERLAP, proposal].concat()
+}
+
+/// Whether a proposal has the mark of [`overlapping`].
+pub(crate) fn overlap_of(proposal: &[u8]) -> Overlap {
+    if proposal.starts_with(&OVERLAP) { Overlap::Allowed } else { Overlap::Refused }
+}
+
 /// Whether a proposal starts with a caller or is a compaction.
 pub(crate) fn is_compaction_or_signed(proposal: &[u8]) -> bool {
     matches!(proposal.get(1), Some(&(KIND_COMPACT | KIND_FORGET | KIND_CALLER)))
@@ -119,3 +134,4 @@ impl<T: Encode> Encode for WithCaller<'_, T> {
 pub(super) const KIND_AUTH: u8 = 0x20;
 const KIND_CALLER: u8 = 0x21;
 const KIND_FORGET: u8 = 0x23;
+const OVERLAP: [u8; 2] = [VERSION, 0x24];

@@ -10,11 +10,13 @@
 //!   and frees at most one segment of the history, some ten microseconds in all. A host may reclaim
 //!   more in idle time.
 //! * A change *at* the compacted revision stays, tombstones too: a watch from there still sees it.
+//!   It is *released*: the version that it replaced is dropped, and a tombstone no longer counts in
+//!   the size. Otherwise a full store would stay full, because it can make no later revision.
 //! * Nothing that can be read or digested depends on how far reclaiming has come, so nodes may
 //!   differ.
-//! * Each change is looked at once in its life, however often the store is compacted.
+//! * Each change is looked at twice at most in its life, however often the store is compacted.
 
-use super::{CHANGE_BYTES, Mvcc, Revision, SLOT_BYTES, version_bytes};
+use super::{CHANGE_BYTES, Change, Mvcc, Revision, SLOT_BYTES, Version, Written, version_bytes};
 use crate::{CompactionRequest, CompactionResponse, RequestError};
 
 impl Mvcc {
@@ -60,9 +62,11 @@ impl Mvcc {
         self.reclaim(usize::MAX);
     }
 
-    /// How many changes wait to be reclaimed.
+    /// How many changes wait to be reclaimed or released.
     pub(crate) fn reclaimable(&self) -> u64 {
-        self.history.number_at(self.compacted).saturating_sub(self.unreclaimed)
+        let kept = self.history.number_at(self.compacted);
+        let later = self.history.number_at(self.compacted.next());
+        kept.saturating_sub(self.unreclaimed) + later.saturating_sub(self.unreleased.max(kept))
     }
 
     /// How many changes are in the history, those that wait to be reclaimed included.
@@ -73,39 +77,79 @@ impl Mvcc {
     /// The oldest revision whose compaction frees this many bytes, or else the newest one; and the
     /// bytes that it frees.
     pub(crate) fn revision_that_frees(&self, bytes: u64) -> (Revision, u64) {
-        let mut freed = 0;
-        for change in self.changes_from(self.compacted) {
-            let revision = change.version.modified();
-            if freed >= bytes || revision == self.revision {
-                return (revision, freed);
+        let (mut last, mut freed) = (self.compacted.max(Revision::FRESH), 0);
+        for Change { version, replaced } in self.changes_from(self.compacted.next()) {
+            if freed >= bytes && version.modified() != last {
+                return (last, freed);
             }
-            freed += CHANGE_BYTES + change.replaced.as_ref().map_or(0, version_bytes);
+            last = version.modified();
+            freed += if version.is_tombstone() { tombstone_bytes(version) } else { CHANGE_BYTES };
+            freed += replaced.as_ref().filter(|old| !old.is_tombstone()).map_or(0, version_bytes);
         }
         (self.revision, freed)
     }
 
-    /// Reclaims at most `changes_max` changes; returns how many.
+    /// Reclaims or releases at most `changes_max` changes; returns how many.
     pub(crate) fn reclaim(&mut self, changes_max: usize) -> usize {
-        for reclaimed in 0..changes_max {
-            let next = self.history.get(self.unreclaimed);
-            let Some(change) = next.filter(|next| next.version.modified() < self.compacted) else {
-                return reclaimed;
-            };
-            self.bytes -= CHANGE_BYTES;
-            self.bytes -= change.replaced.as_ref().map_or(0, version_bytes);
-            if change.version.is_tombstone() {
-                let place = self.index.locate(change.version.key());
-                let newest = self.index.at(place).map(|newest| newest.links().change);
-                // If the key was created again, its next change holds the tombstone and its slot
-                // stays.
-                if newest == Some(self.unreclaimed) {
-                    self.bytes -= version_bytes(&change.version) + SLOT_BYTES;
-                    self.index.remove(place);
-                }
+        (0..changes_max).take_while(|_| self.reclaim_next() || self.release_next()).count()
+    }
+
+    /// Drops the oldest change if it is before the compacted revision; returns whether it was.
+    fn reclaim_next(&mut self) -> bool {
+        let next = self.history.get(self.unreclaimed);
+        let Some(change) = next.filter(|next| next.version.modified() < self.compacted) else {
+            return false;
+        };
+        let (version, replaced_bytes) =
+            (&change.version, change.replaced.as_ref().map_or(0, version_bytes));
+        self.bytes -= CHANGE_BYTES + replaced_bytes;
+        if version.is_tombstone() {
+            if self.unreclaimed < self.unreleased {
+                self.released_bytes -= tombstone_bytes(version);
             }
-            self.unreclaimed += 1;
-            self.history.forget_below(self.unreclaimed);
+            let place = self.index.locate(version.key());
+            let newest = self.index.at(place).map(|newest| newest.links().change);
+            // If the key was created again, its next change holds the tombstone and its slot stays.
+            if newest == Some(self.unreclaimed) {
+                self.bytes -= version_bytes(version) + SLOT_BYTES;
+                self.index.remove(place);
+            }
         }
-        changes_max
+        // The change stays until its whole segment is compacted, but only its numbers are needed.
+        if version_bytes(version) + replaced_bytes > LINGERING_BYTES_MAX {
+            let version =
+                Version::new(&[], version.modified(), Written::TOMBSTONE, version.links());
+            *self.history.get_mut(self.unreclaimed) = Change { version, replaced: None };
+        }
+        self.unreclaimed += 1;
+        self.history.forget_below(self.unreclaimed);
+        true
+    }
+
+    /// Releases the next change at the compacted revision; returns whether there was one.
+    fn release_next(&mut self) -> bool {
+        let number = self.unreleased.max(self.unreclaimed);
+        let next = self.history.get(number);
+        let Some(change) = next.filter(|next| next.version.modified() == self.compacted) else {
+            return false;
+        };
+        if change.version.is_tombstone() {
+            self.released_bytes += tombstone_bytes(&change.version);
+        }
+        // If the revision changed a key twice, watches still read the first version.
+        if let Some(old) = change.replaced.as_ref().filter(|old| old.modified() < self.compacted) {
+            self.bytes -= version_bytes(old);
+            self.history.get_mut(number).replaced = None;
+        }
+        self.unreleased = number + 1;
+        true
     }
 }
+
+/// All that remains of a deleted key.
+fn tombstone_bytes(tombstone: &Version) -> u64 {
+    CHANGE_BYTES + SLOT_BYTES + version_bytes(tombstone)
+}
+
+/// A reclaimed change with larger versions drops them at once, and not with its segment.
+const LINGERING_BYTES_MAX: u64 = 8 << 10;

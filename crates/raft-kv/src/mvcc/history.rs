@@ -9,7 +9,8 @@
 //!   its key, laid out so that n changes of one key are crossed in O(log n) steps (Myers, "An
 //!   applicative random-access stack", 1983). A key written a million times does not make its
 //!   readers slow.
-//! * Full segments are shared and never change: to freeze the history is to clone their pointers.
+//! * Full segments and their list are shared, and copied before a change: to freeze the history is
+//!   to clone a pointer and the changes after the last full segment.
 //!
 //! Invariant: the changes that [`get`](History::get) finds include all whose revision is at or
 //! above the compacted one.
@@ -17,6 +18,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::as_u64;
 use super::revision::{ChangeNumber, Revision};
 use super::version::{Links, Version};
 
@@ -24,7 +26,8 @@ use super::version::{Links, Version};
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub(crate) version: Version,
-    /// The previous version of the key, which may be a tombstone; `None` if the index had none.
+    /// The previous version of the key, which may be a tombstone; `None` if the index had none,
+    /// or if it is compacted.
     pub(crate) replaced: Option<Version>,
 }
 
@@ -32,11 +35,13 @@ pub(crate) struct Change {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     /// The full segments, with [`SEGMENT_CHANGES`] changes each, oldest first.
-    segments: VecDeque<Arc<[Change]>>,
+    segments: Arc<VecDeque<Arc<[Change]>>>,
     /// The changes after them.
     tail: Vec<Change>,
     /// The number of the first change of the first segment, or of the tail if there is none.
     first: ChangeNumber,
+    /// The bytes that were copied because a frozen history shared them.
+    pub(super) copied: u64,
 }
 
 /// The number of changes in a segment. It limits how much of the tail a freeze copies, and how much
@@ -64,14 +69,32 @@ impl History {
         assert_eq!(version.links().change, self.next(), "a version knows the change that wrote it");
         self.tail.push(Change { version, replaced });
         if self.tail.len() == SEGMENT_CHANGES {
-            self.segments.push_back(self.tail.drain(..).collect());
+            let segment = self.tail.drain(..).collect();
+            self.segments_mut().push_back(segment);
         }
+    }
+
+    /// A change that is not forgotten, so that a compaction can drop its versions.
+    pub(super) fn get_mut(&mut self, number: ChangeNumber) -> &mut Change {
+        let index = usize::try_from(number - self.first).expect("the change is in memory");
+        let (segment, inside) = (index / SEGMENT_CHANGES, index % SEGMENT_CHANGES);
+        if segment == self.segments.len() {
+            return &mut self.tail[inside];
+        }
+        &mut Arc::make_mut(&mut self.segments_mut()[segment])[inside]
+    }
+
+    fn segments_mut(&mut self) -> &mut VecDeque<Arc<[Change]>> {
+        if Arc::strong_count(&self.segments) > 1 {
+            self.copied += as_u64(self.segments.len() * size_of::<Arc<[Change]>>());
+        }
+        Arc::make_mut(&mut self.segments)
     }
 
     /// Forgets the oldest segment, if all its changes are below `end`.
     pub(crate) fn forget_below(&mut self, end: ChangeNumber) {
         let len = u64::try_from(SEGMENT_CHANGES).expect("a length fits in 64 bits");
-        if end - self.first >= len && self.segments.pop_front().is_some() {
+        if end - self.first >= len && self.segments_mut().pop_front().is_some() {
             self.first += len;
         }
     }

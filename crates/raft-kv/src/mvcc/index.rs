@@ -18,8 +18,10 @@
 use core::mem;
 use std::sync::Arc;
 
+use super::as_u64;
 use super::node::{Child, Item, Node};
 use super::range::KeyRange;
+use super::revision::Revision;
 use super::version::Version;
 
 /// Every key with its newest version.
@@ -28,6 +30,8 @@ pub(crate) struct Index {
     root: Node<Block>,
     /// How many keys exist.
     live: usize,
+    /// The bytes of the nodes that writes have copied because a frozen index shared them.
+    pub(super) copied: u64,
 }
 
 type Leaf = Child<Version>;
@@ -57,6 +61,19 @@ impl Item for Version {
     fn live(&self) -> usize {
         usize::from(!self.is_tombstone())
     }
+
+    fn modified(&self) -> Revision {
+        self.modified()
+    }
+}
+
+/// The node of a child, to write a version of this revision into it.
+fn open<'a, T: Item>(child: &'a mut Child<T>, at: Revision, copied: &mut u64) -> &'a mut Node<T> {
+    child.modified = child.modified.max(at);
+    if Arc::strong_count(&child.node) > 1 {
+        *copied += as_u64(child.node.items().len() * (size_of::<T>() + size_of::<u64>()));
+    }
+    Arc::make_mut(&mut child.node)
 }
 
 impl Index {
@@ -91,8 +108,8 @@ impl Index {
             return None;
         }
         let is_live = !newest.is_tombstone();
-        let leaves = Arc::make_mut(&mut self.root.item_mut(place.block).node);
-        let slots = Arc::make_mut(&mut leaves.item_mut(place.leaf).node);
+        let leaves = open(self.root.item_mut(place.block), newest.modified(), &mut self.copied);
+        let slots = open(leaves.item_mut(place.leaf), newest.modified(), &mut self.copied);
         let replaced = match place.slot {
             Ok(slot) => {
                 let slot = slots.item_mut(slot);
@@ -152,6 +169,16 @@ impl Index {
             .filter(|(leaf, _)| leaf.live > 0)
             .flat_map(|(_, slots)| slots)
             .filter(|slot| !slot.is_tombstone())
+    }
+
+    /// The slots of a range, without the leaves in which no key has changed since a revision.
+    pub(crate) fn slots_changed_since<'a>(
+        &'a self,
+        range: KeyRange<'_>,
+        since: Revision,
+    ) -> impl Iterator<Item = &'a Version> + use<'a> {
+        let leaves = self.leaves(self.edges(range));
+        leaves.filter(move |(leaf, _)| leaf.modified >= since).flat_map(|(_, slots)| slots)
     }
 
     /// The leaves of a range, shared, and the place of its first slot in the first of them.

@@ -11,6 +11,7 @@
 use core::cmp::Ordering;
 use std::sync::Arc;
 
+use super::Revision;
 use crate::SharedBytes;
 
 /// A sorted vector of items with keys.
@@ -29,6 +30,9 @@ pub(super) trait Item: Clone {
 
     /// The number of existing keys in the item.
     fn live(&self) -> usize;
+
+    /// A revision after which no key in the item has changed.
+    fn modified(&self) -> Revision;
 }
 
 /// A node inside a node.
@@ -38,6 +42,8 @@ pub(super) struct Child<T> {
     first: SharedBytes,
     /// How many keys that exist are inside.
     pub(super) live: usize,
+    /// No key inside has changed after this revision.
+    pub(super) modified: Revision,
     pub(super) node: Arc<Node<T>>,
 }
 
@@ -201,6 +207,7 @@ impl<T: Item> Node<Child<T>> {
         let upper = self.remove(lower + 1);
         let child = &mut self.items[lower];
         child.live += upper.live;
+        child.modified = child.modified.max(upper.modified);
         Arc::make_mut(&mut child.node).append(&upper.node);
     }
 }
@@ -209,7 +216,8 @@ impl<T: Item> Child<T> {
     /// Wraps a node that has items.
     pub(super) fn new(node: Node<T>) -> Self {
         let first = SharedBytes::from(node.items[0].key());
-        Self { first, live: node.count_live(), node: Arc::new(node) }
+        let modified = node.items.iter().map(Item::modified).fold(Revision::NEVER, Ord::max);
+        Self { first, live: node.count_live(), modified, node: Arc::new(node) }
     }
 }
 
@@ -220,6 +228,10 @@ impl<T: Item> Item for Child<T> {
 
     fn live(&self) -> usize {
         self.live
+    }
+
+    fn modified(&self) -> Revision {
+        self.modified
     }
 }
 
@@ -258,6 +270,7 @@ impl<T: Item> Child<T> {
         self.node.check();
         assert!(!self.node.items.is_empty(), "no child is empty");
         assert_eq!(self.live, self.node.count_live(), "a child knows how many of its keys exist");
+        assert!(self.node.items.iter().all(|item| item.modified() <= self.modified));
         let first = self.node.items[0].key();
         assert!(before < Some(first), "keys ascend from child to child");
         assert!(before < Some(&self.first), "first is above what is before");

@@ -5,8 +5,9 @@
 //! * Filters and sorting work on references; only the keys in the answer are cloned.
 
 use core::cmp::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::{Mvcc, Revision, Version};
+use super::{ChangeNumber, Mvcc, Revision, Version, as_u64};
 use crate::{RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
 
 /// The keys that `key` and `range_end` of a request select.
@@ -38,6 +39,26 @@ impl<'a> KeyRange<'a> {
     }
 }
 
+/// The state that a range reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum At {
+    /// The state at the end of a revision.
+    Revision(Revision),
+    /// The state before a change of the newest revision, when the range had `count` keys.
+    Change { number: ChangeNumber, count: usize },
+}
+
+impl At {
+    pub(super) const NEWEST: Self = Self::Revision(Revision::NEWEST);
+}
+
+/// The keys of an answer, in its order.
+pub(super) struct Found<'a> {
+    pub(super) versions: Vec<&'a Version>,
+    pub(super) more: bool,
+    pub(super) count: i64,
+}
+
 impl Mvcc {
     /// Answers a range.
     ///
@@ -47,40 +68,61 @@ impl Mvcc {
     /// [`RangeRequest::validate`].
     pub(crate) fn range(&self, request: &RangeRequest<'_>) -> Result<RangeResponse, RequestError> {
         request.validate()?;
-        let at = self.revision_of(request.revision)?;
-        let range = KeyRange::new(request.key, request.range_end);
-        let mut response = RangeResponse { revision: self.revision.get(), ..Default::default() };
-        if request.count_only {
-            response.count = as_count(self.count(range, at));
-            return Ok(response);
-        }
-        let limit = usize::try_from(request.limit).unwrap_or(0);
-        let (mut found, count) = self.fetch(request, range, at, fetch_max(request, limit));
-        response.count = as_count(count);
-        if has_filters(request) {
-            found.retain(|version| passes(request, version));
-        }
-        sort(request, &mut found);
-        if limit > 0 && found.len() > limit {
-            found.truncate(limit);
-            response.more = true;
-        }
+        let at = At::Revision(self.revision_of(request.revision)?);
+        let Found { versions, more, count } = self.find(request, at, &AtomicBool::new(false));
         let kv = if request.keys_only { Version::key_only } else { Version::key_value };
-        response.kvs = found.into_iter().map(kv).collect::<Vec<_>>();
-        Ok(response)
+        let kvs = versions.into_iter().map(kv).collect();
+        Ok(RangeResponse { revision: self.revision.get(), kvs, more, count })
     }
 
-    /// Whether a range is answered within a few hundred steps, wherever it is.
-    pub(crate) fn is_short(&self, request: &RangeRequest<'_>) -> bool {
+    /// Finds the keys of a valid range. Once `stop` is set, it soon returns a wrong result.
+    pub(super) fn find(&self, request: &RangeRequest<'_>, at: At, stop: &AtomicBool) -> Found<'_> {
         let range = KeyRange::new(request.key, request.range_end);
-        if self.index.count_leaves(range) <= SHORT_LEAVES {
-            return true;
+        let limit = usize::try_from(request.limit).unwrap_or(0);
+        let max = if request.count_only { 0 } else { fetch_max(request, limit) };
+        let mut versions = match (at == At::NEWEST, is_by_key_descending(request)) {
+            (true, false) => fetch(self.keys_now(range), max, stop),
+            (true, true) => fetch(self.keys_now(range).rev(), max, stop),
+            (false, false) => fetch(self.keys_at(range, at), max, stop),
+            (false, true) => fetch(self.keys_at(range, at).rev(), max, stop),
+        };
+        let count = if versions.len() < max { versions.len() } else { self.count(range, at) };
+        if has_filters(request) {
+            versions.retain(|version| passes(request, version));
+        }
+        let more = limit > 0 && versions.len() > limit;
+        let returned = if more { limit } else { versions.len() };
+        sort(request, &mut versions, returned, stop);
+        versions.truncate(returned);
+        Found { versions, more, count: as_count(count) }
+    }
+
+    /// Whether a range is answered within some ten microseconds, wherever it is.
+    pub(crate) fn is_short(&self, request: &RangeRequest<'_>) -> bool {
+        self.keys_visited(request) <= SHORT_KEYS
+    }
+
+    /// About how many keys the answer to a range has to visit.
+    pub(crate) fn keys_visited(&self, request: &RangeRequest<'_>) -> u64 {
+        if request.range_end.is_empty() {
+            return 1;
         }
         let is_newest = request.revision <= 0 || request.revision == self.revision.get();
-        let returned = usize::try_from(request.limit).unwrap_or(0);
-        let is_limited =
-            (1..=SHORT_KEYS).contains(&returned) && fetch_max(request, returned) != usize::MAX;
-        is_newest && (request.count_only || is_limited)
+        let range = KeyRange::new(request.key, request.range_end);
+        let max = fetch_max(request, usize::try_from(request.limit).unwrap_or(0));
+        let keys = if !is_newest {
+            // The index does not count the tombstones, which an old revision has to visit.
+            self.index.count_live(range).max(self.index.count_leaves(range) * LEAF_KEYS)
+        } else if request.count_only {
+            0
+        } else if max <= LEAF_KEYS {
+            max
+        } else {
+            self.index.count_live(range).max(self.index.count_leaves(range)).min(max)
+        };
+        // Even a few values may take long to compare.
+        let is_by_value = request.sort_target == SortTarget::Value;
+        as_u64(keys).max(if is_by_value { SHORT_KEYS + 1 } else { SEARCH_KEYS })
     }
 
     /// The revision to read at: the newest for 0 and below. Future and compacted revisions are
@@ -110,12 +152,28 @@ impl Mvcc {
     pub(super) fn keys_at<'a>(
         &'a self,
         range: KeyRange<'_>,
-        at: Revision,
+        at: At,
     ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
         self.index.slots(range).filter_map(move |newest| {
-            let version = self.history.version_at(newest, at)?;
+            let version = match at {
+                At::Revision(revision) => self.history.version_at(newest, revision)?,
+                At::Change { number, .. } => self.version_before(newest, number)?,
+            };
             (!version.is_tombstone()).then_some(version)
         })
+    }
+
+    /// Goes back from the newest version of a key to before a change of the newest revision.
+    fn version_before<'a>(
+        &'a self,
+        newest: &'a Version,
+        number: ChangeNumber,
+    ) -> Option<&'a Version> {
+        let mut version = newest;
+        while version.modified() == self.revision && version.links().change >= number {
+            version = self.history.get(version.links().change)?.replaced.as_ref()?;
+        }
+        Some(version)
     }
 
     /// The keys of a range now, in order.
@@ -126,32 +184,17 @@ impl Mvcc {
         self.index.live_slots(range)
     }
 
-    fn count(&self, range: KeyRange<'_>, at: Revision) -> usize {
-        if at == Revision::NEWEST {
-            self.index.count_live(range)
-        } else {
-            self.keys_at(range, at).count()
+    fn count(&self, range: KeyRange<'_>, at: At) -> usize {
+        match at {
+            At::NEWEST => self.index.count_live(range),
+            At::Revision(_) => self.keys_at(range, at).count(),
+            At::Change { count, .. } => count,
         }
     }
+}
 
-    /// The first `max` keys of a range in the order of the keys, from its end if the answer
-    /// descends, and how many there are without `max`.
-    fn fetch<'a>(
-        &'a self,
-        request: &RangeRequest<'_>,
-        range: KeyRange<'_>,
-        at: Revision,
-        max: usize,
-    ) -> (Vec<&'a Version>, usize) {
-        let found: Vec<_> = match (at == Revision::NEWEST, is_by_key_descending(request)) {
-            (true, false) => self.keys_now(range).take(max).collect(),
-            (true, true) => self.keys_now(range).rev().take(max).collect(),
-            (false, false) => self.keys_at(range, at).take(max).collect(),
-            (false, true) => self.keys_at(range, at).rev().take(max).collect(),
-        };
-        let count = if found.len() < max { found.len() } else { self.count(range, at) };
-        (found, count)
-    }
+fn fetch<T>(keys: impl Iterator<Item = T>, max: usize, stop: &AtomicBool) -> Vec<T> {
+    keys.take(max).take_while(|_| !stop.load(Relaxed)).collect()
 }
 
 /// How many keys the walk needs: one more than the limit tells whether there are more.
@@ -190,8 +233,8 @@ fn is_by_key_descending(request: &RangeRequest<'_>) -> bool {
     (request.sort_order, request.sort_target) == (SortOrder::Descend, SortTarget::Key)
 }
 
-/// Sorts versions that are in key order; equal ones stay in key order.
-fn sort(request: &RangeRequest<'_>, found: &mut [&Version]) {
+/// Brings the `first` versions of the answer to the front, in order; equal ones are in key order.
+fn sort(request: &RangeRequest<'_>, found: &mut [&Version], first: usize, stop: &AtomicBool) {
     let by: fn(&Version, &Version) -> Ordering = match request.sort_target {
         // `fetch` returned the keys in this order already.
         SortTarget::Key | SortTarget::Unrecognized => return,
@@ -200,11 +243,23 @@ fn sort(request: &RangeRequest<'_>, found: &mut [&Version]) {
         SortTarget::Mod => |one, two| one.modified().cmp(&two.modified()),
         SortTarget::Value => |one, two| one.written().value.cmp(two.written().value),
     };
-    match request.sort_order {
-        SortOrder::None | SortOrder::Ascend | SortOrder::Unrecognized => {
-            found.sort_by(|one, two| by(one, two));
+    let descends = request.sort_order == SortOrder::Descend;
+    let order = |one: &&Version, two: &&Version| {
+        let order = if descends { by(two, one) } else { by(one, two) };
+        order.then_with(|| one.key().cmp(two.key()))
+    };
+    if first < found.len() && !stop.load(Relaxed) {
+        found.select_nth_unstable_by(first, order);
+    }
+    // The list is sorted in parts, so that the work can stop between two of them.
+    let mut parts = vec![&mut found[..first]];
+    while let Some(part) = parts.pop().filter(|_| !stop.load(Relaxed)) {
+        if part.len() <= SORTED_AT_ONCE_MAX {
+            part.sort_unstable_by(order);
+        } else {
+            let (lower, _, upper) = part.select_nth_unstable_by(part.len() / 2, order);
+            parts.extend([lower, upper]);
         }
-        SortOrder::Descend => found.sort_by(|one, two| by(two, one)),
     }
 }
 
@@ -212,7 +267,11 @@ pub(super) fn as_count(len: usize) -> i64 {
     i64::try_from(len).expect("memory holds fewer than 2^63 keys")
 }
 
-/// A range over at most this many leaves, about two thousand keys, is short.
-const SHORT_LEAVES: usize = 16;
-/// A range that returns at most this many keys is short.
-const SHORT_KEYS: usize = 1000;
+/// A read that visits at most this many keys is short.
+pub(crate) const SHORT_KEYS: u64 = 2048;
+/// The keys of a leaf that is half full.
+const LEAF_KEYS: usize = 64;
+/// To find both ends of a range takes about as long as to visit this many keys.
+const SEARCH_KEYS: u64 = 8;
+/// To sort this many keys takes some milliseconds.
+const SORTED_AT_ONCE_MAX: usize = 8192;

@@ -5,16 +5,17 @@
 //! the same however large the values are, and however slowly the client takes them.
 //!
 //! * Only answers in the order of the index, from the newest revision, are read from it. Others are
-//!   lists already: sorted, filtered or old keys have to be found first.
+//!   lists with a pointer for each key: sorted, filtered or old keys have to be found first.
 //! * Leaves are shared with the store. What is overwritten meanwhile stays in memory until the
 //!   reader is past it.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::vec;
 
 use super::node::Node;
-use super::range::{as_count, has_filters};
-use super::{KeyRange, Mvcc, Revision, Version};
+use super::range::{At, Found, as_count, has_filters};
+use super::{KeyRange, Mvcc, Version, as_u64};
 use crate::{KeyValue, RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
 
 /// The answer to a range, whose keys are read one by one.
@@ -50,6 +51,7 @@ pub struct RangeReader {
 #[derive(Clone, Debug)]
 enum Keys {
     Listed(vec::IntoIter<KeyValue>),
+    Found { versions: vec::IntoIter<Version>, keys_only: bool },
     Frozen(FrozenKeys),
 }
 
@@ -65,10 +67,37 @@ struct FrozenKeys {
 
 impl RangeReader {
     /// Calls `look` for each remaining key, without advancing the reader.
-    pub fn for_each_left(&self, look: impl FnMut(&KeyValue)) {
+    pub fn for_each_left(&self, mut look: impl FnMut(&KeyValue)) {
         match &self.keys {
             Keys::Listed(kvs) => kvs.as_slice().iter().for_each(look),
+            Keys::Found { versions, keys_only } => {
+                versions.as_slice().iter().for_each(|found| look(&key_value(found, *keys_only)));
+            }
             Keys::Frozen(keys) => keys.each_left(look),
+        }
+    }
+
+    /// The memory of the list of remaining keys, without what it shares with the store.
+    pub fn list_bytes(&self) -> u64 {
+        as_u64(match &self.keys {
+            Keys::Listed(kvs) => size_of_val(kvs.as_slice()),
+            Keys::Found { versions, .. } => size_of_val(versions.as_slice()),
+            Keys::Frozen(keys) => size_of_val(keys.leaves.as_slice()),
+        })
+    }
+
+    pub(super) fn of(revision: i64, found: Found<'_>, keys_only: bool) -> Self {
+        let Found { versions, more, count } = found;
+        let mut versions: Vec<Version> = versions.into_iter().cloned().collect();
+        // A limit or a filter may have left little of a long list.
+        if versions.capacity() > SPARE_KEYS_MAX + versions.len() {
+            versions.shrink_to_fit();
+        }
+        Self {
+            revision,
+            more,
+            count,
+            keys: Keys::Found { versions: versions.into_iter(), keys_only },
         }
     }
 }
@@ -79,6 +108,7 @@ impl Iterator for RangeReader {
     fn next(&mut self) -> Option<KeyValue> {
         match &mut self.keys {
             Keys::Listed(kvs) => kvs.next(),
+            Keys::Found { versions, keys_only } => Some(key_value(&versions.next()?, *keys_only)),
             Keys::Frozen(keys) => keys.next(),
         }
     }
@@ -91,15 +121,18 @@ impl From<RangeResponse> for RangeReader {
     }
 }
 
-impl FrozenKeys {
-    fn key_value(&self, version: &Version) -> KeyValue {
-        if self.keys_only { version.key_only() } else { version.key_value() }
-    }
+/// The unused capacity that a list may keep.
+const SPARE_KEYS_MAX: usize = 128;
 
+fn key_value(version: &Version, keys_only: bool) -> KeyValue {
+    if keys_only { version.key_only() } else { version.key_value() }
+}
+
+impl FrozenKeys {
     fn each_left(&self, mut look: impl FnMut(&KeyValue)) {
         let slots = self.leaves.as_slice().iter().flat_map(|leaf| leaf.items()).skip(self.slot);
         let live = slots.filter(|slot| !slot.is_tombstone()).take(self.left);
-        live.for_each(|slot| look(&self.key_value(slot)));
+        live.for_each(|slot| look(&key_value(slot, self.keys_only)));
     }
 
     fn next(&mut self) -> Option<KeyValue> {
@@ -112,7 +145,7 @@ impl FrozenKeys {
             };
             self.slot += 1;
             if !slot.is_tombstone() {
-                let kv = self.key_value(slot);
+                let kv = key_value(slot, self.keys_only);
                 self.left -= 1;
                 return Some(kv);
             }
@@ -130,14 +163,25 @@ impl Mvcc {
     pub(crate) fn read_range(
         &self,
         request: &RangeRequest<'_>,
+        stop: &AtomicBool,
     ) -> Result<RangeReader, RequestError> {
+        request.validate()?;
+        Ok(self.read_at(request, At::Revision(self.revision_of(request.revision)?), stop))
+    }
+
+    pub(super) fn read_at(
+        &self,
+        request: &RangeRequest<'_>,
+        at: At,
+        stop: &AtomicBool,
+    ) -> RangeReader {
         let is_in_order = request.sort_target == SortTarget::Key
             && matches!(request.sort_order, SortOrder::None | SortOrder::Ascend);
-        let is_newest = self.revision_of(request.revision) == Ok(Revision::NEWEST);
-        if !is_in_order || !is_newest || has_filters(request) || request.count_only {
-            return self.range(request).map(Into::into);
+        let is_plain = is_in_order && !has_filters(request) && !request.count_only;
+        if !is_plain || at != At::NEWEST || self.is_short(request) {
+            let found = self.find(request, at, stop);
+            return RangeReader::of(self.revision.get(), found, request.keys_only);
         }
-        request.validate()?;
         let range = KeyRange::new(request.key, request.range_end);
         let (leaves, slot) = self.index.share_leaves(range);
         let count = self.index.count_live(range);
@@ -145,11 +189,11 @@ impl Mvcc {
         let left = if limit > 0 { count.min(limit) } else { count };
         let keys =
             FrozenKeys { leaves: leaves.into_iter(), slot, left, keys_only: request.keys_only };
-        Ok(RangeReader {
+        RangeReader {
             revision: self.revision.get(),
             more: left < count,
             count: as_count(count),
             keys: Keys::Frozen(keys),
-        })
+        }
     }
 }

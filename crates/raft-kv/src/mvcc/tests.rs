@@ -21,19 +21,19 @@ impl Random {
 
 fn put(mvcc: &mut Mvcc, key: &[u8], value: &[u8]) {
     let put = PutRequest { key, value, ..PutRequest::default() };
-    mvcc.apply(&Command::Put(put), &Leases::default()).unwrap();
+    mvcc.apply(&Command::Put(put), &Leases::default(), &mut Detail::Whole).unwrap();
 }
 
 fn delete(mvcc: &mut Mvcc, key: &[u8], range_end: &[u8]) {
     let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
-    mvcc.apply(&Command::DeleteRange(delete), &Leases::default()).unwrap();
+    mvcc.apply(&Command::DeleteRange(delete), &Leases::default(), &mut Detail::Whole).unwrap();
 }
 
 /// Compacts at `behind` revisions before the newest.
 fn compact(mvcc: &mut Mvcc, behind: i64) {
     let revision = mvcc.revision.get() - behind;
     let compact = CompactionRequest { revision, physical: false };
-    mvcc.apply(&Command::Compact(compact), &Leases::default()).unwrap();
+    mvcc.apply(&Command::Compact(compact), &Leases::default(), &mut Detail::Whole).unwrap();
 }
 
 fn key(number: u64) -> Vec<u8> {
@@ -50,6 +50,11 @@ fn check(mvcc: &Mvcc) {
         CHANGE_BYTES + change.replaced.as_ref().map_or(0, version_bytes)
     });
     assert_eq!(mvcc.bytes, in_index + changes.sum::<u64>(), "bytes are counted in and out");
+    let released =
+        (mvcc.unreclaimed..mvcc.unreleased).filter_map(|number| mvcc.history.get(number));
+    let tombstones = released.filter(|change| change.version.is_tombstone());
+    let bytes = tombstones.map(|change| CHANGE_BYTES + SLOT_BYTES + version_bytes(&change.version));
+    assert_eq!(mvcc.released_bytes, bytes.sum::<u64>());
 }
 
 fn digest(mvcc: &Mvcc) -> u64 {
@@ -225,7 +230,7 @@ fn a_reader_gives_what_the_range_lists() {
             ..RangeRequest::default()
         };
         let listed = mvcc.range(&request).unwrap();
-        let reader = mvcc.read_range(&request).unwrap();
+        let reader = mvcc.read_range(&request, &false.into()).unwrap();
         let head = (reader.revision, reader.more, reader.count);
         assert_eq!(head, (listed.revision, listed.more, listed.count));
         put(&mut mvcc, &key(random.below(500)), b"new");
@@ -236,4 +241,43 @@ fn a_reader_gives_what_the_range_lists() {
         assert_eq!(seen, listed.kvs);
         assert_eq!(reader.collect::<Vec<_>>(), listed.kvs);
     }
+}
+
+#[test]
+fn a_compaction_at_a_deletion_frees_all_and_changes_no_hash() {
+    for value in [&[][..], &[7; 10_000]] {
+        let mut mvcc = Mvcc::default();
+        (0..300).for_each(|number| put(&mut mvcc, &key(number), value));
+        delete(&mut mvcc, b"key/", b"key0");
+        let (revision, freed) = mvcc.revision_that_frees(mvcc.bytes() / 2);
+        assert_eq!((revision, freed), (mvcc.revision, mvcc.bytes()));
+        compact(&mut mvcc, 0);
+        let (frozen, before) = (mvcc.clone(), digest(&mvcc));
+        while mvcc.reclaimable() > 0 {
+            mvcc.reclaim(7);
+            check(&mvcc);
+        }
+        assert_eq!((mvcc.bytes(), digest(&mvcc), digest(&frozen)), (0, before, before));
+        let kept = (0..mvcc.history.next()).filter_map(|number| mvcc.history.get(number));
+        assert!(kept.map(|change| change.version.content_len()).all(|len| len < 100));
+        put(&mut mvcc, &key(5), b"again");
+        compact(&mut mvcc, 0);
+        mvcc.reclaim(usize::MAX);
+        check(&mvcc);
+        assert_eq!((mvcc.released_bytes, mvcc.keys()), (0, 1));
+    }
+}
+
+#[test]
+fn a_watch_finds_its_few_events_without_a_pass_over_the_others() {
+    let (mut mvcc, mut random) = (Mvcc::default(), Random(3));
+    (0..2000).for_each(|number| put(&mut mvcc, &key(number * 7 % 2000), b""));
+    let since = mvcc.revision.get() + 1;
+    for step in 0..3000 {
+        let number = random.below(1000) + if step % 300 == 0 { 0 } else { 1000 };
+        put(&mut mvcc, &key(number), b"");
+    }
+    let changes = View(mvcc.into()).few_changes((&key(0), &key(1000)), since, 50).unwrap().unwrap();
+    let found = changes.events().map(|event| event.kv.mod_revision - since);
+    assert!(found.eq((0..3000).step_by(300)));
 }

@@ -10,7 +10,7 @@
 //! 3. *Execute*: cannot fail. All writes share one revision.
 
 use super::range::as_count;
-use super::{KeyRange, Mvcc, Revision, Version, Written};
+use super::{Detail, KeyRange, Mvcc, Revision, Version, Written, as_u64};
 use crate::lease::Leases;
 use crate::validate::Limits;
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 type Path = Vec<bool>;
 
 impl Mvcc {
-    /// Applies a command.
+    /// Applies a command that has passed validation.
     ///
     /// # Errors
     ///
@@ -32,8 +32,8 @@ impl Mvcc {
         &mut self,
         command: &Command<'_>,
         leases: &Leases,
+        detail: &mut Detail,
     ) -> Result<Response, RequestError> {
-        command.validate(&Limits::NONE)?;
         let revision = self.revision.next();
         match command {
             Command::Put(request) => {
@@ -42,11 +42,16 @@ impl Mvcc {
                 Ok(Response::Put(self.execute_put(revision, request)))
             }
             Command::DeleteRange(request) => {
-                Ok(Response::DeleteRange(self.execute_delete_range(revision, request)))
+                Ok(Response::DeleteRange(self.execute_delete_range(revision, request, detail)))
             }
             Command::Txn(request) => {
                 let path = self.check_txn(request, leases)?;
-                Ok(Response::Txn(self.execute_txn(revision, request, &mut path.into_iter())))
+                Ok(Response::Txn(self.execute_txn(
+                    revision,
+                    request,
+                    &mut path.into_iter(),
+                    detail,
+                )))
             }
             Command::Compact(request) => self.compact(request).map(Response::Compact),
         }
@@ -58,25 +63,27 @@ impl Mvcc {
     ///
     /// Any [`RequestError`].
     pub(crate) fn read_txn(&self, request: &TxnRequest<'_>) -> Result<TxnResponse, RequestError> {
+        let (succeeded, ranges) = self.check_read_txn(request)?;
+        let responses = ranges.map(|range| self.range(range).map(ResponseOp::Range));
+        let responses = responses.collect::<Result<_, _>>()?;
+        Ok(TxnResponse { revision: self.revision.get(), succeeded, responses })
+    }
+
+    /// Whether the compares of a transaction that writes nothing hold, and the ranges to read.
+    pub(super) fn check_read_txn<'a>(
+        &self,
+        request: &'a TxnRequest<'a>,
+    ) -> Result<(bool, impl Iterator<Item = &'a RangeRequest<'a>> + use<'a>), RequestError> {
         if !request.is_read_only() {
             return Err(RequestError::WriteInQuery);
         }
         request.validate(&Limits::NONE)?;
         let succeeded = self.holds(request);
-        let mut responses = Vec::new();
-        for op in branch(request, succeeded) {
-            match op {
-                RequestOp::Range(range) => {
-                    self.check_range(range)?;
-                    responses.push(ResponseOp::Range(self.range(range)?));
-                }
-                RequestOp::Put(_)
-                | RequestOp::DeleteRange(_)
-                | RequestOp::Txn(_)
-                | RequestOp::Unset => return Err(RequestError::WriteInQuery),
-            }
-        }
-        Ok(TxnResponse { revision: self.revision.get(), succeeded, responses })
+        let ranges = branch(request, succeeded)
+            .iter()
+            .filter_map(|op| if let RequestOp::Range(range) = op { Some(range) } else { None });
+        ranges.clone().try_for_each(|range| self.check_range(range))?;
+        Ok((succeeded, ranges))
     }
 
     /// Steps one and two of a transaction.
@@ -175,10 +182,12 @@ impl Mvcc {
         &mut self,
         revision: Revision,
         request: &DeleteRangeRequest<'_>,
+        detail: &mut Detail,
     ) -> DeleteRangeResponse {
         let range = KeyRange::new(request.key, request.range_end);
         let found: Vec<_> = self.keys_now(range).cloned().collect();
-        let prev_kvs = found.iter().filter(|_| request.prev_kv).map(Version::key_value).collect();
+        let is_listed = request.prev_kv && detail.allows(|| as_u64(found.len()));
+        let prev_kvs = found.iter().filter(|_| is_listed).map(Version::key_value).collect();
         for version in &found {
             self.delete(revision, version.key());
         }
@@ -194,20 +203,21 @@ impl Mvcc {
         revision: Revision,
         request: &TxnRequest<'_>,
         path: &mut impl Iterator<Item = bool>,
+        detail: &mut Detail,
     ) -> TxnResponse {
         let succeeded = path.next().expect(ON_THE_PATH);
         let ops = branch(request, succeeded);
         let mut responses = Vec::with_capacity(ops.len());
         for op in ops {
             responses.push(match op {
-                RequestOp::Range(range) => {
-                    ResponseOp::Range(self.range(range).expect("checked before the first write"))
-                }
+                RequestOp::Range(range) => ResponseOp::Range(self.range_in_txn(range, detail)),
                 RequestOp::Put(put) => ResponseOp::Put(self.execute_put(revision, put)),
                 RequestOp::DeleteRange(delete) => {
-                    ResponseOp::DeleteRange(self.execute_delete_range(revision, delete))
+                    ResponseOp::DeleteRange(self.execute_delete_range(revision, delete, detail))
                 }
-                RequestOp::Txn(inner) => ResponseOp::Txn(self.execute_txn(revision, inner, path)),
+                RequestOp::Txn(inner) => {
+                    ResponseOp::Txn(self.execute_txn(revision, inner, path, detail))
+                }
                 RequestOp::Unset => unreachable!("refused by validation"),
             });
         }
@@ -265,7 +275,7 @@ fn does_hold(compare: &Compare<'_>, version: Option<&Version>) -> bool {
     }
 }
 
-fn branch<'a>(request: &'a TxnRequest<'a>, succeeded: bool) -> &'a [RequestOp<'a>] {
+pub(super) fn branch<'a>(request: &'a TxnRequest<'a>, succeeded: bool) -> &'a [RequestOp<'a>] {
     if succeeded { &request.success } else { &request.failure }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the behaviour of the store.
 //!
+//! * `answers.rs`: answers that are read after their command, or not built at all.
 //! * `auth.rs`: authentication and permissions.
 //! * `statements.rs`, `statements_txn.rs`: one test for each statement about etcd's semantics, by
 //!   its id.
@@ -11,6 +12,7 @@
 
 #![cfg(test)]
 
+mod answers;
 mod auth;
 mod bytes;
 mod fixture;

@@ -290,6 +290,7 @@ impl Model {
             let upto = Self { changes: self.changes[..=number].to_vec(), compacted: None };
             let after = upto.keys_at(*revision).remove(key);
             *versions.entry((key, *revision)).or_default() += 1;
+            let is_created = after.as_ref().is_some_and(|kv| kv.create_revision == *revision);
             events.push(Event {
                 kind: if value.is_some() { EventKind::Put } else { EventKind::Delete },
                 kv: after.unwrap_or_else(|| KeyValue {
@@ -297,7 +298,7 @@ impl Model {
                     mod_revision: *revision,
                     ..KeyValue::default()
                 }),
-                prev_kv: before.filter(|_| *revision > self.compacted()),
+                prev_kv: before.filter(|_| *revision > self.compacted() && !is_created),
             });
         }
         Ok(events)

@@ -1,0 +1,127 @@
+//! `Cost`: what a request would take, estimated before it is executed.
+//!
+//! The estimate depends on the state of one node at one moment, so it may only refuse a write
+//! before the log. Of the two branches of a transaction, the costlier one counts.
+
+use super::{Mvcc, SHORT_KEYS, as_u64};
+use crate::{
+    Command, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+
+/// What a request would take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cost<'a> {
+    /// The keys that it compares, puts or deletes, which every node does for a write.
+    pub applied: u64,
+    /// The keys that it visits for its answer.
+    pub read: u64,
+    /// The bytes of the values that its puts keep, and so store once more.
+    pub kept_bytes: u64,
+    /// Its puts that keep a value and its compares of ranges. Earlier writes can make their cost
+    /// a multiple of their own.
+    pub uncertain: u64,
+    /// The operations and compares in all of its branches.
+    pub operations: u64,
+    /// The keys of its costliest operation.
+    pub largest: u64,
+    /// The key and the range end of that operation.
+    pub range: (&'a [u8], &'a [u8]),
+}
+
+/// Returns the store. Most requests name single keys, and their estimate does not ask for it.
+type Store<'s> = &'s dyn Fn() -> &'s Mvcc;
+
+impl<'a> Cost<'a> {
+    /// All keys that the request visits.
+    pub const fn keys(&self) -> u64 {
+        self.applied + self.read
+    }
+
+    /// Whether the request takes only microseconds.
+    pub const fn is_short(&self) -> bool {
+        self.keys() <= SHORT_KEYS
+    }
+
+    pub(crate) fn of_command(command: &Command<'a>, store: Store<'_>) -> Self {
+        match command {
+            Command::Put(put) => Self::of_put(put, store),
+            Command::DeleteRange(delete) => Self::of_delete(delete, store),
+            Command::Txn(txn) => Self::of_txn(txn, store),
+            Command::Compact(_) => Self::default(),
+        }
+    }
+
+    pub(crate) fn of_txn(txn: &TxnRequest<'a>, store: Store<'_>) -> Self {
+        let compares = txn.compare.iter().map(|compare| {
+            let range = (compare.key, compare.range_end);
+            let len =
+                if let CompareTarget::Value(value) = compare.target { value.len() } else { 0 };
+            let keys = keys_in(range, store) * (1 + as_u64(len / COMPARED_BYTES_PER_KEY));
+            let uncertain = u64::from(!compare.range_end.is_empty());
+            Self { applied: keys, uncertain, ..Self::one(range, keys) }
+        });
+        let [success, failure] = [&txn.success, &txn.failure].map(|ops| {
+            ops.iter().map(|op| Self::of_op(op, store)).fold(Self::default(), Self::and)
+        });
+        compares.fold(success.join(failure, u64::max), Self::and)
+    }
+
+    /// The cost of a range that visits this many keys.
+    pub(crate) fn of_range(range: &RangeRequest<'a>, keys: u64) -> Self {
+        Self { read: keys, ..Self::one((range.key, range.range_end), keys) }
+    }
+
+    fn of_op(op: &RequestOp<'a>, store: Store<'_>) -> Self {
+        match op {
+            RequestOp::Range(range) if range.range_end.is_empty() => Self::of_range(range, 1),
+            RequestOp::Range(range) => Self::of_range(range, store().keys_visited(range)),
+            RequestOp::Put(put) => Self::of_put(put, store),
+            RequestOp::DeleteRange(delete) => Self::of_delete(delete, store),
+            RequestOp::Txn(txn) => Self::of_txn(txn, store).and(Self::one((&[], &[]), 0)),
+            RequestOp::Unset => Self::default(),
+        }
+    }
+
+    fn of_put(put: &PutRequest<'a>, store: Store<'_>) -> Self {
+        let kept = put.ignore_value.then(|| store().newest(put.key)).flatten();
+        let kept_bytes = kept.map_or(0, |kept| as_u64(kept.written().value.len()));
+        let uncertain = u64::from(put.ignore_value);
+        Self { applied: 1, kept_bytes, uncertain, ..Self::one((put.key, &[]), 1) }
+    }
+
+    fn of_delete(delete: &DeleteRangeRequest<'a>, store: Store<'_>) -> Self {
+        let range = (delete.key, delete.range_end);
+        let applied = keys_in(range, store);
+        let read = if delete.prev_kv { applied } else { 0 };
+        Self { applied, read, ..Self::one(range, applied + read) }
+    }
+
+    fn one(range: (&'a [u8], &'a [u8]), largest: u64) -> Self {
+        Self { operations: 1, largest, range, ..Self::default() }
+    }
+
+    fn and(self, other: Self) -> Self {
+        self.join(other, u64::saturating_add)
+    }
+
+    fn join(self, other: Self, both: impl Fn(u64, u64) -> u64) -> Self {
+        Self {
+            applied: both(self.applied, other.applied),
+            read: both(self.read, other.read),
+            kept_bytes: both(self.kept_bytes, other.kept_bytes),
+            uncertain: both(self.uncertain, other.uncertain),
+            operations: self.operations + other.operations,
+            ..if other.largest > self.largest { other } else { self }
+        }
+    }
+}
+
+fn keys_in((key, range_end): (&[u8], &[u8]), store: Store<'_>) -> u64 {
+    if range_end.is_empty() {
+        return 1;
+    }
+    store().keys_visited(&RangeRequest { key, range_end, ..RangeRequest::default() })
+}
+
+/// To compare this many bytes of a value takes about as long as to visit a key.
+const COMPARED_BYTES_PER_KEY: usize = 1024;

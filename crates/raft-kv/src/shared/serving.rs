@@ -1,0 +1,171 @@
+//! What `raftd` needs to bound the cost of requests. It is no part of the stable interface.
+
+use core::cell::OnceCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use raft_core::{Awaited, FatalError};
+
+use super::{Events, SharedStore, is_short};
+use crate::mvcc::{AnswerReader, Cost, Detail, Revision, Unread, View};
+use crate::{
+    Action, Answer, Caller, Command, KeyValue, RangeReader, RangeRequest, RequestError, Response,
+    ResponseOp, TxnRequest, encode_answer,
+};
+
+/// The result of a command.
+#[derive(Debug)]
+pub struct Executed {
+    /// The answer, which shares its keys and values with the store.
+    pub answer: Answer,
+    /// The source of the lists of keys, if the answer lacks them.
+    pub unread: Option<Box<Unread>>,
+}
+
+impl Executed {
+    /// Encodes a complete answer that has at most this many bytes of keys and values.
+    pub fn encode_if_short(&self, bytes_max: usize) -> Option<Bytes> {
+        let bytes = match &self.answer {
+            Ok(Response::Put(put)) => content_len(put.prev_kv.as_slice()),
+            Ok(Response::DeleteRange(delete)) => content_len(&delete.prev_kvs),
+            Ok(Response::Txn(txn)) => txn.responses.iter().map(op_len).sum(),
+            Ok(_) | Err(_) => 0,
+        };
+        (self.unread.is_none() && bytes <= bytes_max).then(|| encode_answer(&self.answer))
+    }
+}
+
+fn op_len(op: &ResponseOp) -> usize {
+    match op {
+        ResponseOp::Range(range) => content_len(&range.kvs),
+        ResponseOp::Put(put) => content_len(put.prev_kv.as_slice()),
+        ResponseOp::DeleteRange(delete) => content_len(&delete.prev_kvs),
+        ResponseOp::Txn(txn) => txn.responses.iter().map(op_len).sum(),
+    }
+}
+
+fn content_len(kvs: &[KeyValue]) -> usize {
+    kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+}
+
+/// The next changes of all keys.
+#[derive(Debug)]
+pub enum News {
+    /// Whole revisions with few changes.
+    Events(Events),
+    /// The next revision has too many changes for a list of events.
+    Large(View),
+}
+
+/// A moment in the life of a store, for [`SharedStore::replaced_since`].
+#[derive(Clone, Copy, Debug)]
+pub struct Mark {
+    allocated: u64,
+    bytes: u64,
+}
+
+/// The keys that a command may visit for its answer while other commands wait.
+const LISTED_KEYS_MAX: u64 = 256;
+
+#[doc(hidden)]
+impl SharedStore {
+    /// Applies a command like [`apply_seen`](Self::apply_seen). The answer has no lists of keys
+    /// unless it is awaited and they are short.
+    pub fn execute(
+        &self,
+        command: &[u8],
+        awaited: Awaited,
+        see: impl FnOnce(&Action<'_>, &Answer),
+    ) -> Result<Executed, FatalError> {
+        let detail = match awaited {
+            Awaited::Yes => Detail::Keys(LISTED_KEYS_MAX),
+            Awaited::No => Detail::Nothing,
+        };
+        self.execute_in(detail, command, see)
+    }
+
+    /// Estimates the cost of a command, or of a transaction that only reads.
+    pub fn cost<'a>(&self, command: &Command<'a>) -> Cost<'a> {
+        let frozen = OnceCell::new();
+        Cost::of_command(command, &|| frozen.get_or_init(|| self.read().mvcc().clone()))
+    }
+
+    /// Estimates the cost of a range.
+    pub fn range_cost<'a>(&self, range: &RangeRequest<'a>) -> Cost<'a> {
+        let keys =
+            if range.range_end.is_empty() { 1 } else { self.read().mvcc().keys_visited(range) };
+        Cost::of_range(range, keys)
+    }
+
+    /// How many keys a lease has.
+    pub fn lease_len(&self, lease: i64) -> u64 {
+        self.read().lease_len(lease)
+    }
+
+    /// Like [`read_range_for`](Self::read_range_for). Once `stop` is set it ends soon, and the
+    /// caller has to drop its result.
+    pub fn range_reader(
+        &self,
+        caller: Option<Caller<'_>>,
+        request: &RangeRequest<'_>,
+        stop: &AtomicBool,
+    ) -> Result<RangeReader, RequestError> {
+        let store = self.read();
+        store.auth().check_range(caller, request)?;
+        if store.mvcc().is_short(request) {
+            return store.mvcc().read_range(request, stop);
+        }
+        let frozen = store.mvcc().clone();
+        drop(store);
+        frozen.read_range(request, stop)
+    }
+
+    /// Like [`read_txn_for`](Self::read_txn_for); `None` as [`Unread::read`].
+    pub fn txn_reader(
+        &self,
+        caller: Option<Caller<'_>>,
+        request: &TxnRequest<'_>,
+        stop: &AtomicBool,
+    ) -> Result<Option<AnswerReader>, RequestError> {
+        let store = self.read();
+        store.auth().check_read_txn(caller, request)?;
+        if is_short(request, &store) {
+            return store.mvcc().txn_reader(request, stop);
+        }
+        let frozen = store.mvcc().clone();
+        drop(store);
+        frozen.txn_reader(request, stop)
+    }
+
+    /// Freezes the keys and their history.
+    pub fn view(&self) -> View {
+        View(Arc::new(self.read().mvcc().clone()))
+    }
+
+    /// The changes of all keys from a revision on, at most `events_max` of them.
+    pub fn news(&self, since: i64, events_max: u64) -> Result<News, RequestError> {
+        let store = self.read();
+        let (mvcc, changes) = (store.mvcc(), store.changes(since)?);
+        let end = mvcc.revision_beyond(Revision::new(since), events_max);
+        if end.get() == since && since <= store.revision() {
+            return Ok(News::Large(View(Arc::new(mvcc.clone()))));
+        }
+        let changes = changes.take_while(|change| change.version.modified() < end);
+        let events = changes.map(|change| mvcc.event(change)).collect();
+        Ok(News::Events(Events { events, until: end.get() - 1 }))
+    }
+
+    /// The present moment, read without the lock.
+    pub fn mark(&self) -> Mark {
+        Mark { allocated: self.0.allocated.load(Ordering::Relaxed), bytes: self.bytes() }
+    }
+
+    /// The bytes that the store has both allocated and dropped since a moment. What was frozen
+    /// since then takes at most this much memory beyond the size of the store, then or now.
+    pub fn replaced_since(&self, then: Mark) -> u64 {
+        let now = self.mark();
+        let grown = now.bytes.saturating_sub(then.bytes);
+        now.allocated.saturating_sub(then.allocated).saturating_sub(grown)
+    }
+}
