@@ -158,6 +158,36 @@ async fn an_election_appears_on_the_page() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_an_unreachable_member_follows_the_scale() {
+    /// The part of its bar that the log fills, and the part that the ruler demands.
+    const PARTS: &str = "
+        const row = document.querySelector('#members [data-role=gone]');
+        const [from, step] = document.getElementById('ruler').dataset.known.split(' ');
+        const last = row.querySelector('dl .last dd').textContent;
+        const drawn = new DOMMatrix(row.querySelector('.tape .last').style.transform).a;
+        return [drawn, Math.max(0, (last - from) / (5 * step))]";
+    let Some(browser) = Browser::start().await else { return };
+    let mut cluster = Cluster::with_members(3).await;
+    let leader = cluster.leader().await;
+    browser.open(&format!("{}/console", cluster.url(leader))).await;
+    for row in 1..=3 {
+        browser.shows(&format!("#members li:nth-child({row})"), "term").await;
+    }
+    cluster.kill((leader + 1) % 3).await;
+    browser.shows("#members [data-role=gone]", "not reached").await;
+
+    let parts = async || serde_json::from_value::<[f64; 2]>(browser.run(PARTS).await).unwrap();
+    let ([_, before], client) = (parts().await, cluster.client(leader));
+    let [drawn, demanded] = eventually("the scale moves on", || async {
+        _ = client.write("k", "v").await;
+        let now = parts().await;
+        if now[1] <= before / 2.0 { Ok(now) } else { Err(format!("{now:?}")) }
+    })
+    .await;
+    assert!((drawn - demanded).abs() < 1e-4, "the log fills {drawn}, not {demanded}");
+}
+
 /// With authentication, the page has a form to sign in.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_a_form_to_sign_in() {

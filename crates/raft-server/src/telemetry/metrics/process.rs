@@ -118,7 +118,8 @@ mod tests {
         render_stat(&line, Some(1000), &mut out);
         let text = out.into_text();
         assert!(text.contains("\nprocess_cpu_seconds_total 0.29\n"), "{text}");
-        assert!(text.contains("\nprocess_resident_memory_bytes 98304\n"), "{text}");
+        let resident = 24 * rustix::param::page_size();
+        assert!(text.contains(&format!("\nprocess_resident_memory_bytes {resident}\n")), "{text}");
         assert!(text.contains("\nprocess_start_time_seconds 1000.22\n"), "{text}");
     }
 
