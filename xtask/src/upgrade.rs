@@ -14,11 +14,12 @@ use crate::{cargo, succeed};
 /// Builds all versions, and upgrades a cluster of each released one.
 pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     let target = root.join("target");
-    let new = build_raftd(root, &target)?;
-    // The test mostly waits for members, so it needs no optimization. With a test among the
+    let new = target.join("debug/raftd");
+    // The test mostly waits for timeouts, so debug builds are enough. With a test among the
     // targets, cargo selects the features of `cargo test` and shares its build.
     let mut build = cargo();
     build.args(["build", "--locked", "--workspace", "--test", "e2e", "--bin", "upgrade"]);
+    build.args(["--bin", "raftd"]);
     succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
     for release in RELEASES {
         let old = released_raftd(root, release)?;
@@ -40,7 +41,7 @@ fn released_raftd(root: &Path, release: Release) -> Result<PathBuf, Box<dyn Erro
 
 fn build_raftd(source: &Path, target: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let mut build = cargo();
-    build.args(["build", "--release", "--locked", "--bin", "raftd", "--target-dir"]).arg(target);
+    build.args(["build", "--locked", "--bin", "raftd", "--target-dir"]).arg(target);
     succeed(build.current_dir(source))?;
-    Ok(target.join("release/raftd"))
+    Ok(target.join("debug/raftd"))
 }
