@@ -2,6 +2,7 @@
 
 mod auth;
 pub mod backup;
+pub(crate) mod call;
 mod cluster;
 mod election;
 pub mod encoding;

@@ -24,15 +24,15 @@ pub(crate) mod self_join;
 pub mod state_machine;
 pub(crate) mod transport;
 pub mod trouble;
+pub(crate) mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::{self as pb, AlarmType, ResponseHeader};
-use raft_api::prost::{Message, length_delimiter_len};
 use raft_api::tonic::Status;
-use raft_kv::{Command, Limits, Query, RangeRequest, Response, SharedStore};
+use raft_kv::{Limits, Query, RangeRequest, SharedStore};
 use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -43,12 +43,13 @@ use self::freshness::CatchUp;
 use self::marker::Marker;
 use self::mirror::Mirror;
 use self::state_machine::{Announced, announcement};
-use crate::auth::audit::Audited;
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
+use crate::store::handover::Handover;
 use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
+use crate::store::turns::Turns;
 use crate::store::watchers::Watchers;
 use crate::telemetry::decisions::Decisions;
 use crate::telemetry::metrics::Metrics;
@@ -84,6 +85,10 @@ pub struct Member {
     pub raft_cluster: ClusterId,
     /// The size limit of the store.
     pub quota: Quota,
+    /// The queues of costly requests.
+    pub(crate) turns: Turns,
+    /// The long answers to writes.
+    pub(crate) handover: Handover,
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
     /// Whether this member may answer from its own store.
@@ -186,37 +191,6 @@ impl Member {
             return Err(EtcdError::NoSpace);
         }
         self.quota.reserve(cost)
-    }
-
-    /// Proposes a validated command for the caller, and returns the store's answer. `message` is
-    /// the request it was made of.
-    ///
-    /// # Errors
-    ///
-    /// With etcd's codes and texts; after those for which [`EtcdError::is_ambiguous`] is true, the
-    /// outcome is unknown.
-    pub async fn propose(
-        &self,
-        caller: Option<Caller>,
-        command: &Command<'_>,
-        message: &impl Message,
-    ) -> Result<Response, Status> {
-        if entry_len(message) as u64 > self.config.max_request_bytes {
-            return Err(EtcdError::RequestTooLarge.into());
-        }
-        self.must_take_writes()?;
-        let caller = self.users.checked(caller, command).await?;
-        let _permit = self.reserve_quota(quota::cost_of(command))?;
-        let prefixes = &self.config.audit_prefixes;
-        let audited = Audited::command(prefixes, caller.as_ref(), command).map(Box::new);
-        let answer = self.log.propose(command.encode_for(known(caller.as_ref()))).await;
-        if let Some(mut audited) = audited {
-            if let Ok(answer) = &answer {
-                audited.narrow(prefixes, command, answer);
-            }
-            audited.end(answer.as_ref());
-        }
-        answer
     }
 
     /// Returns the error for streams that require a leader, after three election timeouts without
@@ -327,45 +301,5 @@ impl Member {
     }
 }
 
-/// The length of a request as etcd writes it into its log. etcd applies its size limit to this
-/// length, so both servers accept the same requests, to the byte.
-fn entry_len(message: &impl Message) -> usize {
-    let len = message.encoded_len();
-    // The first byte is the kind of the request.
-    ENTRY_HEADER_BYTES + 1 + length_delimiter_len(len) + len
-}
-
-/// The header in which etcd numbers each entry: its tag and length, and in it a tag and a number of
-/// the greatest length.
-const ENTRY_HEADER_BYTES: usize = 2 + 1 + 1 + 10;
-
 /// The pause before `announce` retries a failed catch-up.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// These are the largest requests that a real etcd accepted with a limit of 1.5 MiB: puts, a
-    /// deletion, and a put in a transaction. It refused one byte more.
-    #[test]
-    fn the_largest_requests_are_those_of_etcd() {
-        let bytes = |len| vec![b'x'; len].into();
-        let put = |len| pb::PutRequest {
-            key: "big".into(),
-            value: bytes(len),
-            ..pb::PutRequest::default()
-        };
-        let previous = pb::PutRequest { prev_kv: true, ..put(1_572_835) };
-        let delete =
-            pb::DeleteRangeRequest { key: bytes(1_572_842), ..pb::DeleteRangeRequest::default() };
-        let request = Some(pb::request_op::Request::RequestPut(put(1_572_829)));
-        let txn = pb::TxnRequest {
-            success: vec![pb::RequestOp { request }],
-            ..pb::TxnRequest::default()
-        };
-        let lens =
-            [entry_len(&put(1_572_837)), entry_len(&previous), entry_len(&delete), entry_len(&txn)];
-        assert_eq!(lens, [3 << 19; 4]);
-    }
-}

@@ -3,7 +3,10 @@
 //! events to watches.
 
 pub(crate) mod auto_compaction;
+pub(crate) mod handover;
+pub(crate) mod overtaken;
 pub mod proposer;
 pub mod protobuf;
 pub mod quota;
+pub(crate) mod turns;
 pub mod watchers;

@@ -1,7 +1,8 @@
 //! Encodes responses for gRPC straight from the store, without building their protobuf messages.
 
+pub(crate) mod fields;
 pub(crate) mod framing;
-pub(crate) mod range;
+pub(crate) mod message;
 pub mod range_stream;
 pub(crate) mod response;
 

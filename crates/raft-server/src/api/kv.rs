@@ -1,19 +1,27 @@
 //! The KV service: Range, Put, `DeleteRange`, Txn, Compact.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::kv_server::Kv;
+use raft_api::etcdserverpb::request_op::Request as Op;
+use raft_api::prost::Message;
 use raft_api::tonic::codegen::{BoxStream, tokio_stream};
 use raft_api::tonic::{Request, Response, Status, async_trait};
-use raft_api::{EtcdError, etcdserverpb as pb};
-use raft_kv::{Command, CompactionRequest, Response as Answer, TxnResponse};
-use tokio::task::spawn_blocking;
+use raft_kv::{
+    AnswerReader, Command, CompactionRequest, Query, RequestOp, Response as Answer, ResponseOp,
+};
 use tokio::time::Instant;
 
 use super::Api;
-use super::encoding::range::RangeMessage;
+use super::call::{Origin, Report};
+use super::encoding::message::KvMessage;
 use super::encoding::range_stream::{self, RangeParts};
 use crate::auth::{Caller, Opener, known};
+use crate::member::Member;
+use crate::member::writes::{Write, must_be_affordable};
+use crate::store::overtaken::{UntilOvertaken, overtaken};
 use crate::store::protobuf;
 
 impl Api {
@@ -28,60 +36,162 @@ impl Api {
         }
     }
 
-    /// Reads a range for an answer that is encoded while it is sent.
-    pub(crate) async fn read_range(
+    /// Reads a range.
+    pub(crate) async fn run_range(
         &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<RangeMessage, Status> {
-        let (caller, request) = Caller::take(request);
-        let range = protobuf::range(&request);
-        range.validate().map_err(|error| protobuf::refused(&error))?;
-        self.wait_until_readable(request.serializable).await?;
-        let (member, is_short) = (Arc::clone(&self.0), self.0.store.is_short(&range));
-        let read = move || -> Result<_, Status> {
-            let range = protobuf::range(&request);
-            let reader = member.store.read_range_for(known(caller.as_ref()), &range);
-            let reader = reader.map_err(|error| protobuf::refused(&error))?;
-            Ok(RangeMessage::new(member.header(reader.revision), reader))
+        origin: &Origin,
+        request: &pb::RangeRequest,
+    ) -> Result<KvMessage, Status> {
+        let read = |member: &Member, caller: Option<&Caller>, request: &_, stop: &_| {
+            let keys = member.store.range_reader(known(caller), &protobuf::range(request), stop);
+            message(
+                member,
+                AnswerReader::Range(keys.map_err(|error| protobuf::refused(&error))?),
+                stop,
+            )
         };
-        let began = Instant::now();
-        let read = offload_if_long(is_short, read).await?;
-        self.0.metrics.ranged(read.is_ok(), began.elapsed());
-        read
+        let mut report = origin.report(&self.0, "Range");
+        let answer = self.read_range(origin, request, &mut report, read).await;
+        end_read(origin, report, answer)
+    }
+
+    /// Executes a put.
+    pub(crate) async fn run_put(
+        &self,
+        origin: &Origin,
+        request: &pb::PutRequest,
+    ) -> Result<KvMessage, Status> {
+        self.write(origin, "Put", request, |put| Ok(Command::Put(protobuf::put(put)))).await
+    }
+
+    /// Executes a deletion.
+    pub(crate) async fn run_delete(
+        &self,
+        origin: &Origin,
+        request: &pb::DeleteRangeRequest,
+    ) -> Result<KvMessage, Status> {
+        let command: ToCommand<_> =
+            |delete| Ok(Command::DeleteRange(protobuf::delete_range(delete)));
+        self.write(origin, "DeleteRange", request, command).await
     }
 
     /// Executes a transaction.
     pub(crate) async fn run_txn(
         &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<TxnResponse, Status> {
-        let (caller, request) = Caller::take(request);
-        let txn = protobuf::txn(&request)?;
-        let is_read_only = txn.is_read_only();
-        let is_short = is_read_only && self.0.store.is_short_txn(&txn);
-        let command = Command::Txn(txn);
-        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
-        let answer = if is_read_only {
-            drop(command);
-            self.wait_until_readable(is_serializable(&request)).await?;
-            let (store, metrics) = (self.0.store.clone(), Arc::clone(&self.0.metrics));
-            let read = move || {
-                let txn = protobuf::txn(&request)?;
-                let answer = store.read_txn_for(known(caller.as_ref()), &txn);
-                if let Ok(answer) = &answer {
-                    metrics.txn_read(&txn, answer);
-                }
-                answer.map_err(|error| protobuf::refused(&error))
-            };
-            Answer::Txn(offload_if_long(is_short, read).await??)
+        origin: &Origin,
+        request: &pb::TxnRequest,
+    ) -> Result<KvMessage, Status> {
+        if !ops_of(request).all(|op| matches!(op, Some(Op::RequestRange(_)))) {
+            return self
+                .write(origin, "Txn", request, |txn| protobuf::txn(txn).map(Command::Txn))
+                .await;
+        }
+        let mut report = origin.report(&self.0, "Txn");
+        report.request_bytes = request.encoded_len();
+        let answer = self.read_txn(origin, request, &mut report).await;
+        end_read(origin, report, answer)
+    }
+
+    /// Waits until a range may be read, and calls `read` where it delays no other call.
+    async fn read_range<'a, T: Send + 'static>(
+        &self,
+        origin: &Origin,
+        request: &'a pb::RangeRequest,
+        report: &mut Report<'a>,
+        read: impl FnOnce(&Member, Option<&Caller>, &pb::RangeRequest, &AtomicBool) -> Result<T, Status>
+        + Send
+        + 'static,
+    ) -> Result<T, Status> {
+        report.cost.range = (&request.key, &request.range_end);
+        report.request_bytes = request.key.len() + request.range_end.len();
+        protobuf::range(request).validate().map_err(|error| protobuf::refused(&error))?;
+        self.wait_until_readable(request.serializable).await?;
+        report.cost = self.0.store.range_cost(&protobuf::range(request));
+        let began = Instant::now();
+        let read = if report.cost.is_short() {
+            read(&self.0, origin.caller.as_ref(), request, &NEVER)
         } else {
-            self.0.propose(caller, &command, &request).await?
+            let request = Box::new(request.clone());
+            origin
+                .read_long(&self.0, move |member, caller, stop| {
+                    read(member, caller, &request, stop)
+                })
+                .await
         };
-        let Answer::Txn(answer) = answer else { return Err(mismatched()) };
-        Ok(answer)
+        self.0.metrics.ranged(read.is_ok(), began.elapsed());
+        read
+    }
+
+    async fn read_txn<'a>(
+        &self,
+        origin: &Origin,
+        request: &'a pb::TxnRequest,
+        report: &mut Report<'a>,
+    ) -> Result<KvMessage, Status> {
+        let command = Command::Txn(protobuf::txn(request)?);
+        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
+        origin
+            .reserve((request.compare.len() + ops_of(request).count()) as u64 * OPERATION_BYTES)?;
+        self.wait_until_readable(is_serializable(request)).await?;
+        report.cost = self.0.store.cost(&command);
+        if report.cost.is_short() {
+            return answer_txn(&self.0, origin.caller.as_ref(), request, &NEVER);
+        }
+        // The refusal of a costly transaction tells how many keys its ranges have.
+        let query = Query::Txn(protobuf::txn(request)?);
+        let allowed = self.0.store.auth().check_query(known(origin.caller.as_ref()), &query);
+        allowed.map_err(|error| protobuf::refused(&error.into()))?;
+        must_be_affordable(&report.cost)?;
+        let request = request.clone();
+        origin
+            .read_long(&self.0, move |member, caller, stop| {
+                answer_txn(member, caller, &request, stop)
+            })
+            .await
+    }
+
+    async fn write<M: Message + Clone + 'static>(
+        &self,
+        origin: &Origin,
+        method: &'static str,
+        request: &M,
+        to_command: ToCommand<M>,
+    ) -> Result<KvMessage, Status> {
+        let (member, command) = (&self.0, to_command(request)?);
+        let mut report = origin.report(member, method);
+        (report.is_write, report.request_bytes) = (true, request.encoded_len());
+        report.cost = member.store.cost(&command);
+        let (caller, cost) = (origin.caller.clone(), &report.cost);
+        let answering = async {
+            // After the write it would be too late to refuse the memory for its answer.
+            let listed = if must_be_affordable(cost).is_ok() { cost.read } else { 0 };
+            origin.reserve(cost.operations * OPERATION_BYTES + listed * LISTED_KEY_BYTES)?;
+            let write = Write { caller, command: &command, cost, connection: origin.turns() };
+            let (answer, unread) = member.propose(write, request).await?;
+            let answer = response_op(answer)?;
+            let Some(mut unread) = unread else { return message(member, answer.into(), &NEVER) };
+            let request = request.clone();
+            let read = origin.read_long(member, move |member, _, stop| {
+                let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
+                message(member, answer.ok_or_else(too_many_keys)?, stop)
+            });
+            Box::pin(unless_overtaken(member, read)).await.map_err(|status| applied_but(&status))
+        };
+        let answer = answering.await;
+        if let Ok(answer) = &answer {
+            report.response_bytes = answer.len();
+            // The buffer of an applied write cannot be refused.
+            _ = origin.reserve(answer.buffer_bytes());
+        }
+        report.end(answer)
     }
 }
 
+/// Borrows a command from its request.
+type ToCommand<M> = for<'a> fn(&'a M) -> Result<Command<'a>, Status>;
+
+/// The frontend calls the methods above, and encodes their answers while it sends them. The unary
+/// methods here serve locks and elections, whose answers are short.
 #[async_trait]
 impl Kv for Api {
     type RangeStreamStream = BoxStream<pb::RangeStreamResponse>;
@@ -90,23 +200,32 @@ impl Kv for Api {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        let message = self.read_range(request).await?;
-        Ok(Response::new(message.into_response()))
+        let (origin, request) = Origin::take(request);
+        self.run_range(&origin, &request).await?.decode().map(Response::new)
     }
 
     async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let asked = request.get_ref();
-        protobuf::range(asked).validate().map_err(|error| protobuf::refused(&error))?;
-        range_stream::check(asked)?;
-        let (member, opener, asked) =
-            (Arc::clone(&self.0), Opener::from_request(&request), asked.clone());
-        let parts = RangeParts::new(self.read_range(request).await?).map(move |part| {
+        let (member, opener) = (Arc::clone(&self.0), Opener::from_request(&request));
+        let (origin, asked) = Origin::take(request);
+        protobuf::range(&asked).validate().map_err(|error| protobuf::refused(&error))?;
+        range_stream::check(&asked)?;
+        let read = |member: &Member, caller: Option<&Caller>, request: &_, stop: &_| {
+            let keys = member.store.range_reader(known(caller), &protobuf::range(request), stop);
+            let keys = keys.map_err(|error| protobuf::refused(&error))?;
+            Ok(RangeParts::new(member.header(keys.revision), keys))
+        };
+        let mut report = origin.report(&self.0, "RangeStream");
+        let parts = self.read_range(&origin, &asked, &mut report, read).await;
+        report.response_bytes = parts.as_ref().map_or(0, |parts| parts.bytes);
+        let parts = report.end(parts)?;
+        origin.reserve(parts.held_bytes)?;
+        let parts = UntilOvertaken::new(parts, &member.store).map(move |part| {
             member.must_serve_streams()?;
             member.must_be_allowed_to_read(&opener, (&asked.key, &asked.range_end))?;
-            part
+            part?
         });
         Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
     }
@@ -115,49 +234,39 @@ impl Kv for Api {
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        let (caller, request) = Caller::take(request);
-        let command = Command::Put(protobuf::put(&request));
-        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
-        let Answer::Put(answer) = self.0.propose(caller, &command, &request).await? else {
-            return Err(mismatched());
-        };
-        let (revision, mut response) = protobuf::put_response(answer);
-        response.header = self.0.header(revision);
-        Ok(Response::new(response))
+        let (origin, request) = Origin::take(request);
+        self.run_put(&origin, &request).await?.decode().map(Response::new)
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let (caller, request) = Caller::take(request);
-        let command = Command::DeleteRange(protobuf::delete_range(&request));
-        command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
-        let Answer::DeleteRange(answer) = self.0.propose(caller, &command, &request).await? else {
-            return Err(mismatched());
-        };
-        let (revision, mut response) = protobuf::delete_response(answer);
-        response.header = self.0.header(revision);
-        Ok(Response::new(response))
+        let (origin, request) = Origin::take(request);
+        self.run_delete(&origin, &request).await?.decode().map(Response::new)
     }
 
     async fn txn(
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let (revision, mut response) = protobuf::txn_response(self.run_txn(request).await?);
-        response.header = self.0.header(revision);
-        Ok(Response::new(response))
+        let (origin, request) = Origin::take(request);
+        self.run_txn(&origin, &request).await?.decode().map(Response::new)
     }
 
     async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        let (caller, request) = Caller::take(request);
+        let (origin, request) = Origin::take(request);
         let pb::CompactionRequest { revision, physical } = request;
-        let command = Command::Compact(CompactionRequest { revision, physical });
-        let Answer::Compact(answer) = self.0.propose(caller, &command, &request).await? else {
+        let command = &Command::Compact(CompactionRequest { revision, physical });
+        let mut report = origin.report(&self.0, "Compact");
+        report.is_write = true;
+        let write =
+            Write { caller: origin.caller.clone(), command, cost: &report.cost, connection: None };
+        let written = self.0.propose(write, &request).await;
+        let (Answer::Compact(answer), _) = report.end(written)? else {
             return Err(mismatched());
         };
         if physical {
@@ -168,16 +277,70 @@ impl Kv for Api {
     }
 }
 
-/// Runs a short read on this thread. A long one moves to a blocking thread, so that it does not
-/// delay the other connections of this thread.
-async fn offload_if_long<T: Send + 'static>(
-    is_short: bool,
-    read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
-    if is_short {
-        return Ok(read());
+fn answer_txn(
+    member: &Member,
+    caller: Option<&Caller>,
+    request: &pb::TxnRequest,
+    stop: &AtomicBool,
+) -> Result<KvMessage, Status> {
+    let answer = member.store.txn_reader(known(caller), &protobuf::txn(request)?, stop);
+    let answer = answer.map_err(|error| protobuf::refused(&error))?.ok_or_else(too_many_keys)?;
+    if let AnswerReader::Txn { responses, .. } = &answer {
+        member.metrics.txn_read(responses.len() as u64);
     }
-    spawn_blocking(read).await.map_err(|_| EtcdError::Stopped.into())
+    message(member, answer, stop)
+}
+
+fn message(member: &Member, answer: AnswerReader, stop: &AtomicBool) -> Result<KvMessage, Status> {
+    KvMessage::new(member.header(answer.revision()), answer, stop)
+}
+
+/// Reserves the memory that the answer to a read holds while it is sent.
+fn end_read(
+    origin: &Origin,
+    mut report: Report<'_>,
+    answer: Result<KvMessage, Status>,
+) -> Result<KvMessage, Status> {
+    let answer = answer.and_then(|answer| {
+        origin.reserve(answer.list_bytes() + answer.buffer_bytes())?;
+        report.response_bytes = answer.len();
+        Ok(answer)
+    });
+    report.end(answer)
+}
+
+async fn unless_overtaken<T>(
+    member: &Member,
+    read: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    tokio::select! {
+        read = read => read,
+        status = overtaken(&member.store, member.store.mark()) => Err(status),
+    }
+}
+
+fn request_op(command: Command<'_>) -> RequestOp<'_> {
+    match command {
+        Command::Put(put) => RequestOp::Put(put),
+        Command::DeleteRange(delete) => RequestOp::DeleteRange(delete),
+        Command::Txn(txn) => RequestOp::Txn(txn),
+        Command::Compact(_) => RequestOp::Unset,
+    }
+}
+
+fn response_op(answer: Answer) -> Result<ResponseOp, Status> {
+    match answer {
+        Answer::Put(put) => Ok(ResponseOp::Put(put)),
+        Answer::DeleteRange(delete) => Ok(ResponseOp::DeleteRange(delete)),
+        Answer::Txn(txn) => Ok(ResponseOp::Txn(txn)),
+        Answer::Compact(_) | Answer::Range(_) | Answer::Auth(_) | Answer::Lease(_) => {
+            Err(mismatched())
+        }
+    }
+}
+
+fn ops_of(request: &pb::TxnRequest) -> impl Iterator<Item = Option<&Op>> {
+    request.success.iter().chain(&request.failure).map(|op| op.request.as_ref())
 }
 
 /// Whether every range of a read-only transaction may be answered locally. A transaction without
@@ -196,18 +359,25 @@ fn mismatched() -> Status {
     Status::internal("etcdserver: the store's answer does not belong to the request")
 }
 
-#[cfg(test)]
-mod tests {
-    use std::thread;
-
-    use super::*;
-
-    /// A read of a million keys waits on a thread of its own; one of a single key is not worth it.
-    #[tokio::test]
-    async fn a_long_read_leaves_the_thread_to_others() {
-        let here = thread::current().id();
-        let place = || thread::current().id();
-        assert_eq!(offload_if_long(true, place).await.unwrap(), here);
-        assert_ne!(offload_if_long(false, place).await.unwrap(), here);
-    }
+fn too_many_keys() -> Status {
+    Status::resource_exhausted(
+        "etcdserver: the response would list more than 16 million keys; give the ranges a limit",
+    )
 }
+
+/// The error for a write whose answer cannot be sent. Clients do not repeat a call after its code.
+fn applied_but(status: &Status) -> Status {
+    Status::unknown(format!(
+        "etcdserver: the write was applied, but has no response: {}",
+        status.message()
+    ))
+}
+
+/// The flag to stop a read that is too short to be stopped.
+static NEVER: AtomicBool = AtomicBool::new(false);
+
+/// The memory of a decoded operation of a transaction, with that of its answer.
+const OPERATION_BYTES: u64 = 512;
+
+/// The memory of a key in the list of an answer.
+const LISTED_KEY_BYTES: u64 = 8;

@@ -9,16 +9,19 @@ use raft_api::tonic::codegen::BoxStream;
 use raft_api::tonic::codegen::tokio_stream::StreamExt as _;
 use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use raft_api::tonic::{Request, Response, Status, Streaming, async_trait};
-use raft_kv::LeaseChange;
+use raft_kv::{LeaseChange, LeaseResponse, RequestError};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::Api;
+use super::call::Origin;
+use super::encoding::fields::field_len;
 use super::stream_metrics::{Streamed, needs_leader};
 use crate::auth::{Access, Caller, Opener, known};
-use crate::member::lease_ticker;
+use crate::member::{Member, lease_ticker};
 use crate::shutdown::asked_to_stop;
 use crate::store::protobuf;
+use crate::store::turns::{FREE_WEIGHT_MAX, weight_of};
 
 #[async_trait]
 impl Lease for Api {
@@ -28,11 +31,11 @@ impl Lease for Api {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        let (caller, request) = Caller::take(request);
+        let (origin, request) = Origin::take(request);
         let id = if request.id == 0 { random_id()? } else { request.id };
         let ttl = request.ttl.max(lease_ticker::ttl_min(self.0.config.election_timeout));
         let granted =
-            lease_ticker::change(&self.0, caller, LeaseChange::Grant { lease: id, ttl }).await?;
+            self.change_lease(&origin, "LeaseGrant", LeaseChange::Grant { lease: id, ttl }).await?;
         let header = self.0.header(granted.revision);
         let (ttl, error) = (granted.ttl, String::new());
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error }))
@@ -42,9 +45,9 @@ impl Lease for Api {
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        let (caller, pb::LeaseRevokeRequest { id }) = Caller::take(request);
+        let (origin, pb::LeaseRevokeRequest { id }) = Origin::take(request);
         let revoked =
-            lease_ticker::change(&self.0, caller, LeaseChange::Revoke { lease: id }).await?;
+            self.change_lease(&origin, "LeaseRevoke", LeaseChange::Revoke { lease: id }).await?;
         let header = self.0.header(revoked.revision);
         Ok(Response::new(pb::LeaseRevokeResponse { header }))
     }
@@ -56,7 +59,8 @@ impl Lease for Api {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let needs_leader = needs_leader(&request);
-        let (opener, mut requests) = (Opener::from_request(&request), request.into_inner());
+        let opener = Opener::from_request(&request);
+        let (origin, mut requests) = Origin::take(request);
         let mut streamed = Streamed::new(&self.0, "/etcdserverpb.Lease/LeaseKeepAlive");
         let (answers, waiting) = mpsc::channel::<JoinHandle<_>>(RENEWALS_MAX);
         let (api, mut stopping) = (self.clone(), self.0.stopping.subscribe());
@@ -78,7 +82,9 @@ impl Lease for Api {
                     Ok((Some(request), caller)) => {
                         streamed.received();
                         streamed.sent();
-                        tokio::spawn(api.keep_alive(caller, request.id))
+                        tokio::spawn(
+                            api.keep_alive(Origin { caller, ..origin.clone() }, request.id),
+                        )
                     }
                     Ok((None, _)) => return,
                     Err(status) => {
@@ -102,11 +108,14 @@ impl Lease for Api {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let (caller, pb::LeaseTimeToLiveRequest { id, keys }) = Caller::take(request);
-        self.wait_until_readable(false).await?;
-        self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
-        let lease = self.0.store.lease_for(known(caller.as_ref()), id, keys);
-        let lease = lease.map_err(|error| protobuf::refused(&error))?;
+        let (origin, pb::LeaseTimeToLiveRequest { id, keys }) = Origin::take(request);
+        let count = move |member: &Member| if keys { member.store.lease_len(id) } else { 0 };
+        let read = move |member: &Member, caller: Option<&Caller>| {
+            let lease = member.store.lease_for(known(caller), id, keys)?;
+            let keys = lease.iter().flat_map(|lease| &lease.keys);
+            Ok((keys.map(|key| field_len(key.len())).sum(), lease))
+        };
+        let lease = self.read_leases(&origin, "LeaseTimeToLive", count, read).await?;
         let header = self.0.header(self.0.store.revision());
         let response = pb::LeaseTimeToLiveResponse { header, id, ..Default::default() };
         // A lease that does not exist is not an error: its time to live is -1.
@@ -122,11 +131,17 @@ impl Lease for Api {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let (caller, _) = Caller::take(request);
-        self.wait_until_readable(false).await?;
-        self.0.users.must_still_have(Access::Keys, caller.as_ref())?;
-        let leases = self.0.store.leases_for(known(caller.as_ref()));
-        let leases = leases.map_err(|error| protobuf::refused(&error))?;
+        let (origin, _) = Origin::take(request);
+        let count = |member: &Member| {
+            // The permission for each attached key is checked.
+            let stats = member.store.stats();
+            stats.leases + if member.store.is_auth_enabled() { stats.keys } else { 0 }
+        };
+        let read = |member: &Member, caller: Option<&Caller>| {
+            let leases = member.store.leases_for(known(caller))?;
+            Ok((leases.len() * LISTED_LEASE_BYTES, leases))
+        };
+        let leases = self.read_leases(&origin, "LeaseLeases", count, read).await?;
         let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))
@@ -134,13 +149,64 @@ impl Lease for Api {
 }
 
 impl Api {
+    async fn change_lease(
+        &self,
+        origin: &Origin,
+        method: &'static str,
+        change: LeaseChange,
+    ) -> Result<LeaseResponse, Status> {
+        let mut report = origin.report(&self.0, method);
+        report.is_write = true;
+        if let LeaseChange::Revoke { lease } = change {
+            report.cost.applied = self.0.store.lease_len(lease);
+        }
+        let weight = weight_of(report.cost.applied);
+        let changing = async {
+            let _turn = if weight > FREE_WEIGHT_MAX {
+                Some(self.0.turn_to_write(weight, origin.turns()).await?)
+            } else {
+                None
+            };
+            lease_ticker::change(&self.0, origin.caller.clone(), change).await
+        };
+        report.end(changing.await)
+    }
+
+    /// Reads leases. `count` says how many items that visits, and `read` returns the length of the
+    /// response with its content.
+    async fn read_leases<T: Send + 'static>(
+        &self,
+        origin: &Origin,
+        method: &'static str,
+        count: impl FnOnce(&Member) -> u64,
+        read: impl FnOnce(&Member, Option<&Caller>) -> Result<(usize, T), RequestError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let mut report = origin.report(&self.0, method);
+        let reading = async {
+            self.wait_until_readable(false).await?;
+            self.0.users.must_still_have(Access::Keys, origin.caller.as_ref())?;
+            report.cost.read = count(&self.0);
+            let found = if report.cost.is_short() {
+                read(&self.0, origin.caller.as_ref())
+            } else {
+                origin.read_long(&self.0, |member, caller, _| Ok(read(member, caller))).await?
+            };
+            let (len, found) = found.map_err(|error| protobuf::refused(&error))?;
+            origin.reserve(len as u64)?;
+            report.response_bytes = len;
+            Ok(found)
+        };
+        let found = reading.await;
+        report.end(found)
+    }
+
     pub(super) async fn keep_alive(
         self,
-        caller: Option<Caller>,
+        origin: Origin,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let renewed =
-            lease_ticker::change(&self.0, caller, LeaseChange::Renew { lease: id }).await?;
+            self.change_lease(&origin, "LeaseKeepAlive", LeaseChange::Renew { lease: id }).await?;
         self.0.metrics.leases_renewed.inc();
         let header = self.0.header(renewed.revision);
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl: renewed.ttl })
@@ -155,6 +221,9 @@ fn random_id() -> Result<i64, Status> {
     })?;
     Ok((random >> 1).max(1).cast_signed())
 }
+
+/// The encoded length of a lease in a list, at most.
+const LISTED_LEASE_BYTES: usize = 13;
 
 /// Renewals of one client that are under way at the same time.
 const RENEWALS_MAX: usize = 64;

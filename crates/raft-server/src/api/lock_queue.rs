@@ -23,7 +23,8 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, interval_at};
 
 use super::Api;
-use crate::auth::Caller;
+use super::call::Origin;
+use crate::auth::{Caller, audit};
 use crate::shutdown::asked_to_stop;
 use crate::store::proposer::partly_applied;
 use crate::store::watchers::Keys;
@@ -68,7 +69,11 @@ impl Waiter {
     ) -> Result<Self, Status> {
         let joining = Self::join_now(api.clone(), caller, name, lease, value);
         // The task finishes even if the client disconnects, so that no key is left over.
-        tokio::spawn(joining).await.map_err(|_| EtcdError::Stopped)?
+        let task = match audit::CLIENT.try_get() {
+            Ok(from) => tokio::spawn(audit::CLIENT.scope(from, joining)),
+            Err(_) => tokio::spawn(joining),
+        };
+        task.await.map_err(|_| EtcdError::Stopped)?
     }
 
     async fn join_now(
@@ -198,7 +203,8 @@ impl Waiter {
     /// Renews a lease that the client does not know. Errors are ignored: an expired lease shows as
     /// a deleted key, and after other errors there are two more tries before the lease ends.
     async fn renew(&self) {
-        _ = self.api.clone().keep_alive(self.caller.clone(), self.lease).await;
+        let origin = Origin { caller: self.caller.clone(), from: None, reservation: None };
+        _ = self.api.clone().keep_alive(origin, self.lease).await;
     }
 
     /// Deletes the key, unless a later request relies on it.

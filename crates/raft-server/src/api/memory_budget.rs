@@ -5,22 +5,20 @@
 //!   limit, and a hundred greedy ones leave another client as much as each of them has.
 //! * All connections from one address may hold three times what is left, so that a quarter of all
 //!   is there for other addresses.
-//! * An answer that has to be built whole and does not fit waits for its turn: one at a time may
-//!   exceed the limit, so that a long list is slow and not impossible.
+//! * Each connection may hold a few small requests beyond its share, for renewals of leases.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::store::turns::Turns;
 
 /// Memory limit for the requests of all clients.
 #[derive(Debug)]
 pub struct MemoryBudget {
     max: u64,
     used: AtomicU64,
-    /// The permit for the one answer that exceeds the limit.
-    excess: Arc<Semaphore>,
 }
 
 /// Memory held by the requests of one connection.
@@ -30,6 +28,8 @@ pub struct ConnectionBudget {
     used: AtomicU64,
     /// Memory held by all connections from this address.
     by_address: Arc<AtomicU64>,
+    /// The queues of its costly requests, which an idle connection does not need.
+    turns: OnceLock<Turns>,
 }
 
 /// Memory held by one request, until this is dropped.
@@ -38,7 +38,6 @@ pub struct Reservation {
     budget: Arc<ConnectionBudget>,
     bytes: AtomicU64,
     is_refused: bool,
-    excess: OnceLock<OwnedSemaphorePermit>,
 }
 
 /// The memory limit is reached.
@@ -52,7 +51,7 @@ impl MemoryBudget {
     }
 
     fn new(max: u64) -> Arc<Self> {
-        Arc::new(Self { max, used: AtomicU64::new(0), excess: Arc::new(Semaphore::new(1)) })
+        Arc::new(Self { max, used: AtomicU64::new(0) })
     }
 
     /// Bytes in flight.
@@ -68,7 +67,12 @@ impl MemoryBudget {
     /// Creates the account of one connection. Its memory counts together with that of other
     /// connections from the same address.
     pub fn open(self: &Arc<Self>, by_address: Arc<AtomicU64>) -> Arc<ConnectionBudget> {
-        Arc::new(ConnectionBudget { memory: Arc::clone(self), used: AtomicU64::new(0), by_address })
+        Arc::new(ConnectionBudget {
+            memory: Arc::clone(self),
+            used: AtomicU64::new(0),
+            by_address,
+            turns: OnceLock::new(),
+        })
     }
 }
 
@@ -81,8 +85,7 @@ impl ConnectionBudget {
     /// Begins a request. At the limit, it [is refused](Reservation::is_refused).
     pub fn begin(self: &Arc<Self>) -> Arc<Reservation> {
         let (budget, bytes) = (Arc::clone(self), AtomicU64::new(0));
-        let mut reservation =
-            Reservation { budget, bytes, is_refused: false, excess: OnceLock::new() };
+        let mut reservation = Reservation { budget, bytes, is_refused: false };
         if reservation.grow(REQUEST_OVERHEAD_BYTES).is_err() {
             reservation.is_refused = true;
         }
@@ -109,22 +112,34 @@ impl Reservation {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let left = memory.max.saturating_sub(all);
         let left_here = left.saturating_mul(ADDRESS_SHARE).saturating_sub(by_address);
-        if own <= left.min(left_here) {
+        let is_modest =
+            own <= MODEST_BYTES && all <= memory.max && by_address <= memory.max / 8 * 7;
+        if is_modest || own <= left.min(left_here) {
             return Ok(());
         }
         self.shrink(bytes);
         Err(Exhausted)
     }
 
-    /// Reserves the bytes of an answer, or waits until no other answer exceeds the limit. It never
-    /// refuses, because the call may have been applied.
-    pub async fn grow_for_answer(&self, bytes: u64) {
-        if self.grow(bytes).is_err()
-            && self.excess.get().is_none()
-            && let Ok(permit) = Arc::clone(&self.budget.memory.excess).acquire_owned().await
-        {
-            self.excess.get_or_init(|| permit);
-        }
+    /// Reserves bytes that a request can do without, while most of the limit is free. Returns
+    /// whether it did.
+    pub(crate) fn grow_if_ample(&self, bytes: u64) -> bool {
+        let memory = &self.budget.memory;
+        memory.used() + bytes <= memory.max / 3 && self.grow(bytes).is_ok()
+    }
+
+    /// Another reservation of the same connection, which holds nothing yet.
+    pub(crate) fn another(&self) -> Arc<Self> {
+        Arc::new(Self {
+            budget: Arc::clone(&self.budget),
+            bytes: AtomicU64::new(0),
+            is_refused: false,
+        })
+    }
+
+    /// The queues of the costly requests of this connection.
+    pub(crate) fn turns(&self) -> &Turns {
+        self.budget.turns.get_or_init(Turns::default)
     }
 
     /// Releases all but this number of bytes.
@@ -166,6 +181,9 @@ impl AsRef<[u8]> for Offered {
 
 /// The fixed cost of a request: its task and its headers.
 const REQUEST_OVERHEAD_BYTES: u64 = 8 << 10;
+
+/// What a connection may hold although others from its address have used up their share.
+const MODEST_BYTES: u64 = 20 << 10;
 
 /// The smallest limit. A lower one would refuse well-behaved clients that all come at once.
 const BYTES_MIN: u64 = 256 << 20;

@@ -38,14 +38,15 @@ use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::join::{self, MemberIdentity};
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
-use crate::member::mirror::MIRROR_VERSION;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
 use crate::member::state_machine::{Machine, uses_reserve};
+use crate::member::writes::OVERLAP_VERSION;
 use crate::member::{Member, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
+use crate::store::turns::Turns;
 use crate::telemetry::certificate_expiry::watch_certificates;
 use crate::telemetry::decisions::Decisions;
 use crate::telemetry::logging::{name_member, open_outputs};
@@ -345,10 +346,10 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
             background.spawn(look_before_founding(Arc::clone(member), Arc::clone(backups)));
         }
     }
-    if let Some(quota) = member.config.quota.filter(|_| member.config.compacts_to_fit) {
+    if member.config.compacts_to_fit {
         let own = Arc::clone(member);
         background.spawn(async move {
-            compact_to_fit(&own.raft, &own.store, quota, &own.decisions).await;
+            compact_to_fit(&own.raft, &own.store, &own.quota, &own.decisions).await;
         });
     }
     background.spawn(ask_until_led(Arc::clone(member)));
@@ -454,6 +455,7 @@ fn start_node(
     let machine = Machine { tokens: tokens.clone(), metrics: counted, tail, ..Machine::default() };
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
+    let handover = machine.handover.clone();
     let host = Raft::builder(raft)
         .storage(storage)
         .state_machine(machine)
@@ -461,7 +463,7 @@ fn start_node(
         .snapshot_compression(config.snapshot_compression)
         .trace_one_in(config.trace_one_in)
         .operation_timeout(config.operation_timeout())
-        .application_version(MIRROR_VERSION)
+        .application_version(OVERLAP_VERSION)
         .reserve_for(uses_reserve)
         .without_trouble_log()
         .build()
@@ -494,6 +496,8 @@ fn start_node(
         cluster_id,
         raft_cluster,
         quota,
+        turns: Turns::default(),
+        handover,
         corrupt,
         catch_up,
         mirror,

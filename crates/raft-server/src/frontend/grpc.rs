@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Extensions, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::auth_server::AuthServer;
@@ -42,6 +42,7 @@ use tower_service::Service as _;
 use self::go_status::translate_status;
 use self::kv_fast_path::StoreCall;
 use crate::api::Api;
+use crate::api::call::Origin;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS, Reply};
 use crate::api::memory_budget::Reservation;
 use crate::auth::{ACCESS, audit};
@@ -153,10 +154,10 @@ impl Services {
             Err(status) => return answered(status.into_http(), method.as_deref()),
         };
         if let (Some(method), IncomingBody::Complete(body)) = (&method, &incoming.body)
-            && let Some(call) = StoreCall::read(incoming.head.path(), body)
+            && let Some(call) =
+                StoreCall::read(incoming.head.path(), body, self.member.config.max_txn_ops)
         {
-            let gzip = is_gzip.then_some(incoming.reservation);
-            return self.call_store(call, &incoming.head, gzip, client, Arc::clone(method));
+            return self.call_store(call, incoming, is_gzip, client, Arc::clone(method));
         }
         let body = match incoming.body {
             IncomingBody::Complete(body) => Body::new(Full::from(body)),
@@ -165,12 +166,16 @@ impl Services {
         let Some(mut request) = request(&incoming.head, body, client) else {
             return malformed(method.as_deref());
         };
+        let gzip = is_gzip.then(|| Arc::clone(&incoming.reservation));
         request.extensions_mut().insert(incoming.reservation);
         request.headers_mut().remove(GRPC_ENCODING);
         let (services, from) = (Arc::clone(self), client.from);
         Box::pin(async move {
             let answer = services.dispatch(method, request, from).await;
-            Reply::Http(if is_gzip { compression::compress_messages(answer) } else { answer })
+            Reply::Http(match gzip {
+                Some(reservation) => compression::compress_messages(answer, reservation),
+                None => answer,
+            })
         })
     }
 
@@ -213,12 +218,18 @@ impl Services {
         from: SocketAddr,
     ) -> Response<Body> {
         let path = request.uri().path();
-        let Some(Ok(call)) = StoreCall::read(path, &messages) else {
+        let Some(call) = StoreCall::read(path, &messages, self.member.config.max_txn_ops) else {
             return self.call_for(request.map(|_| Body::new(Full::from(messages))), from).await;
         };
         let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };
         let _timer = method.answer_timer();
-        match call_store_as(Arc::clone(&self.api), call, request, None, from, &method).await {
+        let answer = match call {
+            Ok(call) => {
+                call_store_as(Arc::clone(&self.api), call, request, false, from, &method).await
+            }
+            Err(status) => reply(Err(status), &method),
+        };
+        match answer {
             Reply::Message(message) => Response::new(Body::new(Full::from(message))),
             Reply::Http(answer) => answer,
         }
@@ -262,8 +273,8 @@ impl Services {
     fn call_store(
         &self,
         call: Result<StoreCall, Status>,
-        head: &Head,
-        gzip: Option<Arc<Reservation>>,
+        IncomingRequest { head, reservation, .. }: IncomingRequest,
+        is_gzip: bool,
         client: &Client,
         method: Arc<MethodMetrics>,
     ) -> PendingReply {
@@ -273,15 +284,18 @@ impl Services {
         };
         let api = Arc::clone(&self.api);
         if !credentials::are_needed(&self.member) && self.member.config.audit_prefixes.is_empty() {
-            return Box::pin(async move {
-                reply(call.answer(api, Extensions::new(), gzip).await, &method)
-            });
+            let origin =
+                Origin { caller: None, from: Some(client.from), reservation: Some(reservation) };
+            return Box::pin(
+                async move { reply(call.answer(api, origin, is_gzip).await, &method) },
+            );
         }
-        let Some(request) = request(head, Body::empty(), client) else {
+        let Some(mut request) = request(&head, Body::empty(), client) else {
             return malformed(Some(&method));
         };
+        request.extensions_mut().insert(reservation);
         let from = client.from;
-        Box::pin(async move { call_store_as(api, call, request, gzip, from, &method).await })
+        Box::pin(async move { call_store_as(api, call, request, is_gzip, from, &method).await })
     }
 
     /// Passes a call to its service. `is_known` is whether the API has such a method.
@@ -323,7 +337,7 @@ async fn call_store_as(
     api: Arc<Api>,
     call: StoreCall,
     mut request: Request<Body>,
-    gzip: Option<Arc<Reservation>>,
+    is_gzip: bool,
     from: SocketAddr,
     method: &MethodMetrics,
 ) -> Reply {
@@ -331,9 +345,10 @@ async fn call_store_as(
         Ok(caller) => caller,
         Err(status) => return reply(Err(status), method),
     };
-    let (parts, _) = request.into_parts();
-    let reply =
-        reply(audit::CLIENT.scope(from, call.answer(api, parts.extensions, gzip)).await, method);
+    let (mut parts, _) = request.into_parts();
+    let origin =
+        Origin { caller: caller.clone(), from: Some(from), reservation: parts.extensions.remove() };
+    let reply = reply(audit::CLIENT.scope(from, call.answer(api, origin, is_gzip)).await, method);
     if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
         audit::answered(caller, parts.uri.path(), from, answer.headers());
     }

@@ -11,18 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use raft_api::EtcdError;
 use raft_api::etcdserverpb::HashKvRequest;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::tonic::{Request, Status};
 use raft_kv::KeysHash;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::auth::TOKEN;
 use crate::member::Member;
 use crate::member::peer_client::connect;
 use crate::store::protobuf;
+use crate::store::turns::Work;
 
 impl Member {
     /// Raises or disarms the alarm of this member.
@@ -127,9 +126,9 @@ async fn compare(member: &Arc<Member>) -> bool {
 /// newest one.
 pub(crate) async fn hash(member: &Member, revision: i64) -> Result<KeysHash, Status> {
     let (began, store) = (Instant::now(), member.store.clone());
-    let hashed = spawn_blocking(move || store.hash(revision)).await;
+    let hashed = member.turns.run(None, Work::Hash, move |_| Ok(store.hash(revision))).await;
     member.metrics.hash_seconds.observe_duration(began.elapsed());
-    hashed.map_err(|_| EtcdError::Stopped)?.map_err(|error| protobuf::refused(&error))
+    hashed?.map_err(|error| protobuf::refused(&error))
 }
 
 /// Asks another member for its hash at the revision of `own`. Returns `None` if it has not reached

@@ -18,15 +18,16 @@ use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::Message;
 use raft_archive::Tail;
-use raft_kv::{Action, LeaseChange, Proposal, SharedStore, decode_answer};
+use raft_kv::{Action, Answer, LeaseChange, Proposal, SharedStore};
 use raft_runtime::{
-    EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
+    Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
 
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
+use crate::store::handover::Handover;
 use crate::store::watchers::Watchers;
 use crate::telemetry::logging::name_member;
 use crate::telemetry::metrics::{BatchClock, Metrics};
@@ -134,11 +135,9 @@ pub(crate) fn uses_reserve(command: &[u8]) -> bool {
 }
 
 /// Whether a client granted, renewed or revoked a lease with this command.
-fn has_changed_lease(command: &[u8], answer: &Bytes) -> bool {
-    let Ok(Proposal { action: Action::Lease(change), .. }) = Proposal::decode(command) else {
-        return false;
-    };
-    !matches!(change, LeaseChange::Tick { .. }) && matches!(decode_answer(answer), Ok(Ok(_)))
+const fn has_changed_lease(action: &Action<'_>, answer: &Answer) -> bool {
+    matches!(action, Action::Lease(change) if !matches!(change, LeaseChange::Tick { .. }))
+        && answer.is_ok()
 }
 
 /// The state machine of a member. The server keeps clones of its parts to read them.
@@ -154,6 +153,8 @@ pub struct Machine {
     pub tokens: Tokens,
     /// The state of a mirror into this cluster.
     pub(crate) mirror: Mirror,
+    /// The long answers, for the calls that wait for them.
+    pub(crate) handover: Handover,
     /// Where applied commands are counted.
     pub metrics: Arc<Metrics>,
     /// Measures the time of applied commands.
@@ -172,6 +173,7 @@ impl Default for Machine {
             announced: Announced::default(),
             tokens: Tokens::default(),
             mirror: Mirror::default(),
+            handover: Handover::default(),
             metrics: Arc::default(),
             clock: BatchClock::default(),
             tail: None,
@@ -197,24 +199,46 @@ impl Machine {
     }
 
     /// Applies a command of the store, and counts it, unless it was counted before a restart.
-    fn apply_to_store(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
+    /// Without `awaited`, the answer is whole and encoded.
+    fn apply_to_store(
+        &mut self,
+        id: EntryId,
+        command: &[u8],
+        awaited: Option<Awaited>,
+    ) -> Result<Bytes, FatalError> {
         let before = SharedStore::is_compaction(command).then(|| {
             // Watches that are up to date get their events before the history is compacted.
             self.watchers.catch_up();
             self.store.stats()
         });
-        if !self.metrics.is_new(id.index) {
-            return self.store.apply(id, command);
+        let mirrored = self.mirror.is_running().then(|| self.store.revision());
+        let (is_new, mut is_of_lease) = (self.metrics.is_new(id.index), false);
+        if is_new {
+            self.clock.begin();
         }
-        self.clock.begin();
-        let (metrics, clock) = (&self.metrics, &mut self.clock);
-        let answer = self.store.apply_seen(command, |action, answer| {
-            metrics.applied(action, answer, clock.lap());
-        });
-        if let Some(before) = &before {
-            metrics.compacted(before, &self.store.stats());
+        let see = |action: &Action<'_>, answer: &Answer| {
+            is_of_lease = has_changed_lease(action, answer);
+            if is_new {
+                self.metrics.applied(action, answer, self.clock.lap());
+            }
+        };
+        let answer = match awaited {
+            None => self.store.apply_seen(command, see)?,
+            Some(Awaited::Yes) => {
+                self.handover.give(id, self.store.execute(command, Awaited::Yes, see)?)
+            }
+            Some(Awaited::No) => {
+                self.store.execute(command, Awaited::No, see).map(|_| Bytes::new())?
+            }
+        };
+        if let Some(before) = before.filter(|_| is_new) {
+            self.metrics.compacted(&before, &self.store.stats());
         }
-        answer
+        if mirrored.is_some_and(|revision| is_of_lease || self.store.revision() != revision) {
+            self.mirror.end();
+        }
+        self.publish(id, command);
+        Ok(answer)
     }
 
     fn restore_from(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -256,17 +280,19 @@ impl StateMachine for Machine {
                 self.publish(id, command);
                 Ok(answer)
             }
-            Some(_) | None => {
-                let mirrored = self.mirror.is_running().then(|| self.store.revision());
-                let answer = self.apply_to_store(id, command)?;
-                if let Some(revision) = mirrored
-                    && (self.store.revision() != revision || has_changed_lease(command, &answer))
-                {
-                    self.mirror.end();
-                }
-                self.publish(id, command);
-                Ok(answer)
-            }
+            Some(_) | None => self.apply_to_store(id, command, None),
+        }
+    }
+
+    fn apply_awaited(
+        &mut self,
+        id: EntryId,
+        command: &[u8],
+        awaited: Awaited,
+    ) -> Result<Bytes, FatalError> {
+        match command.first() {
+            Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) => self.apply(id, command),
+            Some(_) | None => self.apply_to_store(id, command, Some(awaited)),
         }
     }
 

@@ -13,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::config::Retention;
 use crate::store::proposer::decode;
+use crate::store::quota::Quota;
 use crate::telemetry::decisions::Decisions;
 
 /// Compacts the history periodically while this member runs. Returns at once if all history is
@@ -48,36 +49,46 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
 pub(crate) async fn compact_to_fit(
     raft: &Raft,
     store: &SharedStore,
-    quota: u64,
+    limit: &Quota,
     decisions: &Decisions,
 ) {
+    let Some(quota) = limit.bytes_max() else { return };
     let share = |percent: u64| quota / 100 * percent;
     let mut futile_at = None;
     loop {
         // A store that is far from its quota lets an idle member sleep longer.
         sleep(if store.bytes() < share(50) { FIT_STEP * 5 } else { FIT_STEP }).await;
-        if store.bytes() < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id()) {
+        // Other members refuse writes too, and the leader does not learn of that.
+        let is_full = limit.is_full() || store.bytes() >= share(FULL_PERCENT);
+        if !is_full && store.bytes() < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id())
+        {
             continue;
         }
         let (stats, frozen) = (store.stats(), store.clone());
         // Without a write, or within a second, another search would find little more.
-        let is_futile = |(revision, at): (i64, Instant)| {
-            revision == stats.revision || at.elapsed() < FIT_STEP * 20
+        let is_futile = |(seen, at): ((i64, bool), Instant)| {
+            seen == (stats.revision, is_full) || at.elapsed() < FIT_STEP * 20
         };
         if stats.reclaimable_changes > 0 || futile_at.is_some_and(is_futile) {
             continue;
         }
-        let excess = stats.bytes.saturating_sub(share(FIT_END_PERCENT));
+        let excess = stats
+            .bytes
+            .saturating_sub(share(FIT_END_PERCENT))
+            .max(share(FIT_BEGIN_PERCENT - FIT_END_PERCENT));
         // Half of the history stays, because lists and watches that are under way need the newest.
         let search = move || {
             let (_, history) = frozen.revision_that_frees(2 * excess);
             frozen.revision_that_frees(excess.min(history / 2))
         };
         let Ok((oldest, freed)) = spawn_blocking(search).await else { return };
-        // If the keys themselves fill the store, watches would lose their history for nothing.
-        if freed <= share(1) || oldest <= stats.compacted_revision {
-            futile_at = Some((stats.revision, Instant::now()));
+        // If the keys themselves fill the store, watches would lose their history for little,
+        // which is worth it only to take writes again.
+        if freed <= if is_full { 0 } else { share(1) } || oldest <= stats.compacted_revision {
+            futile_at = Some(((stats.revision, is_full), Instant::now()));
         } else if compact(raft, store, oldest).await {
+            // After a small gain the next search waits, or every write would cause a compaction.
+            futile_at = (freed <= share(1)).then(|| ((0, is_full), Instant::now()));
             let bytes = stats.bytes;
             decisions.record(format!(
                 "compacted the history before revision {oldest}: the store had {bytes} bytes of a \
@@ -90,6 +101,9 @@ pub(crate) async fn compact_to_fit(
 /// The shares of the quota at which history is compacted, and down to which.
 const FIT_BEGIN_PERCENT: u64 = 80;
 const FIT_END_PERCENT: u64 = 70;
+
+/// The share of the quota from which on the store counts as full.
+const FULL_PERCENT: u64 = 99;
 
 const FIT_STEP: Duration = Duration::from_millis(50);
 

@@ -14,9 +14,11 @@ use parking_lot::Mutex;
 use raft_api::EtcdError;
 use raft_kv::{Command, PutRequest, RequestOp, SharedStore, TxnRequest};
 use raft_runtime::Raft;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::usage::largest_prefixes;
 
 /// The limit of a store.
 #[derive(Debug)]
@@ -57,7 +59,8 @@ impl Drop for QuotaPermit<'_> {
     }
 }
 
-/// The bytes by which a command makes the store larger at most, counted as etcd counts them.
+/// The bytes by which a command makes the store larger at most, counted as etcd counts them:
+/// without the values that it keeps.
 pub(crate) fn cost_of(command: &Command<'_>) -> u64 {
     match command {
         Command::Put(put) => cost_of_put(put),
@@ -83,6 +86,11 @@ impl Quota {
     /// Creates the limit of a store in bytes; `None` for no limit.
     pub fn new(store: SharedStore, bytes_max: Option<u64>, metrics: Arc<Metrics>) -> Self {
         Self { store, bytes_max, pending: AtomicU64::new(0), alarm: Mutex::default(), metrics }
+    }
+
+    /// The limit in bytes; `None` if there is none.
+    pub(crate) const fn bytes_max(&self) -> Option<u64> {
+        self.bytes_max
     }
 
     /// Whether the last refused write, or even the smallest one, would exceed the quota.
@@ -145,9 +153,12 @@ impl Quota {
             if is_full != was_full {
                 let (bytes, quota) = (self.store.bytes(), self.bytes_max);
                 if is_full {
+                    let store = self.store.clone();
+                    let largest = spawn_blocking(move || largest_prefixes(&store)).await.ok();
                     tracing::error!(
                         bytes,
                         quota,
+                        largest,
                         "the store has reached its quota and refuses writes; delete keys and \
                          compact the history, or start the members with a larger \
                          --quota-backend-bytes"

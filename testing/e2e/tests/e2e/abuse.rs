@@ -355,7 +355,7 @@ async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
     nothing_is_held(&cluster).await;
 }
 
-/// A long answer in JSON is built whole, so it counts until its client has taken it.
+/// A long answer in JSON is translated piece by piece, and its buffers count until its client has taken it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_answer_in_json_counts_against_the_limit() {
     let cluster = Cluster::with_members(1).await;
@@ -367,7 +367,7 @@ async fn a_long_answer_in_json_counts_against_the_limit() {
     stream.write_all((head + body).as_bytes()).await.unwrap();
     stream.read_u8().await.unwrap();
     let bytes = metric(&cluster, "raftd_client_inflight_bytes ").await;
-    assert!(bytes > 16e6, "{bytes}");
+    assert!((32e3..1e6).contains(&bytes), "{bytes}");
     drop(stream);
     nothing_is_held(&cluster).await;
 }

@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{Ended, IDLE_MAX, Sender};
-use crate::api::encoding::range::put_key_value;
+use crate::api::encoding::fields::put_key_value;
 use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
 use crate::store::protobuf;
 

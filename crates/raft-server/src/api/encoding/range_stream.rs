@@ -6,16 +6,29 @@
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_api::tonic::Status;
+use raft_kv::RangeReader;
 
-use super::range::RangeMessage;
 use crate::store::protobuf;
 
 /// The parts of an answer, each made when it is sent.
-pub struct RangeParts(Option<RangeMessage>);
+pub struct RangeParts {
+    header: Option<pb::ResponseHeader>,
+    keys: Option<RangeReader>,
+    /// The bytes of all keys and values.
+    pub(crate) bytes: usize,
+    /// The memory of the list of keys, and of the longest part.
+    pub(crate) held_bytes: u64,
+}
 
 impl RangeParts {
-    pub(crate) fn new(message: RangeMessage) -> Self {
-        Self(Some(message))
+    pub(crate) fn new(header: Option<pb::ResponseHeader>, keys: RangeReader) -> Self {
+        let (mut bytes, mut longest) = (0, 0);
+        keys.for_each_left(|kv| {
+            let len = KEY_OVERHEAD_BYTES + kv.key.len() + kv.value.len();
+            (bytes, longest) = (bytes + len, len.max(longest));
+        });
+        let held_bytes = keys.list_bytes() + 2 * bytes.min(PART_BYTES + longest) as u64;
+        Self { header, keys: Some(keys), bytes, held_bytes }
     }
 }
 
@@ -23,17 +36,17 @@ impl Iterator for RangeParts {
     type Item = Result<pb::RangeStreamResponse, Status>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let keys = self.0.as_mut()?;
+        let keys = self.keys.as_mut()?;
         let (mut part, mut bytes) = (pb::RangeResponse::default(), 0);
         while bytes < PART_BYTES
-            && let Some(kv) = keys.reader.next()
+            && let Some(kv) = keys.next()
         {
             bytes += KEY_OVERHEAD_BYTES + kv.key.len() + kv.value.len();
             part.kvs.push(protobuf::key_value(kv));
         }
         if bytes < PART_BYTES {
-            let end = self.0.take()?;
-            part = pb::RangeResponse { kvs: part.kvs, ..end.into_response() };
+            (part.header, part.more, part.count) = (self.header, keys.more, keys.count);
+            self.keys = None;
         }
         Some(Ok(pb::RangeStreamResponse { range_response: Some(part) }))
     }
@@ -81,7 +94,7 @@ mod tests {
             values.iter().map(|value| KeyValue { value: (*value).into(), ..Default::default() });
         let range = RangeResponse { revision: 9, kvs: kvs.collect(), more: true, count: 70 };
         let header = pb::ResponseHeader { revision: 9, ..Default::default() };
-        let parts = RangeParts::new(RangeMessage::new(Some(header), range.into()));
+        let parts = RangeParts::new(Some(header), range.into());
         parts.map(|part| part.unwrap().range_response.unwrap()).collect()
     }
 

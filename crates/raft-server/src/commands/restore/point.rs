@@ -10,7 +10,7 @@ use raft_archive::{
 };
 use raft_backup::Backup;
 use raft_kv::{Action, LeaseChange, Proposal};
-use raft_runtime::{EntryId, StateMachine as _};
+use raft_runtime::{Awaited, EntryId, StateMachine as _};
 use sha2::{Digest as _, Sha256};
 
 use super::{RestoreError, Source};
@@ -199,7 +199,8 @@ impl Replay for Replayer {
         let store = self.machine.store.clone();
         match (until, Proposal::decode(command).map(|proposal| proposal.action)) {
             (None, _) => {
-                drop(self.machine.apply(EntryId::ZERO, command).map_err(|it| it.to_string())?);
+                let applied = self.machine.apply_awaited(EntryId::ZERO, command, Awaited::No);
+                drop(applied.map_err(|it| it.to_string())?);
             }
             (Some(until), Ok(Action::Lease(LeaseChange::Tick { .. }))) => {
                 store.change(|store| store.expire_leases_until(until));

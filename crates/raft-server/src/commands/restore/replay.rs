@@ -152,7 +152,7 @@ impl Replay {
 
     /// Applies a request. As in etcd, a refused one changes nothing.
     fn propose(&mut self, caller: Option<Caller<'_>>, action: Action<'_>) {
-        _ = self.store.apply_proposal(&Proposal { caller, action });
+        self.store.replay(&Proposal { caller, action });
     }
 
     /// Applies a request that needs no permission in etcd.

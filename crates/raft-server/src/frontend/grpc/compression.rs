@@ -7,6 +7,8 @@
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use std::{iter, mem};
 
 use bytes::{Bytes, BytesMut};
@@ -17,13 +19,17 @@ use http::{HeaderValue, Response};
 use http_body_util::BodyExt as _;
 use raft_api::tonic::Status;
 use raft_api::tonic::body::Body;
+use raft_api::tonic::codegen::tokio_stream;
 use raft_http2::Head;
-use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len};
-use crate::api::encoding::response::Answer;
+use crate::api::encoding::message::KvMessage;
+use crate::api::encoding::response::of_pieces;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS};
 use crate::api::memory_budget::Reservation;
+use crate::member::Member;
+use crate::store::turns::Work;
 
 /// Whether the messages of a request may be compressed.
 ///
@@ -84,36 +90,97 @@ pub(crate) fn decompressed(
     Ok(plain.into())
 }
 
-/// Compresses a response, or returns it unchanged if the memory budget does not allow that. A
-/// message is compressed as a whole, because its length comes first.
-pub(super) async fn compress(answer: Answer, reservation: Arc<Reservation>) -> Answer {
-    let plain = answer.clone();
-    let grow = move |bytes| reservation.grow(bytes).ok();
-    let compressed = spawn_blocking(move || compressed(answer.into_pieces(), grow)).await;
-    compressed.ok().flatten().map_or(plain, Answer::Compressed)
+/// Compresses a response, unless that takes too much memory or time. A message is compressed as a
+/// whole, because its length comes first.
+pub(super) async fn compress(
+    member: &Member,
+    message: &KvMessage,
+    reservation: Arc<Reservation>,
+) -> Option<Response<Body>> {
+    let compressed = if message.is_short() {
+        compressed(message.clone(), |_| Some(()))?
+    } else {
+        // This reservation ends with a failed attempt.
+        let held = reservation.another();
+        held.grow(message.list_bytes()).ok()?;
+        let message = message.clone();
+        let compressing = member.turns.run(Some(reservation.turns()), Work::Read, move |stop| {
+            let grow =
+                |bytes| (held.grow_if_ample(bytes) && !stop.load(Ordering::Relaxed)).then_some(());
+            Ok(compressed(message, grow).map(|bytes| held.offer(bytes)))
+        });
+        timeout(COMPRESSION_TIME_MAX, compressing).await.ok()?.ok()??
+    };
+    let mut answer = of_pieces(tokio_stream::once(Ok(compressed)));
+    answer.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    Some(answer)
 }
 
-/// Compresses the messages of a response from tonic while they are sent.
-pub(super) fn compress_messages(mut answer: Response<Body>) -> Response<Body> {
+/// Compresses the messages of any other response while they are sent.
+pub(super) fn compress_messages(
+    mut answer: Response<Body>,
+    reservation: Arc<Reservation>,
+) -> Response<Body> {
     if answer.headers().contains_key(GRPC_STATUS) {
         return answer;
     }
     answer.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    let mut packer = Packer { begun: BytesMut::new(), passing: 0, held: None, reservation };
     answer.map(|body| {
-        Body::new(body.map_frame(|frame| {
-            frame.map_data(|mut data| {
-                let mut packed = BytesMut::new();
-                while let Some(len) = message_len(&data) {
-                    let end = data.len().min(PREFIX_BYTES + len);
-                    let message = data.split_to(end);
-                    let compressed = compressed(iter::once(message.clone()), |_| Some(()));
-                    packed.extend_from_slice(&compressed.unwrap_or(message));
-                }
-                packed.freeze()
-            })
-        }))
+        Body::new(body.map_frame(move |frame| frame.map_data(|data| packer.pack(&data))))
     })
 }
+
+/// Compresses messages that come in pieces. gRPC lets a message stay as it is, which one does that
+/// is very long or does not fit the memory budget.
+struct Packer {
+    /// The start of the next message.
+    begun: BytesMut,
+    /// The remaining bytes of a message that is not compressed.
+    passing: usize,
+    /// The memory of the next message.
+    held: Option<Arc<Reservation>>,
+    reservation: Arc<Reservation>,
+}
+
+impl Packer {
+    fn pack(&mut self, piece: &[u8]) -> Bytes {
+        self.begun.extend_from_slice(piece);
+        let (mut packed, mut sent) = (Vec::new(), None);
+        loop {
+            let passed = self.passing.min(self.begun.len());
+            packed.extend_from_slice(&self.begun.split_to(passed));
+            self.passing -= passed;
+            let Some(len) = message_len(&self.begun).map(|len| PREFIX_BYTES + len) else { break };
+            if self.held.is_none() {
+                let held = self.reservation.another();
+                if len > STREAMED_BYTES_MAX || !held.grow_if_ample(2 * len as u64) {
+                    self.passing = len;
+                    continue;
+                }
+                self.held = Some(held);
+            }
+            if self.begun.len() < len {
+                break;
+            }
+            let message = self.begun.split_to(len).freeze();
+            let compressed = compressed(iter::once(message.clone()), |_| Some(()));
+            packed.extend_from_slice(&compressed.unwrap_or(message));
+            let held = self.held.take();
+            sent = sent.or(held);
+        }
+        let Some(held) = sent else { return packed.into() };
+        // The buffer would keep the size of the longest message.
+        self.begun = BytesMut::from(&self.begun[..]);
+        held.offer(packed.into())
+    }
+}
+
+/// After this time a long response is sent as it is.
+const COMPRESSION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A longer message of a stream is not compressed, because the other calls of its thread would wait.
+const STREAMED_BYTES_MAX: usize = 2 << 20;
 
 /// Compresses a message that comes in pieces, the first with its prefix. Returns `None` if `grow`
 /// refuses the memory for it.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::request_op::Request;
+use raft_api::prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_kv::TXN_DEPTH_MAX;
@@ -18,10 +19,42 @@ use super::kv_fast_path::decode;
 ///
 /// # Errors
 ///
-/// A status for a message that is no transaction, or too deep.
-pub(super) fn decode_txn(message: Bytes) -> Result<pb::TxnRequest, Status> {
+/// A status for a message that is no transaction, too deep, or has too many operations.
+pub(super) fn decode_txn(message: Bytes, max_txn_ops: usize) -> Result<pb::TxnRequest, Status> {
+    // An operation of two bytes takes hundreds in memory, so they are counted first.
+    let limit = OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3));
+    if message.len() / 2 > limit && operations(&message, TXN_DEPTH_MAX) > limit {
+        return Err(EtcdError::TooManyOps.into());
+    }
     // Cloning `Bytes` copies no data.
     pb::TxnRequest::decode(message.clone()).or_else(|_| txn(message, TXN_DEPTH_MAX))
+}
+
+/// The operations and compares of a transaction with all nested ones, which `--max-txn-ops` allows
+/// to be millions.
+const OPERATIONS_MAX: usize = 1 << 15;
+
+/// Counts the operations and compares of a transaction, as far as it is well-formed.
+fn operations(txn: &[u8], levels: usize) -> usize {
+    let nested = |op| {
+        fields(op)
+            .filter(|(number, _)| *number == 4 && levels > 0)
+            .map(|(_, txn)| operations(txn, levels - 1))
+    };
+    fields(txn).map(|(number, op)| 1 + if number == 1 { 0 } else { nested(op).sum() }).sum()
+}
+
+/// The number of each field of a message, and its content if it has a length.
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        let (number, kind) = (!message.is_empty()).then(|| decode_key(&mut message))?.ok()?;
+        if kind != WireType::LengthDelimited {
+            skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
+            return Some((number, &[][..]));
+        }
+        let len = prost::decode_length_delimiter(&mut message).ok()?;
+        Some((number, message.split_off(..len)?))
+    })
 }
 
 /// A transaction whose operations are not read yet.
@@ -76,14 +109,25 @@ mod tests {
     }
 
     #[test]
+    fn the_operations_of_nested_transactions_count_together() {
+        let wide = |inner: pb::TxnRequest| {
+            let op = pb::RequestOp { request: Some(Request::RequestTxn(inner)) };
+            pb::TxnRequest { success: vec![op; 30], ..Default::default() }
+        };
+        let large = Bytes::from(wide(wide(wide(nested(1)))).encode_to_vec());
+        assert_eq!(operations(&large, TXN_DEPTH_MAX), 30 + 900 + 2 * 27_000);
+        assert!(decode_txn(large.clone(), 128).is_err() && decode_txn(large, 20_000).is_ok());
+    }
+
+    #[test]
     fn transactions_are_read_to_etcd_s_depth() {
         for levels in [1, 49, 50, 51, TXN_DEPTH_MAX] {
             let txn = nested(levels);
-            assert_eq!(decode_txn(txn.encode_to_vec().into()).unwrap(), txn, "{levels}");
+            assert_eq!(decode_txn(txn.encode_to_vec().into(), 128).unwrap(), txn, "{levels}");
         }
-        let status = decode_txn(nested(TXN_DEPTH_MAX + 1).encode_to_vec().into()).unwrap_err();
+        let status = decode_txn(nested(TXN_DEPTH_MAX + 1).encode_to_vec().into(), 128).unwrap_err();
         assert_eq!(EtcdError::from_status(&status), Some(EtcdError::TooManyOps));
-        let status = decode_txn(Bytes::from_static(b"\x08\x01")).unwrap_err();
+        let status = decode_txn(Bytes::from_static(b"\x08\x01"), 128).unwrap_err();
         assert_eq!(status.code(), Code::Internal);
         assert!(status.message().starts_with("grpc: error unmarshalling request: "), "{status}");
     }

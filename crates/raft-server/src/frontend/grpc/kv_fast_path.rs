@@ -4,22 +4,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::Extensions;
 use raft_api::etcdserverpb as pb;
-use raft_api::etcdserverpb::kv_server::Kv as _;
 use raft_api::prost::Message;
-use raft_api::tonic::metadata::MetadataMap;
-use raft_api::tonic::{self, Status};
+use raft_api::tonic::Status;
+use raft_api::tonic::codegen::tokio_stream;
 
 use super::compression::compress;
 use super::deep_txn::decode_txn;
 use super::go_status::malformed_message;
 use crate::api::Api;
+use crate::api::call::Origin;
 use crate::api::encoding::Reply;
-use crate::api::encoding::framing::{framed, only_message};
-use crate::api::encoding::range::txn_answer;
-use crate::api::encoding::response::Answer;
-use crate::api::memory_budget::Reservation;
+use crate::api::encoding::framing::{PREFIX_BYTES, message_len, only_message};
+use crate::api::encoding::response::of_pieces;
+use crate::store::overtaken::UntilOvertaken;
 
 /// A decoded call.
 pub(super) enum StoreCall {
@@ -30,54 +28,53 @@ pub(super) enum StoreCall {
 }
 
 impl StoreCall {
-    /// Reads a call. `None` if it is another method, or not one message: tonic refuses that.
-    pub(super) fn read(path: &str, body: &Bytes) -> Option<Result<Self, Status>> {
+    /// Reads a call. `None` if it is another method, or no whole message: tonic refuses that.
+    pub(super) fn read(
+        path: &str,
+        body: &Bytes,
+        max_txn_ops: usize,
+    ) -> Option<Result<Self, Status>> {
         let method = path.strip_prefix("/etcdserverpb.KV/")?;
-        let decode: fn(Bytes) -> Result<Self, Status> = match method {
-            "Range" => |message| decode(message).map(Self::Range),
-            "Put" => |message| decode(message).map(Self::Put),
-            "DeleteRange" => |message| decode(message).map(Self::DeleteRange),
-            "Txn" => |message| decode_txn(message).map(Self::Txn),
+        let decode: fn(Bytes, usize) -> Result<Self, Status> = match method {
+            "Range" => |message, _| decode(message).map(Self::Range),
+            "Put" => |message, _| decode(message).map(Self::Put),
+            "DeleteRange" => |message, _| decode(message).map(Self::DeleteRange),
+            "Txn" => |message, ops| decode_txn(message, ops).map(Self::Txn),
             _ => return None,
         };
-        only_message(body).map(decode)
+        if message_len(body).is_some_and(|len| PREFIX_BYTES + len < body.len()) {
+            // tonic would answer the first message, and build all of that answer in memory.
+            let text = "cardinality violation: received multiple request messages for \
+                        non-client-streaming RPC";
+            return Some(Err(Status::internal(text)));
+        }
+        only_message(body).map(|message| decode(message, max_txn_ops))
     }
 
-    /// Executes the call. The service finds the caller in the extensions. `gzip` is the reservation
-    /// for a compressed response, if the client wants one.
+    /// Executes the call. `is_gzip` is whether the client wants a compressed response.
     pub(super) async fn answer(
         self,
         api: Arc<Api>,
-        extensions: Extensions,
-        gzip: Option<Arc<Reservation>>,
+        origin: Origin,
+        is_gzip: bool,
     ) -> Result<Reply, Status> {
-        let answer = match self {
-            Self::Range(message) => {
-                api.read_range(request(message, extensions)).await?.into_answer()?
-            }
-            Self::Put(message) => short(&api.put(request(message, extensions)).await?),
-            Self::DeleteRange(message) => {
-                short(&api.delete_range(request(message, extensions)).await?)
-            }
-            Self::Txn(message) => {
-                let txn = Box::pin(api.run_txn(request(message, extensions))).await?;
-                txn_answer(api.0.header(txn.revision), txn)?
-            }
+        let mut message = match &self {
+            Self::Range(request) => api.run_range(&origin, request).await?,
+            Self::Put(request) => api.run_put(&origin, request).await?,
+            Self::DeleteRange(request) => Box::pin(api.run_delete(&origin, request)).await?,
+            Self::Txn(request) => Box::pin(api.run_txn(&origin, request)).await?,
         };
-        let answer = match gzip {
-            Some(reservation) => compress(answer, reservation).await,
-            None => answer,
-        };
-        Ok(answer.into_reply())
+        if is_gzip
+            && let Some(reservation) = origin.reservation
+            && let Some(answer) = Box::pin(compress(&api.0, &message, reservation)).await
+        {
+            return Ok(Reply::Http(answer));
+        }
+        if message.is_short() {
+            return Ok(Reply::Message(message.next().unwrap_or_default()));
+        }
+        Ok(Reply::Http(of_pieces(tokio_stream::iter(UntilOvertaken::new(message, &api.0.store)))))
     }
-}
-
-fn request<T>(message: T, extensions: Extensions) -> tonic::Request<T> {
-    tonic::Request::from_parts(MetadataMap::new(), extensions, message)
-}
-
-fn short(answer: &tonic::Response<impl Message>) -> Answer {
-    Answer::Short(framed(answer.get_ref()))
 }
 
 pub(super) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {

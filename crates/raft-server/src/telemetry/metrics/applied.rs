@@ -187,10 +187,8 @@ impl Metrics {
     }
 
     /// Counts a transaction that this member answered without a command.
-    pub(crate) fn txn_read(&self, request: &TxnRequest<'_>, done: &TxnResponse) {
-        let mut operations = Operations::default();
-        operations.txn(request, done);
-        self.count(operations);
+    pub(crate) fn txn_read(&self, ranges: u64) {
+        self.count(Operations { ranges, ..Operations::default() });
     }
 
     fn count(&self, Operations { ranges, puts, put_bytes, deletes }: Operations) {
