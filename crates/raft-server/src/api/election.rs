@@ -1,7 +1,5 @@
 //! The Election service: clients elect a leader among themselves, which announces a value.
 
-use std::sync::Arc;
-
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::request_op::Request as Op;
 use raft_api::etcdserverpb::{DeleteRangeRequest, PutRequest};
@@ -10,15 +8,18 @@ use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_api::v3electionpb as pb;
 use raft_api::v3electionpb::election_server::Election;
+use raft_kv::{Changes, EventKind};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::watch::Receiver;
 
 use super::Api;
+use super::call::Origin;
 use super::lock_queue::{Done, Waiter, created_at, refused, waiting_keys};
-use super::memory_budget::Reservation;
+use super::watch::stream::changes;
 use crate::auth::{Caller, Opener};
 use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;
+use crate::store::protobuf;
 use crate::store::watchers::Keys;
 
 #[async_trait]
@@ -63,25 +64,23 @@ impl Election for Api {
         &self,
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
-        let (caller, pb::LeaderRequest { name }) = Caller::take(request);
-        let (revision, kv) = self.elected(caller.as_ref(), &name).await.map_err(refused)?;
-        if kv.is_none() {
-            return Err(Status::unknown("election: no leader"));
-        }
+        let (origin, pb::LeaderRequest { name }) = Origin::take(request);
+        let (revision, kv) = self.elected(origin.caller.as_ref(), &name).await.map_err(refused)?;
+        let leader = kv.as_ref().ok_or_else(|| Status::unknown("election: no leader"))?;
+        origin.reserve((leader.key.len() + leader.value.len()) as u64)?;
         Ok(Response::new(pb::LeaderResponse { header: self.0.header(revision), kv }))
     }
 
     async fn observe(
         &self,
-        mut request: Request<pb::LeaderRequest>,
+        request: Request<pb::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        let reservation = request.extensions_mut().remove::<Arc<Reservation>>();
-        let (opener, pb::LeaderRequest { name }) =
-            (Opener::from_request(&request), request.into_inner());
+        let opener = Opener::from_request(&request);
+        let (origin, pb::LeaderRequest { name }) = Origin::take(request);
         let (answers, waiting) = channel(1);
         let api = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = api.send_elected(&opener, &name, reservation, &answers).await {
+            if let Err(status) = api.send_elected(&opener, &name, &origin, &answers).await {
                 _ = answers.send(Err(refused(status))).await;
             }
         });
@@ -125,31 +124,33 @@ impl Api {
     }
 
     /// Sends the elected client and its value after each change, until the caller closes the
-    /// stream. Of several changes in quick succession, only the last may be sent. The request and
-    /// the watched key count against the memory budget until then.
+    /// stream. The largest of these responses counts against the memory budget until then.
     async fn send_elected(
         &self,
         opener: &Opener,
         name: &[u8],
-        reservation: Option<Arc<Reservation>>,
+        origin: &Origin,
         answers: &Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
         let mut stopping = self.0.stopping.subscribe();
         let (mut last_sent, mut rules) = ((0, 0), self.0.catch_up.changes());
+        let (all, mut reserved, mut known) = (waiting_keys(name), 0, None);
+        let all = Keys::new(all.key, all.range_end).expect("a name has keys");
         loop {
             self.0.must_serve_streams()?;
-            let caller = opener.caller(&self.0.users)?;
-            let (revision, kv) = self.elected(caller.as_ref(), name).await?;
-            // While this key exists, no other client is elected.
-            let keys = if let Some(kv) = &kv {
-                Keys::one(kv.key.clone())
+            let (revision, kv) = if let Some(known) = known {
+                self.0.must_be_allowed_to_read(opener, all.range())?;
+                known
             } else {
-                let all = waiting_keys(name);
-                Keys::new(all.key, all.range_end).expect("a name has keys")
+                self.elected(opener.caller(&self.0.users)?.as_ref(), name).await?
             };
-            let bytes = keys.range().0.len() as u64;
-            if let Some(reservation) = &reservation {
-                reservation.grow(bytes).map_err(|_| EtcdError::TooManyRequests)?;
+            // While this key exists, no other client is elected.
+            let keys = kv.as_ref().map_or_else(|| all.clone(), |kv| Keys::one(kv.key.clone()));
+            // One response is encoded, one waits in the channel, and one here.
+            let bytes = 3 * kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len()) as u64;
+            if let Some(reservation) = origin.reservation.as_ref().filter(|_| bytes > reserved) {
+                reservation.grow(bytes - reserved).map_err(|_| EtcdError::TooManyRequests)?;
+                reserved = bytes;
             }
             if let Some(kv) = kv
                 && last_sent != (kv.create_revision, kv.mod_revision)
@@ -166,11 +167,21 @@ impl Api {
                 () = answers.closed() => return Ok(()),
                 () = asked_to_stop(&mut stopping) => return Err(EtcdError::Stopped.into()),
             }
-            if let Some(reservation) = &reservation {
-                reservation.shrink(bytes);
-            }
+            // The next put of these keys is a proclamation or the first candidate. After a deletion
+            // or a compaction, the present keys tell which client is elected.
+            let next = changes(&self.0, origin, (self.0.store.view(), keys), (revision + 1, 1));
+            let next = next.await?.ok().and_then(|changes| only_put(&changes));
+            known = next.map(|kv| (kv.mod_revision, Some(kv)));
         }
     }
+}
+
+/// The first change, if it is a put and the only change of its revision.
+fn only_put(changes: &Changes) -> Option<KeyValue> {
+    let mut events = changes.events();
+    let put = events.next().filter(|first| first.kind == EventKind::Put)?;
+    let is_alone = events.next().is_none_or(|next| next.kv.mod_revision > put.kv.mod_revision);
+    is_alone.then(|| protobuf::key_value(put.kv))
 }
 
 fn not_leader() -> Status {

@@ -27,7 +27,6 @@ use raft_api::etcdserverpb::cluster_server::ClusterServer;
 use raft_api::etcdserverpb::kv_server::KvServer;
 use raft_api::etcdserverpb::lease_server::LeaseServer;
 use raft_api::etcdserverpb::maintenance_server::MaintenanceServer;
-use raft_api::etcdserverpb::watch_server::WatchServer;
 use raft_api::health::health_server::HealthServer;
 use raft_api::membership::membership_server::MembershipServer;
 use raft_api::mirrorpb::mirror_server::MirrorServer;
@@ -57,7 +56,6 @@ pub(crate) struct Services {
     pub(crate) member: Arc<Member>,
     api: Arc<Api>,
     kv: KvServer<Api>,
-    watch: WatchServer<Api>,
     lease: LeaseServer<Api>,
     cluster: ClusterServer<Api>,
     maintenance: MaintenanceServer<Api>,
@@ -103,7 +101,6 @@ impl Services {
         }
         Self {
             kv: service!(KvServer),
-            watch: service!(WatchServer),
             lease: service!(LeaseServer),
             cluster: service!(ClusterServer),
             maintenance: service!(MaintenanceServer),
@@ -315,7 +312,7 @@ impl Services {
         }
         let Ok(answer) = match service {
             "etcdserverpb.KV" => self.kv.clone().call(request).await,
-            "etcdserverpb.Watch" => self.watch.clone().call(request).await,
+            "etcdserverpb.Watch" => Ok(self.api.watch_keys(request)),
             "etcdserverpb.Lease" => self.lease.clone().call(request).await,
             "etcdserverpb.Cluster" => self.cluster.clone().call(request).await,
             "etcdserverpb.Maintenance" => self.maintenance.clone().call(request).await,

@@ -5,22 +5,28 @@
 //! * A watch that is *behind*, because it started in the past or its client is slow, reads the
 //!   history in parts, and then joins the others (`Watchers::join`). So a client never costs more
 //!   memory than its bounded event queue.
+//! * A revision with many changes is not queued. The watches that it concerns fall behind, and read
+//!   it from one frozen store, so that a compaction right after it takes nothing from them.
 //! * No event is sent twice or left out, and no revision is split: a part ends with a whole
 //!   revision, and a watch joins at a known one.
 
 mod index;
+mod intervals;
+mod queue;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use raft_kv::{Event, Events, RequestError, SharedStore};
+use raft_kv::{Changes, Events, News, RequestError, SharedStore, View};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
 use self::index::Index;
 
 pub(crate) use self::index::Keys;
+use self::queue::Put;
+pub(crate) use self::queue::{EventQueue, LeftOut};
 
 /// All watches of a member.
 #[derive(Debug)]
@@ -53,31 +59,11 @@ pub(crate) struct Watch {
     pub(crate) queue: Arc<EventQueue>,
 }
 
-/// Events that wait for one client.
-#[derive(Debug, Default)]
-pub(crate) struct EventQueue {
-    queued: Mutex<QueuedEvents>,
-    pub(crate) changed: Notify,
-    /// The number of events in all queues, shared with [`Watchers`].
-    pending: Arc<AtomicU64>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct QueuedEvents {
-    events: Vec<QueuedEvent>,
-    /// The size of their values, which the queue may keep alive after a compaction.
-    bytes: usize,
-    /// Number of events of complete revisions, which may be sent.
-    ready: usize,
-    /// Set when the queue was full: events from this revision on are not in it.
-    left_out: Option<i64>,
-}
-
-/// An event for a watch.
-#[derive(Clone, Debug)]
-pub(crate) struct QueuedEvent {
-    pub(crate) watch: u64,
-    pub(crate) event: Arc<Event>,
+/// A watch that has joined the others.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    /// The changes that it has missed, which its queue does not get.
+    pub(crate) missed: Option<Changes>,
 }
 
 impl Watchers {
@@ -89,8 +75,12 @@ impl Watchers {
 
     /// A queue for the events of a client.
     pub(crate) fn queue(&self) -> Arc<EventQueue> {
-        let (queued, changed) = (Mutex::default(), Notify::new());
-        Arc::new(EventQueue { queued, changed, pending: Arc::clone(&self.pending) })
+        Arc::new(EventQueue::new(Arc::clone(&self.pending)))
+    }
+
+    /// About how many clients have a queue.
+    pub(crate) fn queues(&self) -> usize {
+        Arc::strong_count(&self.pending)
     }
 
     /// How many events wait for their clients.
@@ -122,28 +112,19 @@ impl Watchers {
             return false;
         }
         let from = progress.until + 1;
-        let Ok(batch) = self.store.events(EVERYTHING, from) else {
-            // The events were compacted, for example in a snapshot from the leader. Each watch
-            // falls behind, and finds out from the history whether it has lost events.
-            progress.watches.for_each(|watch| watch.queue.leave_out(from));
-            progress.until = self.store.revision();
-            return false;
+        let until = match self.store.news(from, BATCH_EVENTS_MAX) {
+            Ok(News::Events(batch)) => progress.queue_events(batch),
+            Ok(News::Large(view)) => progress.hand_out(&view, from),
+            Err(_) => {
+                // The events were compacted, for example in a snapshot from the leader. Each watch
+                // falls behind, and finds out from the history whether it has lost events.
+                progress.watches.for_each(|watch| watch.queue.leave_out(from, None));
+                self.store.revision()
+            }
         };
-        let mut reached = Vec::new();
-        for event in batch.events {
-            let event = Arc::new(event);
-            progress.watches.for_each_matching(&event.kv.key, |watch| {
-                if event.kv.mod_revision >= watch.from && watch.queue.put(watch.number, &event) {
-                    reached.push(Arc::clone(&watch.queue));
-                }
-            });
-        }
-        for queue in reached {
-            queue.publish();
-        }
-        progress.until = batch.until;
+        progress.until = until;
         drop(progress);
-        self.store.revision() > batch.until
+        self.store.revision() > until
     }
 
     /// Distributes all new events. Returns the revision up to which all events are in the queues.
@@ -164,48 +145,37 @@ impl Watchers {
     /// check again.
     pub(crate) async fn wait(&self, keys: &Keys, after: i64) {
         let (number, queue) = (self.number(), self.queue());
-        let mut watch = Watch { number, from: after + 1, queue: Arc::clone(&queue) };
-        loop {
-            // If the revision is compacted, the keys may have changed.
-            let Ok((missed, joined)) = self.join(keys, watch.clone()) else { return };
-            let _leaving = joined.map(|_| Registration { watchers: self, keys, number });
-            if !missed.events.is_empty() {
-                return;
-            }
-            if joined.is_some() {
-                return queue.changed.notified().await;
-            }
-            watch.from = missed.until + 1;
-            yield_now().await;
+        let watch = Watch { number, from: after + 1, queue: Arc::clone(&queue) };
+        // If the revision is compacted or long ago, the keys may have changed.
+        let Ok(Some(Joined { missed })) = self.join(keys, watch) else { return };
+        let _leaving = Registration { watchers: self, keys, number };
+        if missed.is_none_or(|missed| missed.events().next().is_none()) {
+            queue.changed.notified().await;
         }
     }
 
-    /// Adds a watch to the index if it can catch up now. Returns the events that it has missed, and
-    /// the revision from which on its queue gets new ones; `None` if it is still behind and was not
-    /// added.
-    pub(crate) fn join(
-        &self,
-        keys: &Keys,
-        watch: Watch,
-    ) -> Result<(Events, Option<i64>), RequestError> {
+    /// Adds a watch to the index, unless it has missed too much to catch up at once.
+    pub(crate) fn join(&self, keys: &Keys, watch: Watch) -> Result<Option<Joined>, RequestError> {
         let mut progress = self.progress.lock();
         // Set the flag before reading the history, so that a command that is applied after the read
         // wakes the distributor.
         self.is_watched.store(true, Ordering::Relaxed);
-        let missed = self.store.events(keys.range(), watch.from)?;
+        let (mut until, mut missed) = (self.store.revision(), None);
+        if watch.from <= until {
+            missed = self.store.view().few_changes(keys.range(), watch.from, QUICK_STEPS_MAX)?;
+            let Some(missed) = &missed else { return Ok(None) };
+            until = missed.until;
+        }
         if progress.watches.is_empty() {
-            progress.until = missed.until;
+            progress.until = until;
         }
-        if missed.until < progress.until {
-            return Ok((missed, None));
-        }
-        let from = watch.from.max(missed.until + 1);
+        let from = watch.from.max(until + 1);
         progress.watches.add(keys, Watch { from, ..watch });
         // Other watches may be behind, and there may be no further command that wakes them.
         if progress.until < self.store.revision() {
             self.applied.notify_one();
         }
-        Ok((missed, Some(from)))
+        Ok(Some(Joined { missed }))
     }
 
     /// Removes a watch from the index, so that it gets no more events.
@@ -229,82 +199,49 @@ impl Drop for Registration<'_> {
     }
 }
 
-impl EventQueue {
-    /// Queues an event, unless the queue is full. Returns whether it is the first event since the
-    /// last [`publish`](Self::publish).
-    fn put(&self, watch: u64, event: &Arc<Event>) -> bool {
-        let mut queued = self.queued.lock();
-        if queued.left_out.is_some() {
-            return false;
+/// A watch that falls behind leaves the index at once, so that a client which does not read costs
+/// the writes nothing.
+impl Progress {
+    /// Adds events to the queues of their watches, and returns the last revision.
+    fn queue_events(&mut self, batch: Events) -> i64 {
+        let mut reached = Vec::new();
+        for event in batch.events {
+            let event = Arc::new(event);
+            self.watches.retain_matching(&event.kv.key, |watch| {
+                if event.kv.mod_revision < watch.from {
+                    return true;
+                }
+                let put = watch.queue.put(watch.number, &event);
+                if put == Put::First {
+                    reached.push(Arc::clone(&watch.queue));
+                }
+                put != Put::LeftOut
+            });
         }
-        let revision = event.kv.mod_revision;
-        let last = queued.events.last().map(|queued| queued.event.kv.mod_revision);
-        let is_full = queued.events.len() >= QUEUED_EVENTS_MAX || queued.bytes >= QUEUED_BYTES_MAX;
-        if is_full && last != Some(revision) {
-            queued.left_out = Some(revision);
-            return false;
+        for queue in reached {
+            queue.publish();
         }
-        queued.bytes += bytes_of(event);
-        queued.events.push(QueuedEvent { watch, event: Arc::clone(event) });
-        self.pending.fetch_add(1, Ordering::Relaxed);
-        queued.events.len() == queued.ready + 1
+        batch.until
     }
 
-    /// Releases the events in the queue: all their revisions are complete.
-    fn publish(&self) {
-        let mut queued = self.queued.lock();
-        queued.ready = queued.events.len();
-        drop(queued);
-        self.changed.notify_one();
-    }
-
-    fn leave_out(&self, revision: i64) {
-        self.queued.lock().left_out.get_or_insert(revision);
-        self.changed.notify_one();
-    }
-
-    /// Returns the released events, and, if none are left, the revision from which on events are
-    /// missing.
-    pub(crate) fn take(&self) -> (Vec<QueuedEvent>, Option<i64>) {
-        let mut queued = self.queued.lock();
-        let ready = std::mem::take(&mut queued.ready);
-        let events: Vec<QueuedEvent> = if ready == queued.events.len() {
-            std::mem::take(&mut queued.events)
-        } else {
-            queued.events.drain(..ready).collect()
-        };
-        self.pending.fetch_sub(events.len() as u64, Ordering::Relaxed);
-        queued.bytes -= events.iter().map(|queued| bytes_of(&queued.event)).sum::<usize>();
-        let is_all = queued.events.is_empty();
-        (events, queued.left_out.filter(|_| is_all))
-    }
-
-    /// Accepts events again.
-    pub(crate) fn open(&self) {
-        self.queued.lock().left_out = None;
+    /// Lets the watches that a large revision concerns read it themselves, and returns it.
+    fn hand_out(&mut self, view: &View, revision: i64) -> i64 {
+        for key in view.keys_changed_at(revision) {
+            self.watches.retain_matching(key, |watch| {
+                watch.queue.leave_out(revision, Some(view));
+                false
+            });
+        }
+        revision
     }
 }
 
-impl Drop for EventQueue {
-    fn drop(&mut self) {
-        self.pending.fetch_sub(self.queued.lock().events.len() as u64, Ordering::Relaxed);
-    }
-}
+/// The events that are distributed at once. A revision with more is large. Unit tests use a small
+/// limit.
+const BATCH_EVENTS_MAX: u64 = if cfg!(test) { 3 } else { 1024 };
 
-/// The size of an event's values.
-fn bytes_of(event: &Event) -> usize {
-    event.kv.value.len() + event.prev_kv.as_ref().map_or(0, |before| before.value.len())
-}
-
-/// All keys, as in a request.
-const EVERYTHING: (&[u8], &[u8]) = (b"\0", b"\0");
-
-/// The limit of events in a queue. A client that is further behind reads the history. Unit tests
-/// use a small limit.
-const QUEUED_EVENTS_MAX: usize = if cfg!(test) { 8 } else { 4096 };
-
-/// The limit of the bytes of their values.
-const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The steps through the history that a thread which serves connections takes at once.
+pub(crate) const QUICK_STEPS_MAX: usize = if cfg!(test) { 16 } else { 2048 };
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@
 //! The permission is checked for every answer with events, after they were read: the users that
 //! decide are never older than the events.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,34 +17,31 @@ use raft_api::EtcdError;
 use raft_api::etcdserverpb::watch_create_request::FilterType;
 use raft_api::etcdserverpb::watch_request::RequestUnion;
 use raft_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use raft_api::mvccpb;
-use raft_api::prost::Message as _;
 use raft_api::tonic::{Code, Status, Streaming};
-use raft_kv::{Event, EventKind, RequestError};
-use tokio::sync::mpsc::Sender;
+use raft_kv::{Changes, Event, RequestError, View};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::memory_budget::Reservation;
-use crate::api::stream_metrics::Streamed;
+use super::responses::{End, Options, Responses, SendResult};
+use crate::api::call::Origin;
 use crate::auth::Opener;
 use crate::member::Member;
 use crate::shutdown::asked_to_stop;
-use crate::store::protobuf;
-use crate::store::watchers::{EventQueue, Keys, Watch};
+use crate::store::overtaken::overtaken;
+use crate::store::turns::Work;
+use crate::store::watchers::{EventQueue, Joined, Keys, LeftOut, QUICK_STEPS_MAX, Watch};
 
 /// A watch stream of a client.
-pub(crate) struct WatchStream {
-    pub(crate) member: Arc<Member>,
-    pub(crate) opener: Opener,
+pub(super) struct WatchStream {
+    pub(super) member: Arc<Member>,
+    pub(super) opener: Opener,
+    /// The client, which is charged for the keys of its watches.
+    pub(super) origin: Origin,
     /// Why the client may not watch; as in etcd, the answer to each watch has the reason.
-    pub(crate) refused: Option<Refused>,
-    pub(crate) answers: Answers,
-    /// Memory of the stream, including the keys of its watches.
-    pub(crate) reservation: Option<Arc<Reservation>>,
+    pub(super) refused: Option<Refused>,
+    pub(super) responses: Responses,
     /// Whether the stream ends when there is no leader (metadata `hasleader`).
-    pub(crate) needs_leader: bool,
-    pub(crate) streamed: Streamed,
+    pub(super) needs_leader: bool,
 }
 
 /// The error for a caller without permission.
@@ -77,37 +75,9 @@ struct Open {
     last_sent_at: Instant,
 }
 
-/// What a client asked for beside the keys.
-#[expect(clippy::struct_excessive_bools, reason = "the independent flags of etcd's request")]
-struct Options {
-    no_put: bool,
-    no_delete: bool,
-    prev_kv: bool,
-    fragment: bool,
-    progress_notify: bool,
-}
-
-/// Why a stream ends.
-enum End {
-    /// The client has disconnected.
-    Gone,
-    /// The member ends it with this error.
-    Refused(Status),
-}
-
-impl From<Status> for End {
-    fn from(status: Status) -> Self {
-        Self::Refused(status)
-    }
-}
-
-type Answers = Sender<Result<WatchResponse, Status>>;
-
-type SendResult = Result<(), End>;
-
 impl WatchStream {
     /// Serves the stream until the client or the member ends it.
-    pub(crate) async fn serve(self, mut requests: Streaming<WatchRequest>) {
+    pub(super) async fn serve(self, mut requests: Streaming<WatchRequest>) {
         self.member.metrics.watch_streams.add(1.0);
         let mut context = WatchStreamContext {
             queue: self.member.watchers.queue(),
@@ -118,12 +88,11 @@ impl WatchStream {
             progress_due: None,
             next_id: 0,
         };
-        let Err(End::Refused(status)) = context.run(&mut requests).await else {
-            // The client went away, which is how nearly all watches end.
-            return context.with.streamed.end(Code::Cancelled);
-        };
-        context.with.streamed.end(status.code());
-        _ = context.with.answers.send(Err(status)).await;
+        let end = context.run(&mut requests).await.err().unwrap_or(End::Gone);
+        let ending = context.with.responses.end(end);
+        // The watches end now, also if the client reads nothing more.
+        drop(context);
+        ending.await;
     }
 }
 
@@ -141,7 +110,6 @@ impl WatchStreamContext {
                 () = asked_to_stop(&mut stopping) => {
                     return Err(End::Refused(EtcdError::Stopped.into()));
                 }
-                () = self.with.answers.closed() => return Ok(()),
                 status = lost_leader.as_mut(), if self.with.needs_leader => Err(status.into()),
                 Ok(()) = rules.changed() => self.check_all().await,
                 request = requests.message(), if !is_half_closed => {
@@ -150,6 +118,8 @@ impl WatchStreamContext {
                     is_half_closed = request.is_none();
                     self.handle_request(request.unwrap_or_default()).await
                 }
+                // The answers to requests that have arrived together leave together.
+                () = self.with.responses.flush_until_closed() => return Ok(()),
                 () = self.queue.changed.notified() => Ok(()),
                 // Yield, because this thread serves other connections too.
                 () = yield_now(), if is_behind => Ok(()),
@@ -163,7 +133,7 @@ impl WatchStreamContext {
 
     async fn handle_request(&mut self, request: WatchRequest) -> SendResult {
         let Some(request) = request.request_union else { return Ok(()) };
-        self.with.streamed.received();
+        self.with.responses.streamed.received();
         match request {
             RequestUnion::CreateRequest(request) => self.create(request).await,
             RequestUnion::CancelRequest(request) => self.cancel(request.watch_id).await,
@@ -262,7 +232,7 @@ impl WatchStreamContext {
 
     /// Reserves the memory of a new watch, or returns the reason for cancelling it.
     fn reserve_memory(&self, keys: &Keys) -> Result<(), String> {
-        let Some(reservation) = &self.with.reservation else { return Ok(()) };
+        let Some(reservation) = &self.with.origin.reservation else { return Ok(()) };
         let busy = |_| Status::from(EtcdError::TooManyRequests).message().to_owned();
         reservation.grow(bytes_of(keys)).map_err(busy)
     }
@@ -288,7 +258,7 @@ impl WatchStreamContext {
         let Some(watch) = self.watches.remove(&id) else { return false };
         self.ids.remove(&watch.number);
         self.behind.remove(&id);
-        if let Some(reservation) = &self.with.reservation {
+        if let Some(reservation) = &self.with.origin.reservation {
             reservation.shrink(bytes_of(&watch.keys));
         }
         let member = &self.with.member;
@@ -305,119 +275,137 @@ impl WatchStreamContext {
     /// whether a watch is still behind.
     async fn send_queued(&mut self) -> Result<bool, End> {
         self.take_queued().await?;
-        let behind: Vec<i64> = self.behind.iter().copied().collect();
-        let (mut is_behind, revision) = (false, self.revision());
-        for id in behind {
-            let has_history = self.watches.get(&id).is_some_and(|watch| watch.next <= revision);
-            is_behind |= self.read_history(id).await?;
-            if has_history {
-                yield_now().await;
-            }
+        for id in self.behind.iter().copied().collect::<Vec<_>>() {
+            self.with.responses.since = self.with.member.store.mark();
+            self.catch_up(id).await?;
         }
-        Ok(is_behind)
+        Ok(!self.behind.is_empty())
     }
 
     async fn take_queued(&mut self) -> SendResult {
         loop {
-            let (events, left_out) = self.queue.take();
-            let is_empty = events.is_empty();
-            let mut by_watch: BTreeMap<u64, Vec<Arc<Event>>> = BTreeMap::new();
-            for queued in events {
-                by_watch.entry(queued.watch).or_default().push(queued.event);
-            }
-            for (number, events) in by_watch {
+            self.with.responses.since = self.with.member.store.mark();
+            let (mut events, left_out) = self.queue.take();
+            events.sort_by_key(|queued| queued.watch);
+            let mut rest = &events[..];
+            while let Some(number) = rest.first().map(|queued| queued.watch) {
+                let own;
+                (own, rest) = rest.split_at(rest.partition_point(|next| next.watch == number));
                 // A cancelled watch gets no more events.
                 let Some(id) = self.ids.get(&number).copied() else { continue };
-                self.send_events(id, events.iter().map(|event| &**event)).await?;
+                self.send_events(id, own.iter()).await?;
             }
-            if let Some(revision) = left_out {
-                self.fall_behind(revision);
+            if let Some(left_out) = left_out {
+                Box::pin(self.fall_behind(left_out)).await?;
             }
-            if is_empty {
+            if events.is_empty() {
                 return Ok(());
             }
         }
     }
 
-    /// Marks all watches as behind, so that they read the history from this revision on.
-    fn fall_behind(&mut self, revision: i64) {
-        let member = &self.with.member;
-        for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.is_live) {
-            self.behind.insert(*id);
+    /// Marks all watches as behind, so that they read the history from a revision on.
+    async fn fall_behind(&mut self, LeftOut { revision, view }: LeftOut) -> SendResult {
+        let (member, mut fallen) = (&self.with.member, Vec::new());
+        // The newest watches leave the index fastest.
+        for (id, watch) in self.watches.iter_mut().rev().filter(|(_, watch)| watch.is_live) {
+            fallen.push(*id);
             member.watchers.leave(&watch.keys, watch.number);
             member.metrics.slow_watchers.add(1.0);
             watch.is_live = false;
             watch.next = watch.next.max(revision);
         }
+        self.behind.extend(&fallen);
         self.queue.open();
-    }
-
-    /// Sends a part of the history, or cancels a watch whose events are compacted. Returns whether
-    /// the watch is still behind.
-    async fn read_history(&mut self, id: i64) -> Result<bool, End> {
-        let Some(watch) = self.watches.get(&id) else { return Ok(false) };
-        let member = Arc::clone(&self.with.member);
-        let is_far = member.store.revision() - watch.next > NEAR_REVISIONS;
-        let read = if is_far {
-            member.store.events(watch.keys.range(), watch.next).map(|events| (events, None))
-        } else {
-            let (number, from, queue) = (watch.number, watch.next, Arc::clone(&self.queue));
-            member.watchers.join(&watch.keys, Watch { number, from, queue })
-        };
-        match read {
-            Ok((missed, joined)) => {
-                if let Some(watch) = self.watches.get_mut(&id) {
-                    watch.next = watch.next.max(missed.until + 1);
-                    watch.is_live = joined.is_some();
-                }
-                if joined.is_some() {
-                    self.behind.remove(&id);
-                    member.metrics.slow_watchers.add(-1.0);
-                }
-                self.send_events(id, missed.events.iter()).await?;
-                Ok(joined.is_none())
-            }
-            Err(error) => {
-                self.forget(id);
-                let mut ended =
-                    WatchResponse { watch_id: id, canceled: true, ..Default::default() };
-                if let RequestError::Compacted { compacted, .. } = error {
-                    ended.compact_revision = compacted;
-                } else {
-                    ended.cancel_reason = error.to_string();
-                }
-                self.answer(ended, 0).await?;
-                Ok(false)
-            }
-        }
-    }
-
-    /// Sends the events that pass the filters of a watch.
-    async fn send_events(&mut self, id: i64, events: impl Iterator<Item = &Event>) -> SendResult {
-        self.cancel_if_forbidden(id).await?;
-        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-        let has_previous = watch.options.prev_kv;
-        let wanted = events.filter(|event| watch.wants(event.kind));
-        let events: Vec<_> = wanted.map(|event| protobuf::event(event, has_previous)).collect();
-        let Some(last) = events.last().map(revision_of) else { return Ok(()) };
-        watch.next = watch.next.max(last + 1);
-        watch.last_sent_at = Instant::now();
-        self.with.member.metrics.events.add(events.len() as u64);
-        // A revision is not split, whatever its size, unless the client accepts fragments.
-        let bytes_max = self.with.member.config.message_bytes_max();
-        let allows_fragments = watch.options.fragment;
-        for part in cut(events, |len, _, is_same| len > PART_BYTES && !is_same) {
-            let revision = part.last().map_or(last, revision_of);
-            let pieces = cut(part, |len, more, _| allows_fragments && len + more > bytes_max);
-            let count = pieces.len();
-            for (number, events) in (1..).zip(pieces) {
-                let fragment = number < count;
-                let response =
-                    WatchResponse { watch_id: id, events, fragment, ..Default::default() };
-                self.answer(response, revision).await?;
+        if let Some(view) = view {
+            for id in fallen {
+                self.read_history(id, view.clone()).await?;
             }
         }
         Ok(())
+    }
+
+    /// Lets a watch that is behind join the others, or sends it a part of the history.
+    async fn catch_up(&mut self, id: i64) -> SendResult {
+        let (member, queue) = (&self.with.member, Arc::clone(&self.queue));
+        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
+        let joining = Watch { number: watch.number, from: watch.next, queue };
+        let Ok(Some(Joined { missed })) = member.watchers.join(&watch.keys, joining) else {
+            return Box::pin(self.read_history(id, member.store.view())).await;
+        };
+        watch.is_live = true;
+        self.behind.remove(&id);
+        member.metrics.slow_watchers.add(-1.0);
+        let Some(missed) = missed else { return Ok(()) };
+        Box::pin(self.send_changes(id, missed)).await
+    }
+
+    /// Sends a part of the history, or cancels a watch whose events are compacted.
+    async fn read_history(&mut self, id: i64, view: View) -> SendResult {
+        let Some(watch) = self.watches.get(&id) else { return Ok(()) };
+        let (keys, next) = (watch.keys.clone(), watch.next);
+        let WatchStream { member, origin, responses, .. } = &mut self.with;
+        let held = origin.reservation.as_ref().map(|reservation| reservation.another());
+        // Long parts are a gain in speed, for which no request shall be refused.
+        let is_affordable = held.as_ref().is_none_or(|held| held.grow_if_ample(PART_LIST_BYTES));
+        let events_max = if is_affordable { PART_EVENTS_MAX } else { PART_EVENTS_MAX / 64 };
+        let since = responses.since;
+        let read = tokio::select! {
+            biased;
+            read = changes(member, origin, (view, keys), (next, events_max)) => read?,
+            () = responses.flush_until_closed() => return Err(End::Gone),
+            status = overtaken(&member.store, since) => return Err(status.into()),
+        };
+        let ended = match read {
+            Ok(changes) => return self.send_changes(id, changes).await,
+            Err(RequestError::Compacted { compacted, .. }) => {
+                WatchResponse { compact_revision: compacted, ..Default::default() }
+            }
+            Err(error) => WatchResponse { cancel_reason: error.to_string(), ..Default::default() },
+        };
+        self.forget(id);
+        self.answer(WatchResponse { watch_id: id, canceled: true, ..ended }, 0).await
+    }
+
+    async fn send_changes(&mut self, id: i64, changes: Changes) -> SendResult {
+        if let Some(watch) = self.watches.get_mut(&id) {
+            watch.next = watch.next.max(changes.until + 1);
+        }
+        self.send_events(id, changes.events()).await?;
+        drop(changes);
+        self.with.responses.pause().await
+    }
+
+    /// Sends the events that pass the filters of a watch.
+    async fn send_events<E: Borrow<Event>>(
+        &mut self,
+        id: i64,
+        mut events: impl Iterator<Item = E> + Clone,
+    ) -> SendResult {
+        self.cancel_if_forbidden(id).await?;
+        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
+        let WatchStream { member, origin, responses, .. } = &mut self.with;
+        let bytes = loop {
+            let batch = responses.measure(watch.options, events.clone()).await?;
+            if batch.events == 0 {
+                return Ok(());
+            }
+            if batch.bytes > RESPONSE_BYTES_MAX {
+                break batch.bytes;
+            }
+            (watch.next, watch.last_sent_at) = (watch.next.max(batch.revision + 1), Instant::now());
+            member.metrics.events.add(batch.events);
+            origin.report_events(member, watch.keys.range(), batch.events, batch.bytes);
+            responses.send_batch((id, watch.options), &batch, &mut events).await?;
+        };
+        self.forget(id);
+        let cancel_reason = format!(
+            "etcdserver: the events of one revision have {bytes} bytes, and the limit of a response \
+             is {RESPONSE_BYTES_MAX}; watch with fragment, or without prev_kv"
+        );
+        let ended =
+            WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() };
+        self.answer(ended, self.revision()).await
     }
 
     /// Answers a progress request, unless a watch is behind. In that case the client has to ask
@@ -464,18 +452,16 @@ impl WatchStreamContext {
         self.with.member.store.revision()
     }
 
-    async fn answer(&self, response: WatchResponse, revision: i64) -> SendResult {
-        let header = self.with.member.header(revision);
-        let response = WatchResponse { header, ..response };
-        send(&self.with.answers, response).await?;
-        self.with.streamed.sent();
-        Ok(())
+    async fn answer(&mut self, response: WatchResponse, revision: i64) -> SendResult {
+        // The stream may have been idle for long, with nothing that the store could overtake.
+        self.with.responses.since = self.with.member.store.mark();
+        self.with.responses.send(response, revision).await
     }
 }
 
 impl Drop for WatchStreamContext {
     fn drop(&mut self) {
-        let ids: Vec<i64> = self.watches.keys().copied().collect();
+        let ids: Vec<i64> = self.watches.keys().rev().copied().collect();
         for id in ids {
             self.forget(id);
         }
@@ -483,23 +469,19 @@ impl Drop for WatchStreamContext {
     }
 }
 
-impl Open {
-    const fn wants(&self, kind: EventKind) -> bool {
-        match kind {
-            EventKind::Put => !self.options.no_put,
-            EventKind::Delete => !self.options.no_delete,
-        }
+/// Finds the changes of some keys from a revision on, about `events_max` of them at most. A long
+/// search runs on another thread.
+pub(in crate::api) async fn changes(
+    member: &Member,
+    origin: &Origin,
+    (view, keys): (View, Keys),
+    (since, events_max): (i64, usize),
+) -> Result<Result<Changes, RequestError>, Status> {
+    if let Some(few) = view.few_changes(keys.range(), since, QUICK_STEPS_MAX).transpose() {
+        return Ok(few);
     }
-}
-
-/// Queues a response. Small ones leave together, in one write; a large one waits until few others
-/// are queued, which bounds the memory of a client that does not read.
-async fn send(answers: &Answers, response: WatchResponse) -> SendResult {
-    let is_small = response.encoded_len() <= SMALL_ANSWER_BYTES;
-    let free = if is_small { 1 } else { ANSWERS_MAX - LARGE_ANSWERS_MAX + 1 };
-    let mut permits = answers.reserve_many(free).await.map_err(|_| End::Gone)?;
-    permits.next().ok_or(End::Gone)?.send(Ok(response));
-    Ok(())
+    let search = move |_: &_| Ok(view.changes(keys.range(), since, events_max));
+    member.turns.run(origin.turns(), Work::Scan, search).await
 }
 
 /// What a watch costs for as long as it lasts.
@@ -509,69 +491,22 @@ fn bytes_of(keys: &Keys) -> u64 {
     WATCH_OVERHEAD_BYTES + 2 * (key.len() + range_end.len()) as u64
 }
 
-fn revision_of(event: &mvccpb::Event) -> i64 {
-    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
-}
-
-/// Splits events where `ends` returns true. Its arguments are the bytes of a part, those of the
-/// next event, and whether both are of one revision.
-fn cut(
-    events: Vec<mvccpb::Event>,
-    ends: impl Fn(usize, usize, bool) -> bool,
-) -> Vec<Vec<mvccpb::Event>> {
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::<mvccpb::Event>::new(), 0);
-    for event in events {
-        let len = event.encoded_len();
-        let is_same = part.last().map(revision_of) == Some(revision_of(&event));
-        if !part.is_empty() && ends(bytes, len, is_same) {
-            parts.push(std::mem::take(&mut part));
-            bytes = 0;
-        }
-        bytes += len;
-        part.push(event);
-    }
-    parts.push(part);
-    parts
-}
-
 /// Formats a status as Go does, because clients compare the text.
 fn format_like_go(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
-/// Responses that wait for the client to take them; later events wait in the event queue.
-pub(crate) const ANSWERS_MAX: usize = 64;
-
-/// The limit of those responses that are larger than [`SMALL_ANSWER_BYTES`].
-const LARGE_ANSWERS_MAX: usize = 4;
-const SMALL_ANSWER_BYTES: usize = 4 << 10;
-
 /// What a watch costs beside its keys.
 const WATCH_OVERHEAD_BYTES: u64 = 512;
 
-/// A watch that is further behind reads the history without delaying the others.
-const NEAR_REVISIONS: i64 = 1000;
+/// The events in a part of the history, and the memory of their list. The more they are, the fewer
+/// watches have to scan the changes of other keys.
+const PART_EVENTS_MAX: usize = 16 << 10;
+const PART_LIST_BYTES: u64 = 16 * PART_EVENTS_MAX as u64;
 
 /// How often the task tries to catch up with busy watches before it leaves a progress request
 /// unanswered.
 const PROGRESS_TRIES: usize = 4;
 
-/// The size at which events are split into several responses. Many clients accept 4 MiB at most.
-const PART_BYTES: usize = 1 << 20;
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn many_small_responses_wait_for_a_client_but_few_large_ones() {
-        for (bytes, expected) in [(100, ANSWERS_MAX), (SMALL_ANSWER_BYTES, LARGE_ANSWERS_MAX)] {
-            let (answers, _unread) = tokio::sync::mpsc::channel(ANSWERS_MAX);
-            let response = WatchResponse { cancel_reason: "x".repeat(bytes), ..Default::default() };
-            let queued = std::iter::from_fn(|| send(&answers, response.clone()).now_or_never());
-            assert_eq!(queued.count(), expected, "responses of {bytes} bytes");
-        }
-    }
-}
+/// The bytes of events that fit into the longest message of gRPC.
+const RESPONSE_BYTES_MAX: usize = (2 << 30) - 1024;

@@ -1,27 +1,17 @@
 //! Finds the watches that match a key.
-//!
-//! Nearly all watches are for one key or one prefix, and those are found by lookups, however many
-//! there are. Only other ranges are compared one by one.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::Watch;
+use super::intervals::{End, Interval, Intervals};
 
 /// The keys of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Keys {
     key: Bytes,
     range_end: Bytes,
-    kind: Kind,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    One,
-    Prefix,
-    Other,
 }
 
 impl Keys {
@@ -29,20 +19,13 @@ impl Keys {
     /// range.
     pub(crate) fn new(key: Bytes, range_end: Bytes) -> Option<Self> {
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
-        let kind = match &range_end[..] {
-            [] => Kind::One,
-            [0] if key == b"\0"[..] => return Some(Self { key, range_end, kind: Kind::Prefix }),
-            [0] => Kind::Other,
-            end if end <= &key[..] => return None,
-            end if end_of_prefix(&key) == end => Kind::Prefix,
-            _ => Kind::Other,
-        };
-        Some(Self { key, range_end, kind })
+        let has_keys = matches!(range_end[..], [] | [0]) || key < range_end;
+        has_keys.then_some(Self { key, range_end })
     }
 
     /// A single key.
     pub(crate) fn one(key: Bytes) -> Self {
-        Self { key, range_end: Bytes::new(), kind: Kind::One }
+        Self { key, range_end: Bytes::new() }
     }
 
     /// The key and the range end, as a request has them.
@@ -50,106 +33,71 @@ impl Keys {
         (&self.key, &self.range_end)
     }
 
-    /// The prefix of a watch of the kind `Prefix`; empty for all keys.
-    fn prefix(&self) -> Bytes {
-        if self.range_end == b"\0"[..] { Bytes::new() } else { self.key.clone() }
-    }
-
-    fn holds(&self, key: &[u8]) -> bool {
-        self.key <= *key && (self.range_end == b"\0"[..] || *key < self.range_end[..])
+    /// The interval of a range; `None` for a single key.
+    fn interval(&self) -> Option<Interval> {
+        let end = match self.range_end[..] {
+            [] => return None,
+            [0] => End::Never,
+            _ => End::Before(self.range_end.clone()),
+        };
+        Some(Interval { start: self.key.clone(), end })
     }
 }
 
-/// The first key after all keys with this prefix; empty if there is none.
-fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while end.last() == Some(&0xff) {
-        end.pop();
-    }
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end
-}
-
-/// All watches by what they watch. Those of one key or prefix are in the order of their numbers.
+/// All watches by what they watch. Those of one key or range are in the order of their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     keys: BTreeMap<Bytes, Vec<Watch>>,
-    prefixes: BTreeMap<Bytes, Vec<Watch>>,
-    /// How many prefixes there are of each length.
-    lens: BTreeMap<usize, usize>,
-    others: Vec<(Keys, Watch)>,
+    ranges: Intervals<Watch>,
 }
 
 impl Index {
     pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.prefixes.is_empty() && self.others.is_empty()
+        self.keys.is_empty() && self.ranges.is_empty()
     }
 
     pub(super) fn add(&mut self, keys: &Keys, watch: Watch) {
-        // Most keys have one watch, and an empty vector would grow to a capacity of four.
-        let new_list = || Vec::with_capacity(1);
-        match keys.kind {
-            Kind::One => insert(self.keys.entry(keys.key.clone()).or_insert_with(new_list), watch),
-            Kind::Prefix => {
-                let prefix = keys.prefix();
-                let len = prefix.len();
-                let watches = self.prefixes.entry(prefix).or_insert_with(new_list);
-                if watches.is_empty() {
-                    *self.lens.entry(len).or_default() += 1;
-                }
-                insert(watches, watch);
-            }
-            Kind::Other => self.others.push((keys.clone(), watch)),
-        }
+        self.change(keys, |watches| {
+            watches.insert(watches.partition_point(|other| other.number < watch.number), watch);
+        });
     }
 
     pub(super) fn remove(&mut self, keys: &Keys, number: u64) {
-        match keys.kind {
-            Kind::One => _ = remove(&mut self.keys, &keys.key, number),
-            Kind::Prefix => {
-                let prefix = keys.prefix();
-                if remove(&mut self.prefixes, &prefix, number)
-                    && let Some(count) = self.lens.get_mut(&prefix.len())
-                {
-                    *count -= 1;
-                    if *count == 0 {
-                        self.lens.remove(&prefix.len());
-                    }
-                }
+        self.change(keys, |watches| {
+            if let Ok(place) = watches.binary_search_by_key(&number, |watch| watch.number) {
+                watches.remove(place);
             }
-            Kind::Other => self.others.retain(|(_, watch)| watch.number != number),
-        }
+        });
     }
 
-    /// Calls `visit` with each watch that matches a key.
-    pub(super) fn for_each_matching(&self, key: &[u8], mut visit: impl FnMut(&Watch)) {
-        let of_key = self.keys.get(key).into_iter();
-        let begins = self.lens.keys().map_while(|len| key.get(..*len));
-        let of_prefix = begins.filter_map(|begin| self.prefixes.get(begin));
-        of_key.chain(of_prefix).flatten().for_each(&mut visit);
-        self.others.iter().filter(|(keys, _)| keys.holds(key)).for_each(|(_, watch)| visit(watch));
+    /// Calls `keep` with each watch that matches a key, and removes those for which it is false.
+    pub(super) fn retain_matching(&mut self, key: &[u8], mut keep: impl FnMut(&Watch) -> bool) {
+        if let Some(watches) = self.keys.get_mut(key) {
+            watches.retain(&mut keep);
+            if watches.is_empty() {
+                self.keys.remove(key);
+            }
+        }
+        self.ranges.retain_at(key, &mut keep);
     }
 
     /// Calls `visit` with each watch.
-    pub(super) fn for_each(&self, visit: impl FnMut(&Watch)) {
-        let found = self.keys.values().chain(self.prefixes.values()).flatten();
-        found.chain(self.others.iter().map(|(_, watch)| watch)).for_each(visit);
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&Watch)) {
+        self.keys.values().flatten().for_each(&mut visit);
+        self.ranges.for_each(&mut visit);
     }
-}
 
-fn insert(watches: &mut Vec<Watch>, watch: Watch) {
-    watches.insert(watches.partition_point(|other| other.number < watch.number), watch);
-}
-
-/// Removes a watch, and returns whether it was the last one for its key.
-fn remove(watches: &mut BTreeMap<Bytes, Vec<Watch>>, key: &Bytes, number: u64) -> bool {
-    let Some(here) = watches.get_mut(key) else { return false };
-    if let Ok(place) = here.binary_search_by_key(&number, |watch| watch.number) {
-        here.remove(place);
+    fn change(&mut self, keys: &Keys, change: impl FnOnce(&mut Vec<Watch>)) {
+        if let Some(interval) = keys.interval() {
+            return self.ranges.change(&interval, change);
+        }
+        // Most keys have one watch, and an empty vector would grow to a capacity of four.
+        let watches = self.keys.entry(keys.key.clone()).or_insert_with(|| Vec::with_capacity(1));
+        change(watches);
+        if watches.is_empty() {
+            self.keys.remove(&keys.key);
+        }
     }
-    here.is_empty() && watches.remove(key).is_some()
 }
 
 #[cfg(test)]
@@ -195,7 +143,10 @@ mod tests {
         }
         for key in ["a", "b", "ba", "bz", "c"] {
             let mut found = Vec::new();
-            index.for_each_matching(key.as_bytes(), |watch| found.push(watch.number));
+            index.retain_matching(key.as_bytes(), |watch| {
+                found.push(watch.number);
+                true
+            });
             found.sort_unstable();
             let expected = (0..).zip(ranges).filter(|(_, (.., holds))| holds.contains(&key));
             assert_eq!(found, expected.map(|(number, _)| number).collect::<Vec<_>>(), "{key}");
@@ -204,7 +155,7 @@ mod tests {
             assert!(!index.is_empty());
             index.remove(&keys(key, end).unwrap(), number);
         }
-        assert!(index.is_empty() && index.lens.is_empty());
+        assert!(index.is_empty());
         assert_eq!(keys(b"b", b"b"), None);
         assert_eq!(keys(b"b", b"a"), None);
     }

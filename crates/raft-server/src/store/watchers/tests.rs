@@ -1,6 +1,6 @@
 //! Compares the events of random watches with the history.
 
-use raft_kv::{Command, CompactionRequest, PutRequest, RequestOp, TxnRequest};
+use raft_kv::{Command, CompactionRequest, Event, PutRequest, RequestOp, TxnRequest};
 use raft_runtime::{EntryId, StateMachine as _};
 
 use super::*;
@@ -17,7 +17,7 @@ struct Reader {
 impl Reader {
     fn new(watchers: &Watchers, range: (&'static [u8], &'static [u8]), begin: i64) -> Self {
         let keys = Keys::new(range.0.into(), range.1.into()).unwrap();
-        let watch = Watch { number: watchers.number(), from: begin, queue: Arc::default() };
+        let watch = Watch { number: watchers.number(), from: begin, queue: watchers.queue() };
         Self { keys, watch, begin, is_live: false, seen: Vec::new() }
     }
 
@@ -32,17 +32,21 @@ impl Reader {
     fn read(&mut self, watchers: &Watchers) {
         let (events, left_out) = self.watch.queue.take();
         self.note(events.iter().map(|queued| &*queued.event));
-        if let Some(revision) = left_out {
+        if let Some(LeftOut { revision, .. }) = left_out {
             watchers.leave(&self.keys, self.watch.number);
             self.watch.queue.open();
             self.watch.from = self.watch.from.max(revision);
             self.is_live = false;
         }
         if !self.is_live {
-            let (missed, joined) = watchers.join(&self.keys, self.watch.clone()).unwrap();
-            self.watch.from = self.watch.from.max(missed.until + 1);
+            let joined = watchers.join(&self.keys, self.watch.clone()).unwrap();
             self.is_live = joined.is_some();
-            self.note(&missed.events);
+            let part =
+                || watchers.store.view().changes(self.keys.range(), self.watch.from, 20).ok();
+            if let Some(missed) = joined.map_or_else(part, |joined| joined.missed) {
+                self.watch.from = self.watch.from.max(missed.until + 1);
+                self.note(&missed.events().collect::<Vec<_>>());
+            }
         }
     }
 
@@ -104,7 +108,8 @@ fn every_watch_gets_all_events_once_and_in_order() {
                 }
             }
         }
-        let until = watchers.catch_up();
+        watchers.catch_up();
+        let until = store.revision();
         for reader in &mut readers {
             while reader.watch.from <= until {
                 let before = reader.watch.from;
@@ -132,27 +137,42 @@ fn a_watch_that_misses_compacted_events_gets_an_error() {
     store.apply(EntryId::ZERO, &compact.encode()).unwrap();
     watchers.distribute();
     let (events, left_out) = reader.watch.queue.take();
-    assert_eq!((events.len(), left_out), (0, Some(2)));
+    assert_eq!((events.len(), left_out.map(|left| left.revision)), (0, Some(2)));
     let refused = watchers.join(&reader.keys, reader.watch.clone()).unwrap_err();
     assert_eq!(refused, RequestError::Compacted { requested: 2, compacted: 5 });
 }
 
 /// The first watch of a long history gets all of it without a further command.
-#[tokio::test]
-async fn the_end_of_a_long_history_needs_no_further_command() {
+#[test]
+fn the_end_of_a_long_history_needs_no_further_command() {
     let (store, watchers) = store();
     for _ in 0..600 {
         write(&store, &[b"b1", b"b2"]);
     }
     let mut reader = Reader::new(&watchers, (b"b", b"c"), 2);
     reader.read(&watchers);
-    assert!(reader.is_live && reader.seen.len() < 1200, "a part was enough");
-    while reader.seen.len() < 1200 {
-        tokio::select! {
-            () = watchers.serve() => {}
-            () = reader.watch.queue.changed.notified() => reader.read(&watchers),
-        }
+    assert!(reader.seen.len() < 1200, "it reads a part at a time");
+    while !reader.is_live {
+        reader.read(&watchers);
     }
+    assert_eq!(reader.seen.len(), 1200);
+}
+
+#[test]
+fn a_large_revision_is_not_queued_and_outlives_its_compaction() {
+    let (mut store, watchers) = store();
+    write(&store, &[b"a"]);
+    let mut readers = [b"a", b"x"].map(|key| Reader::new(&watchers, (key, b""), 3));
+    for reader in &mut readers {
+        reader.read(&watchers);
+    }
+    write(&store, &[b"a", b"b1", b"b2", b"c"]);
+    watchers.catch_up();
+    store.apply(EntryId::ZERO, &raft_kv::forget(3)).unwrap();
+    assert_eq!(watchers.pending_events(), 0);
+    let [concerned, other] = readers.map(|reader| reader.watch.queue.take().1);
+    let changes = concerned.unwrap().view.unwrap().changes((b"a", b""), 3, 1).unwrap();
+    assert!(changes.events().next().unwrap().prev_kv.is_some() && other.is_none());
 }
 
 /// Commands pay for watches only while there are any.
