@@ -13,6 +13,7 @@ mod bucket;
 mod console;
 mod continuous_backups;
 mod corruption;
+mod costly;
 mod crashes;
 mod dev;
 #[cfg(target_os = "linux")]
