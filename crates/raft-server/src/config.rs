@@ -239,6 +239,9 @@ impl Config {
         let in_file = file::read(&rows, &mut file, &mut warnings);
         file.values.remove(file::FLAG);
         if !path.is_empty() {
+            if in_file.is_empty() && file.problems.is_empty() {
+                warnings.push(format!("--config-file={path} has no settings"));
+            }
             variables.retain(|(variable, _)| *variable != file::VARIABLE);
             parsed.values.insert(file::FLAG, path);
         }

@@ -37,10 +37,7 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
     let settings = match settings(&text, &mut remarks) {
         Ok(settings) => settings,
         Err(problem) => {
-            // Text that was copied from a web page may have no-break spaces, which look like
-            // spaces.
-            let hint = if text.contains('\u{a0}') { "; replace the no-break spaces" } else { "" };
-            parsed.problems.push(format!("{path}:{problem}{hint}"));
+            parsed.problems.push(format!("{path}:{problem}{}", hint(&text)));
             return sources;
         }
     };
@@ -87,6 +84,20 @@ pub(super) fn read(rows: &[Row], parsed: &mut Parsed, warnings: &mut Vec<String>
         }
     }
     sources
+}
+
+/// The remedy for a text that is no YAML because it was copied from a web page or another format.
+fn hint(text: &str) -> &'static str {
+    let has_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
+    if text.contains('\u{a0}') {
+        "; replace the no-break spaces"
+    } else if has_line("```") {
+        "; remove the lines with ```"
+    } else if has_line("//") {
+        "; begin comments with #"
+    } else {
+        ""
+    }
 }
 
 /// Reads the file in the encodings of YAML: UTF-8 and UTF-16, which a byte-order mark announces.

@@ -141,6 +141,8 @@ fn leftover(text: &str) -> Option<&'static str> {
         Some("has a variable, a placeholder or an escape, which raftd does not expand")
     } else if text.contains(is_invisible) || text.trim() != text {
         Some("has a line break, a blank or an invisible character as a part of the value")
+    } else if text.contains(|c| matches!(c, '\u{300}'..='\u{36f}')) {
+        Some("has an accent as a character of its own, which differs from an accented letter")
     } else if text.contains('#') {
         Some("has a comment, which counts as a part of the value")
     } else if text.starts_with(['=', '-', '\u{2013}', '\u{2014}']) || text.contains('\\') {

@@ -75,7 +75,7 @@ fn companions(row: &Row) -> &'static [&'static str] {
 /// Mistaken values for a setting, in which `@` stands for its example.
 fn slips(row: &Row) -> Vec<String> {
     let any = ["\"@\"", "'@'", "“@”", "$VAR", "${VAR}", "$(VAR)", "{{ var }}", "[@]", "@ # note"];
-    let more = ["\u{feff}@", "@\u{200b}", "--self-operation"];
+    let more = ["\u{feff}@", "@\u{200b}", "@e\u{301}", "--self-operation"];
     let own: &[&str] = match row.shape().expect(row.flag.name) {
         Shape::Switch => &["enabled", "tRUE", "2", "true "],
         Shape::Time { .. } => &["72", "1.5", "3d", "1H", "5 m", "72ns", "-1h", "1,5h", "1:30"],
@@ -197,6 +197,17 @@ fn an_empty_value_that_takes_a_protection_away_is_named() {
 }
 
 #[test]
+fn a_file_that_an_export_or_a_copy_has_spoiled_is_named() {
+    for (text, expected) in [
+        ("", "has no settings"),
+        ("```yaml\nname: n1\n```", "remove the lines with ```"),
+        ("// n1\n{\n\"name\": \"n1\"}", "begin comments with #"),
+    ] {
+        assert_eq!(Outcome::of_file(text, &[]).about(expected).len(), 1, "{text}");
+    }
+}
+
+#[test]
 fn misspelled_repeated_and_swallowed_settings_are_named() {
     for row in settings() {
         let (name, example) = (row.flag.name, row.flag.example);
@@ -206,7 +217,7 @@ fn misspelled_repeated_and_swallowed_settings_are_named() {
             assert!(outcome.warnings.concat().ends_with(&format!("mean {right}?")), "{outcome:?}");
         }
         for text in [format!("{name}x: 1"), format!("{{{name}:1}}")] {
-            assert_eq!(Outcome::of_file(&text, &[]).about(name).len(), 1, "{text}");
+            assert_eq!(Outcome::of_file(&text, &[]).about(&format!(": {name}")).len(), 1, "{text}");
         }
         let twice = Outcome::of(&[&format!("--{name}=0"), &format!("--{name}=1")], &[]);
         assert!(twice.about(name)[0].contains("is given twice"), "{twice:?}");
