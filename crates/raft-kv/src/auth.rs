@@ -180,6 +180,11 @@ impl Default for AuthStore {
 }
 
 impl AuthStore {
+    /// The bytes of all users and roles in a snapshot. Takes time in proportion to their number.
+    pub fn bytes(&self) -> usize {
+        crate::codec::Encode::encoded_len(self)
+    }
+
     /// Whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled

@@ -213,13 +213,19 @@ pub(crate) trait Encode {
     /// Encodes the value into `sink`.
     fn encode_to(&self, sink: &mut impl Sink);
 
-    /// Encodes the value into a buffer of exactly its size.
-    fn encode_exactly(&self) -> Vec<u8> {
+    /// The length of its encoding.
+    fn encoded_len(&self) -> usize {
         let mut length = Length::default();
         self.encode_to(&mut length);
-        let mut buffer = Vec::with_capacity(length.0);
+        length.0
+    }
+
+    /// Encodes the value into a buffer of exactly its size.
+    fn encode_exactly(&self) -> Vec<u8> {
+        let len = self.encoded_len();
+        let mut buffer = Vec::with_capacity(len);
         self.encode_to(&mut buffer);
-        debug_assert_eq!(buffer.len(), length.0, "both runs of a format write the same");
+        debug_assert_eq!(buffer.len(), len, "both runs of a format write the same");
         buffer
     }
 }

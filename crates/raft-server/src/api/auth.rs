@@ -26,6 +26,7 @@ impl Api {
         let needs_password =
             matches!(self.0.users.kind, TokenKind::Simple) && !self.0.config.ports.client_cert_auth;
         let check = |auth: &AuthStore| {
+            must_fit(auth, change)?;
             lockout::must_take_effect(auth, change)?;
             if needs_password { lockout::must_leave_root(auth, change) } else { Ok(()) }
         };
@@ -261,3 +262,22 @@ impl Auth for Api {
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }
+
+/// Refuses an addition to users and roles that have reached their limit. The quota leaves them out,
+/// so that an operator can change them in a full store.
+fn must_fit(auth: &AuthStore, change: &AuthChange<'_>) -> Result<(), Status> {
+    use AuthChange::{RoleAdd, RoleGrantPermission, UserAdd, UserGrantRole};
+    let adds = matches!(
+        change,
+        UserAdd { .. } | UserGrantRole { .. } | RoleAdd { .. } | RoleGrantPermission { .. }
+    );
+    if adds && auth.bytes() >= AUTH_BYTES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "raftd: users and roles have reached their limit of {AUTH_BYTES_MAX} bytes; delete some"
+        )));
+    }
+    Ok(())
+}
+
+/// Enough for a hundred thousand users, each with a role of its own.
+const AUTH_BYTES_MAX: usize = 16 << 20;

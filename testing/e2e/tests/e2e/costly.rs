@@ -180,3 +180,13 @@ async fn all_members_apply_a_nested_delete_after_a_nested_put() {
         assert_eq!((found.count, found.header.unwrap().revision), (0, 2));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_cannot_fill_the_memory() {
+    let cluster = alone(&["--log-level=warn"]).await;
+    for number in 0..17 {
+        let name = format!("{number:02}").repeat(1 << 19);
+        let added = cluster.client(0).role_add(pb::AuthRoleAddRequest { name }).await;
+        assert_eq!(added.is_ok(), number < 16);
+    }
+}
