@@ -9,12 +9,19 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::mutants::SourceCopy;
-use crate::sources::RELEASES;
+use crate::sources::{RELEASES, Release};
 use crate::{cargo, succeed};
 
 /// The arguments with which CI runs the command. Without a release, it builds no second version.
 const BRIEF: [&str; 4] =
     ["--seeds=4", "--seconds=20", "--workloads=server,library", "--allow-skips"];
+
+/// The workloads that run a release, each with the name of its program. `released` has to fail,
+/// so it keeps version 0.1.1, whose bugs it finds.
+const RELEASED: [(&str, Release, &str); 2] = [
+    ("two-versions", RELEASES[RELEASES.len() - 1], "raftd-released"),
+    ("released", RELEASES[1], "raftd-flawed"),
+];
 
 /// Builds what these arguments of the program `torture` need, and runs it.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
@@ -52,13 +59,13 @@ fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn
         fs::copy(built.join(program), programs.join(program))?;
     }
 
-    let needs_release = |names: &str| names.contains("two-versions") || names.contains("released");
-    if value_of("--workloads", arguments).is_none_or(needs_release) {
-        let (release, built) = (RELEASES[RELEASES.len() - 1], target.join("upgrade"));
+    let workloads = value_of("--workloads", arguments).unwrap_or("two-versions");
+    for (_, release, name) in RELEASED.iter().filter(|(it, ..)| workloads.contains(it)) {
+        let built = target.join("upgrade");
         let mut command = cargo();
         command.args(["build", "--locked", "--bin", "raftd", "--target-dir"]).arg(&built);
         succeed(command.current_dir(release.sources(root)?))?;
-        fs::copy(built.join("debug/raftd"), programs.join("raftd-released"))?;
+        fs::copy(built.join("debug/raftd"), programs.join(name))?;
     }
     Ok(())
 }

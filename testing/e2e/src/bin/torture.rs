@@ -49,7 +49,7 @@ struct Cli {
     /// Runs without the faults that this machine cannot make, instead of failing.
     #[arg(long)]
     allow_skips: bool,
-    /// The folder with the programs: raftd, raftd-released, torture-host and judge.
+    /// The folder with the programs: raftd, raftd-released, raftd-flawed, torture-host and judge.
     #[arg(long, hide = true)]
     programs: PathBuf,
     /// The folder that gets the evidence of failed runs.
@@ -67,7 +67,7 @@ enum Kind {
     Operations,
     /// Members that change between this version and the last release.
     TwoVersions,
-    /// The last release alone, which has known bugs.
+    /// Version 0.1.1 alone, which has known bugs.
     Released,
 }
 
@@ -118,14 +118,14 @@ async fn main() -> Result<ExitCode, Failure> {
 /// Runs a seed and judges it. The record has the verdict of the judge among its violations.
 async fn run(cli: Arc<Cli>, seed: u64) -> Result<Record, Failure> {
     let kind = cli.workloads[usize::try_from(seed % cli.workloads.len() as u64)?];
-    let [current, released, host] =
-        ["raftd", "raftd-released", "torture-host"].map(|it| cli.programs.join(it));
+    let [current, released, flawed, host] =
+        ["raftd", "raftd-released", "raftd-flawed", "torture-host"].map(|it| cli.programs.join(it));
     let workload = match kind {
         Kind::Server => Workload::Server(current),
         Kind::Library => Workload::Library(host),
         Kind::Operations => Workload::Operations(host),
         Kind::TwoVersions => Workload::TwoVersions { current, released },
-        Kind::Released => Workload::Released(released),
+        Kind::Released => Workload::Released(flawed),
     };
     let duration = Duration::from_secs(cli.seconds);
     let mut record = torture::run(&Plan { seed, duration, workload, faketime: faketime() }).await;

@@ -193,10 +193,10 @@ impl Server {
         self.expiries().get(&lease).is_some_and(|expiry| self.stage.journal.now() < *expiry)
     }
 
-    /// Whether an error promises that its request was not applied. Released versions break that
+    /// Whether an error promises that its request was not applied. Version 0.1 breaks that
     /// promise, as the changelog says.
     fn says_not_applied(&self, error: &Status) -> bool {
-        matches!(self.stage.plan.workload, Workload::Server(_))
+        !matches!(self.stage.plan.workload, Workload::Released(_))
             && EtcdError::from_status(error).is_some_and(|error| !error.is_ambiguous())
     }
 

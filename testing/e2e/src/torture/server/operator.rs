@@ -173,11 +173,8 @@ pub(super) async fn lose_disks(server: Arc<Server>) {
                 if is_released[member] || choice < 2 =>
             {
                 is_released[member] ^= true;
-                if is_released[member] {
-                    server.change_version(member, released, &[]).await;
-                } else {
-                    server.change_version(member, current, &["--allow-downgrade".to_owned()]).await;
-                }
+                let program = if is_released[member] { released } else { current };
+                server.change_version(member, program).await;
                 "other version"
             }
             (Workload::Server(_), 0) => server.set_back(member, &mut random).await,
@@ -213,12 +210,11 @@ impl Server {
         Ok(Backup { bytes, member, taken_at: journal.now(), revision_min })
     }
 
-    async fn change_version(&self, member: usize, program: &Path, flags: &[String]) {
+    async fn change_version(&self, member: usize, program: &Path) {
         let _claim = self.stage.claim(&[member]).await;
         self.stage.kill(&[member]).await;
         let mut cluster = self.stage.cluster().await;
         cluster.set_program(member, program);
-        cluster.set_flags(member, flags);
         cluster.launch(member);
     }
 
