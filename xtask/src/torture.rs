@@ -1,7 +1,8 @@
 //! Real processes under all faults at once, judged by etcd's model.
 //!
 //! This module builds the programs; the runs are `testing/e2e/src/bin/torture.rs`. They mostly wait
-//! for timeouts, so debug builds are fast enough, and have more assertions.
+//! for timeouts, so debug builds are fast enough, and have more assertions. Only the workload
+//! `costly` measures times and memory, and gets a release build.
 
 use std::error::Error;
 use std::fs;
@@ -41,7 +42,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>>
 }
 
 fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
-    build_judge(&root.join("testing/judge"), &programs.join("judge"))?;
+    // Of the default workloads, only this one needs a program of its own.
+    let workloads = value_of("--workloads", arguments).unwrap_or("two-versions");
+    if workloads != "costly" {
+        build_judge(&root.join("testing/judge"), &programs.join("judge"))?;
+    }
     let (target, tested) = (root.join("target"), ["--bin", "raftd", "--bin", "torture-host"]);
     // With a test among the targets, cargo selects the features of `cargo test` and shares its
     // build.
@@ -59,7 +64,12 @@ fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn
         fs::copy(built.join(program), programs.join(program))?;
     }
 
-    let workloads = value_of("--workloads", arguments).unwrap_or("two-versions");
+    if workloads.contains("costly") && value_of("--raftd", arguments).is_none() {
+        let mut command = cargo();
+        command.args(["build", "--release", "--locked", "--bin", "raftd", "--target-dir"]);
+        succeed(command.arg(&target).current_dir(root))?;
+        fs::copy(target.join("release/raftd"), programs.join("raftd-optimized"))?;
+    }
     for (_, release, name) in RELEASED.iter().filter(|(it, ..)| workloads.contains(it)) {
         let built = target.join("upgrade");
         let mut command = cargo();

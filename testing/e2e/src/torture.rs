@@ -6,7 +6,9 @@
 //! * `stage.rs` has the processes with their disks, network and clocks; `faults.rs` disturbs them.
 //! * `server.rs` runs `raftd`, and `library.rs` hosts of many groups.
 //! * `history.rs` has the operations, `json.rs` their form for the judge, and `page.rs` draws them.
+//! * `costly.rs` is a run of its own, with costly requests instead of faults.
 
+pub mod costly;
 mod faults;
 pub mod history;
 mod json;
@@ -110,11 +112,7 @@ pub async fn run(plan: &Plan) -> Record {
         stage.journal.violation(format!("the run did not finish: {error}"));
     }
     let logs = stage.end().await;
-    let mut record = Record { logs, ..stage.journal.record().clone() };
-    for (member, log) in record.logs.iter().enumerate() {
-        let panic = log.iter().find(|line| line.contains("panicked at"));
-        record.violations.extend(panic.map(|line| format!("n{}: {line}", member + 1)));
-    }
+    let mut record = stage.journal.record().clone().with_logs(logs);
     let wrong = record.histories.iter().flat_map(History::wrongly_persisted);
     record.violations.extend(wrong.take(10).collect::<Vec<_>>());
     // The cluster panics at its end if a member has, which is in the record already.
@@ -144,6 +142,15 @@ impl Record {
             fs::write(dir.join(format!("n{}.log", member + 1)), log.join("\n"))?;
         }
         fs::write(dir.join("timeline.html"), page::timeline(title, self))
+    }
+
+    /// Adds the output of the processes, and their panics as violations.
+    fn with_logs(mut self, logs: Vec<Vec<String>>) -> Self {
+        for (member, log) in logs.iter().enumerate() {
+            let panic = log.iter().find(|line| line.contains("panicked at"));
+            self.violations.extend(panic.map(|line| format!("n{}: {line}", member + 1)));
+        }
+        Self { logs, ..self }
     }
 }
 

@@ -22,6 +22,7 @@ use raft_api::tonic::Status;
 use tokio::task::JoinSet;
 
 use self::calls::Connection;
+pub(super) use self::intruders::GUEST;
 use super::history::{End, History, Keys, Operation, Request, Response, Step};
 use super::stage::Stage;
 use super::{Workload, faults};
@@ -45,7 +46,7 @@ struct Server {
 /// The prefix of all keys, and the end of its range.
 const PREFIX: [&str; 2] = ["k/", "k0"];
 
-const PASSWORD: &str = "secret";
+pub(super) const PASSWORD: &str = "secret";
 
 pub(super) async fn run(stage: Arc<Stage>) {
     let server = Arc::new(Server::prepare(Arc::clone(&stage)).await);
@@ -81,9 +82,7 @@ pub(super) async fn run(stage: Arc<Stage>) {
     for backup in backups {
         operator::restore(&server, backup).await;
     }
-    if !matches!(stage.plan.workload, Workload::TwoVersions { .. }) {
-        operator::lose_majority(&server).await;
-    }
+    operator::lose_majority(&server).await;
     intruders.shutdown().await;
     assert!(stage.journal.record().intrusions > 0, "no intruder has been refused");
 }
@@ -222,8 +221,8 @@ impl Server {
 }
 
 /// Adds root and a user without rights, and turns authentication on.
-async fn add_users(client: &Client) {
-    for name in ["root", intruders::GUEST] {
+pub(super) async fn add_users(client: &Client) {
+    for name in ["root", GUEST] {
         let (name, password) = (name.to_owned(), PASSWORD.to_owned());
         let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
         once("a user is added", "already exists", || client.user_add(user.clone())).await;

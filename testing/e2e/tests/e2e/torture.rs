@@ -11,7 +11,7 @@ use raft_sim::model::Model;
 use raft_tests::torture::history::{
     End, Found, History, KeyValue, Keys, Operation, Request, Response, Step, StepResult,
 };
-use raft_tests::torture::{Plan, Record, Workload, run};
+use raft_tests::torture::{Plan, Record, Workload, costly, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_under_faults_is_linearizable_and_gives_intruders_nothing() {
@@ -29,6 +29,19 @@ async fn a_server_under_faults_is_linearizable_and_gives_intruders_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_whose_replicas_move_under_faults_are_linearizable() {
     checked(Workload::Library(env!("CARGO_BIN_EXE_torture-host").into())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_above_the_memory_limit_fails_a_costly_run() {
+    let plan = costly::Plan {
+        seed: 1,
+        duration: Duration::ZERO,
+        raftd: raft_tests::raftd().to_owned(),
+        store_bytes: 5_000_000,
+        memory_bytes_max: 1 << 20,
+    };
+    let violations = costly::run(plan).await.0.violations;
+    assert!(matches!(&violations[..], [it] if it.contains("the limit is 1 MiB")), "{violations:?}");
 }
 
 async fn checked(workload: Workload) -> Record {

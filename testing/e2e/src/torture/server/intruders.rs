@@ -19,7 +19,7 @@ use crate::torture::history::{Request, Step};
 use crate::torture::stage::linger;
 
 /// The user without a role.
-pub(super) const GUEST: &str = "guest";
+pub(in crate::torture) const GUEST: &str = "guest";
 
 /// How long an intruder waits for an answer: longer than a member with a new disk does.
 const PATIENCE: Duration = Duration::from_secs(8);
