@@ -7,7 +7,7 @@ mod cluster;
 mod election;
 pub mod encoding;
 pub mod health;
-mod kv;
+pub(crate) mod kv;
 mod lease;
 mod lock;
 mod lock_queue;

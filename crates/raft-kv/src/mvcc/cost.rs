@@ -20,8 +20,9 @@ pub struct Cost<'a> {
     /// Its puts that keep a value and its compares of ranges. Earlier writes can make their cost
     /// a multiple of their own.
     pub uncertain: u64,
-    /// The operations and compares in all of its branches.
-    pub operations: u64,
+    /// Its puts, and its reads of ranges, each of which may find all of those puts.
+    pub(crate) puts: u64,
+    pub(crate) lists: u64,
     /// The keys of its costliest operation.
     pub largest: u64,
     /// The key and the range end of that operation.
@@ -46,7 +47,10 @@ impl<'a> Cost<'a> {
         match command {
             Command::Put(put) => Self::of_put(put, store),
             Command::DeleteRange(delete) => Self::of_delete(delete, store),
-            Command::Txn(txn) => Self::of_txn(txn, store),
+            Command::Txn(txn) => {
+                let cost = Self::of_txn(txn, store);
+                Self { read: cost.read + cost.puts * cost.lists, ..cost }
+            }
             Command::Compact(_) => Self::default(),
         }
     }
@@ -74,10 +78,15 @@ impl<'a> Cost<'a> {
     fn of_op(op: &RequestOp<'a>, store: Store<'_>) -> Self {
         match op {
             RequestOp::Range(range) if range.range_end.is_empty() => Self::of_range(range, 1),
-            RequestOp::Range(range) => Self::of_range(range, store().keys_visited(range)),
+            RequestOp::Range(range) => {
+                // A revision that is named may be an old one by the time it is read.
+                let revision = if range.revision > 0 { i64::MAX } else { 0 };
+                let keys = store().keys_visited(&RangeRequest { revision, ..*range });
+                Self { lists: 1, ..Self::of_range(range, keys) }
+            }
             RequestOp::Put(put) => Self::of_put(put, store),
             RequestOp::DeleteRange(delete) => Self::of_delete(delete, store),
-            RequestOp::Txn(txn) => Self::of_txn(txn, store).and(Self::one((&[], &[]), 0)),
+            RequestOp::Txn(txn) => Self::of_txn(txn, store),
             RequestOp::Unset => Self::default(),
         }
     }
@@ -86,7 +95,7 @@ impl<'a> Cost<'a> {
         let kept = put.ignore_value.then(|| store().newest(put.key)).flatten();
         let kept_bytes = kept.map_or(0, |kept| as_u64(kept.written().value.len()));
         let uncertain = u64::from(put.ignore_value);
-        Self { applied: 1, kept_bytes, uncertain, ..Self::one((put.key, &[]), 1) }
+        Self { applied: 1, puts: 1, kept_bytes, uncertain, ..Self::one((put.key, &[]), 1) }
     }
 
     fn of_delete(delete: &DeleteRangeRequest<'a>, store: Store<'_>) -> Self {
@@ -97,7 +106,7 @@ impl<'a> Cost<'a> {
     }
 
     fn one(range: (&'a [u8], &'a [u8]), largest: u64) -> Self {
-        Self { operations: 1, largest, range, ..Self::default() }
+        Self { largest, range, ..Self::default() }
     }
 
     fn and(self, other: Self) -> Self {
@@ -110,7 +119,8 @@ impl<'a> Cost<'a> {
             read: both(self.read, other.read),
             kept_bytes: both(self.kept_bytes, other.kept_bytes),
             uncertain: both(self.uncertain, other.uncertain),
-            operations: self.operations + other.operations,
+            puts: both(self.puts, other.puts),
+            lists: both(self.lists, other.lists),
             ..if other.largest > self.largest { other } else { self }
         }
     }

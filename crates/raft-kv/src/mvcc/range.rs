@@ -118,11 +118,17 @@ impl Mvcc {
         } else if max <= LEAF_KEYS {
             max
         } else {
-            self.index.count_live(range).max(self.index.count_leaves(range)).min(max)
+            // A leaf with a single key that exists is visited with all of its tombstones.
+            let (live, leaves) = (self.index.count_live(range), self.index.count_leaves(range));
+            live.max(leaves).max(live.min(leaves).saturating_sub(2) * LEAF_KEYS).min(max)
         };
-        // Even a few values may take long to compare.
-        let is_by_value = request.sort_target == SortTarget::Value;
-        as_u64(keys).max(if is_by_value { SHORT_KEYS + 1 } else { SEARCH_KEYS })
+        if request.sort_target != SortTarget::Value {
+            return as_u64(keys).max(SEARCH_KEYS);
+        }
+        // Values take long to compare. The keys at both ends tell their length, but not for sure.
+        let sample = self.index.slots(range).take(4).chain(self.index.slots(range).rev().take(4));
+        let len = sample.map(Version::content_len).sum::<usize>() / 8;
+        as_u64(keys * (1 + len / SORTED_BYTES_PER_KEY)).max(SHORT_KEYS + 1)
     }
 
     /// The revision to read at: the newest for 0 and below. Future and compacted revisions are
@@ -273,5 +279,7 @@ pub(crate) const SHORT_KEYS: u64 = 2048;
 const LEAF_KEYS: usize = 64;
 /// To find both ends of a range takes about as long as to visit this many keys.
 const SEARCH_KEYS: u64 = 8;
+/// To sort by this many bytes of a value takes about as long as to visit a key.
+const SORTED_BYTES_PER_KEY: usize = 512;
 /// To sort this many keys takes some milliseconds.
 const SORTED_AT_ONCE_MAX: usize = 8192;

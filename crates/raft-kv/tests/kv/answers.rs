@@ -109,3 +109,23 @@ fn a_nested_delete_after_a_nested_put_is_applied_only_with_its_mark() {
         Some(RequestError::DuplicateKey)
     );
 }
+
+#[test]
+fn the_cost_has_own_puts_tombstones_named_revisions_and_the_length_of_sorted_values() {
+    let (mut store, value) = (SharedStore::new(), "v".repeat(5000));
+    let keys: Vec<String> = (0..2000).map(|number| format!("k{number:04}")).collect();
+    let cost = |store: &SharedStore, ops| store.cost(&Command::Txn(always(ops))).keys();
+    let (all, puts) = (range("k", "l"), keys.iter().map(|key| RequestOp::Put(put(key, &value))));
+    assert!(cost(&store, puts.clone().chain(vec![RequestOp::Range(all); 10]).collect()) > 20_000);
+    store.apply(EntryId::ZERO, &Command::Txn(always(puts.collect())).encode()).unwrap();
+    let counted = RangeRequest { count_only: true, revision: store.revision(), ..all };
+    assert!(cost(&store, vec![RequestOp::Range(counted)]) >= 2000);
+    let sorted = RangeRequest { sort_target: SortTarget::Value, ..all };
+    assert!(cost(&store, vec![RequestOp::Range(sorted)]) >= 20_000);
+    for part in keys.chunks(100) {
+        store
+            .apply(EntryId::ZERO, &Command::DeleteRange(delete(&part[0], &part[99])).encode())
+            .unwrap();
+    }
+    assert!(cost(&store, vec![RequestOp::Range(all)]) > 500);
+}

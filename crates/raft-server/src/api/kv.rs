@@ -81,7 +81,7 @@ impl Api {
         origin: &Origin,
         request: &pb::TxnRequest,
     ) -> Result<KvMessage, Status> {
-        if !ops_of(request).all(|op| matches!(op, Some(Op::RequestRange(_)))) {
+        if !is_read_only(request) {
             return self
                 .write(origin, "Txn", request, |txn| protobuf::txn(txn).map(Command::Txn))
                 .await;
@@ -130,8 +130,6 @@ impl Api {
     ) -> Result<KvMessage, Status> {
         let command = Command::Txn(protobuf::txn(request)?);
         command.validate(&self.0.limits()).map_err(|error| protobuf::refused(&error))?;
-        origin
-            .reserve((request.compare.len() + ops_of(request).count()) as u64 * OPERATION_BYTES)?;
         self.wait_until_readable(is_serializable(request)).await?;
         report.cost = self.0.store.cost(&command);
         if report.cost.is_short() {
@@ -165,7 +163,7 @@ impl Api {
         let answering = async {
             // After the write it would be too late to refuse the memory for its answer.
             let listed = if must_be_affordable(cost).is_ok() { cost.read } else { 0 };
-            origin.reserve(cost.operations * OPERATION_BYTES + listed * LISTED_KEY_BYTES)?;
+            origin.reserve(listed * LISTED_KEY_BYTES)?;
             let write = Write { caller, command: &command, cost, connection: origin.turns() };
             let (answer, unread) = member.propose(write, request).await?;
             let answer = response_op(answer)?;
@@ -175,7 +173,11 @@ impl Api {
                 let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
                 message(member, answer.ok_or_else(too_many_keys)?, stop)
             });
-            Box::pin(unless_overtaken(member, read)).await.map_err(|status| applied_but(&status))
+            let answer = Box::pin(unless_overtaken(member, read)).await.and_then(|answer| {
+                origin.reserve(answer.list_bytes().saturating_sub(listed * LISTED_KEY_BYTES))?;
+                Ok(answer)
+            });
+            answer.map_err(|status| applied_but(&status))
         };
         let answer = answering.await;
         if let Ok(answer) = &answer {
@@ -339,8 +341,10 @@ fn response_op(answer: Answer) -> Result<ResponseOp, Status> {
     }
 }
 
-fn ops_of(request: &pb::TxnRequest) -> impl Iterator<Item = Option<&Op>> {
-    request.success.iter().chain(&request.failure).map(|op| op.request.as_ref())
+/// Whether both branches of a transaction have only ranges.
+pub(crate) fn is_read_only(request: &pb::TxnRequest) -> bool {
+    let mut ops = request.success.iter().chain(&request.failure);
+    ops.all(|op| matches!(op.request, Some(Op::RequestRange(_))))
 }
 
 /// Whether every range of a read-only transaction may be answered locally. A transaction without
@@ -366,7 +370,7 @@ fn too_many_keys() -> Status {
 }
 
 /// The error for a write whose answer cannot be sent. Clients do not repeat a call after its code.
-fn applied_but(status: &Status) -> Status {
+pub(crate) fn applied_but(status: &Status) -> Status {
     Status::unknown(format!(
         "etcdserver: the write was applied, but has no response: {}",
         status.message()
@@ -375,9 +379,6 @@ fn applied_but(status: &Status) -> Status {
 
 /// The flag to stop a read that is too short to be stopped.
 static NEVER: AtomicBool = AtomicBool::new(false);
-
-/// The memory of a decoded operation of a transaction, with that of its answer.
-const OPERATION_BYTES: u64 = 512;
 
 /// The memory of a key in the list of an answer.
 const LISTED_KEY_BYTES: u64 = 8;

@@ -151,8 +151,12 @@ impl Services {
             Err(status) => return answered(status.into_http(), method.as_deref()),
         };
         if let (Some(method), IncomingBody::Complete(body)) = (&method, &incoming.body)
-            && let Some(call) =
-                StoreCall::read(incoming.head.path(), body, self.member.config.max_txn_ops)
+            && let Some(call) = StoreCall::read(
+                incoming.head.path(),
+                body,
+                self.member.config.max_txn_ops,
+                &incoming.reservation,
+            )
         {
             return self.call_store(call, incoming, is_gzip, client, Arc::clone(method));
         }
@@ -215,7 +219,10 @@ impl Services {
         from: SocketAddr,
     ) -> Response<Body> {
         let path = request.uri().path();
-        let Some(call) = StoreCall::read(path, &messages, self.member.config.max_txn_ops) else {
+        let read = |held: &Arc<Reservation>| {
+            StoreCall::read(path, &messages, self.member.config.max_txn_ops, held)
+        };
+        let Some(call) = request.extensions().get().and_then(read) else {
             return self.call_for(request.map(|_| Body::new(Full::from(messages))), from).await;
         };
         let Some(method) = self.begin(path, None) else { return not_found().map(Body::new) };

@@ -185,7 +185,7 @@ pub(crate) fn must_be_affordable(cost: &Cost<'_>) -> Result<(), Status> {
     if keys > TXN_KEYS_MAX {
         return Err(Status::invalid_argument(format!(
             "etcdserver: the transaction would visit {keys} keys beside its largest range, and the \
-             limit is {TXN_KEYS_MAX}; split it, or give its ranges a limit"
+             limit is {TXN_KEYS_MAX}; split it, or narrow its ranges"
         )));
     }
     if bytes > KEPT_BYTES_MAX && cost.uncertain > 1 {

@@ -19,16 +19,31 @@ use super::kv_fast_path::decode;
 ///
 /// # Errors
 ///
-/// A status for a message that is no transaction, too deep, or has too many operations.
-pub(super) fn decode_txn(message: Bytes, max_txn_ops: usize) -> Result<pb::TxnRequest, Status> {
-    // An operation of two bytes takes hundreds in memory, so they are counted first.
-    let limit = OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3));
-    if message.len() / 2 > limit && operations(&message, TXN_DEPTH_MAX) > limit {
-        return Err(EtcdError::TooManyOps.into());
-    }
+/// A status for a message that is no transaction, or too deep.
+pub(super) fn decode_txn(message: Bytes) -> Result<pb::TxnRequest, Status> {
     // Cloning `Bytes` copies no data.
     pb::TxnRequest::decode(message.clone()).or_else(|_| txn(message, TXN_DEPTH_MAX))
 }
+
+/// The memory that a transaction takes once it is read, beyond that of any request. An operation of
+/// two bytes takes hundreds.
+///
+/// # Errors
+///
+/// A status for too many operations.
+pub(super) fn decoded_bytes(message: &[u8], max_txn_ops: usize) -> Result<u64, Status> {
+    let count = operations(message, TXN_DEPTH_MAX);
+    if count > OPERATIONS_MAX.max(max_txn_ops.saturating_mul(3)) {
+        return Err(EtcdError::TooManyOps.into());
+    }
+    Ok(count.saturating_sub(FREE_OPERATIONS) as u64 * OPERATION_BYTES)
+}
+
+/// The memory of an operation, with that of its answer.
+const OPERATION_BYTES: u64 = 512;
+
+/// The fixed cost of a request covers this many operations.
+const FREE_OPERATIONS: usize = 4;
 
 /// The operations and compares of a transaction with all nested ones, which `--max-txn-ops` allows
 /// to be millions.
@@ -116,18 +131,19 @@ mod tests {
         };
         let large = Bytes::from(wide(wide(wide(nested(1)))).encode_to_vec());
         assert_eq!(operations(&large, TXN_DEPTH_MAX), 30 + 900 + 2 * 27_000);
-        assert!(decode_txn(large.clone(), 128).is_err() && decode_txn(large, 20_000).is_ok());
+        assert!(decoded_bytes(&large, 128).is_err());
+        assert!(decoded_bytes(&large, 20_000).unwrap() > 20 << 20);
     }
 
     #[test]
     fn transactions_are_read_to_etcd_s_depth() {
         for levels in [1, 49, 50, 51, TXN_DEPTH_MAX] {
             let txn = nested(levels);
-            assert_eq!(decode_txn(txn.encode_to_vec().into(), 128).unwrap(), txn, "{levels}");
+            assert_eq!(decode_txn(txn.encode_to_vec().into()).unwrap(), txn, "{levels}");
         }
-        let status = decode_txn(nested(TXN_DEPTH_MAX + 1).encode_to_vec().into(), 128).unwrap_err();
+        let status = decode_txn(nested(TXN_DEPTH_MAX + 1).encode_to_vec().into()).unwrap_err();
         assert_eq!(EtcdError::from_status(&status), Some(EtcdError::TooManyOps));
-        let status = decode_txn(Bytes::from_static(b"\x08\x01"), 128).unwrap_err();
+        let status = decode_txn(Bytes::from_static(b"\x08\x01")).unwrap_err();
         assert_eq!(status.code(), Code::Internal);
         assert!(status.message().starts_with("grpc: error unmarshalling request: "), "{status}");
     }

@@ -4,19 +4,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message;
 use raft_api::tonic::Status;
 use raft_api::tonic::codegen::tokio_stream;
 
 use super::compression::compress;
-use super::deep_txn::decode_txn;
+use super::deep_txn::{decode_txn, decoded_bytes};
 use super::go_status::malformed_message;
 use crate::api::Api;
 use crate::api::call::Origin;
 use crate::api::encoding::Reply;
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len, only_message};
 use crate::api::encoding::response::of_pieces;
+use crate::api::kv::{applied_but, is_read_only};
+use crate::api::memory_budget::Reservation;
 use crate::store::overtaken::UntilOvertaken;
 
 /// A decoded call.
@@ -33,13 +36,14 @@ impl StoreCall {
         path: &str,
         body: &Bytes,
         max_txn_ops: usize,
+        reservation: &Reservation,
     ) -> Option<Result<Self, Status>> {
         let method = path.strip_prefix("/etcdserverpb.KV/")?;
-        let decode: fn(Bytes, usize) -> Result<Self, Status> = match method {
-            "Range" => |message, _| decode(message).map(Self::Range),
-            "Put" => |message, _| decode(message).map(Self::Put),
-            "DeleteRange" => |message, _| decode(message).map(Self::DeleteRange),
-            "Txn" => |message, ops| decode_txn(message, ops).map(Self::Txn),
+        let decode: fn(Bytes) -> Result<Self, Status> = match method {
+            "Range" => |message| decode(message).map(Self::Range),
+            "Put" => |message| decode(message).map(Self::Put),
+            "DeleteRange" => |message| decode(message).map(Self::DeleteRange),
+            "Txn" => |message| decode_txn(message).map(Self::Txn),
             _ => return None,
         };
         if message_len(body).is_some_and(|len| PREFIX_BYTES + len < body.len()) {
@@ -48,7 +52,14 @@ impl StoreCall {
                         non-client-streaming RPC";
             return Some(Err(Status::internal(text)));
         }
-        only_message(body).map(|message| decode(message, max_txn_ops))
+        only_message(body).map(|message| {
+            if method == "Txn"
+                && let bytes @ 1.. = decoded_bytes(&message, max_txn_ops)?
+            {
+                reservation.grow(bytes).map_err(|_| EtcdError::TooManyRequests)?;
+            }
+            decode(message)
+        })
     }
 
     /// Executes the call. `is_gzip` is whether the client wants a compressed response.
@@ -73,7 +84,14 @@ impl StoreCall {
         if message.is_short() {
             return Ok(Reply::Message(message.next().unwrap_or_default()));
         }
-        Ok(Reply::Http(of_pieces(tokio_stream::iter(UntilOvertaken::new(message, &api.0.store)))))
+        let is_read = match &self {
+            Self::Range(_) => true,
+            Self::Txn(txn) => is_read_only(txn),
+            Self::Put(_) | Self::DeleteRange(_) => false,
+        };
+        let pieces = UntilOvertaken::new(message, &api.0.store)
+            .map(move |piece| piece.map_err(|end| if is_read { end } else { applied_but(&end) }));
+        Ok(Reply::Http(of_pieces(tokio_stream::iter(pieces))))
     }
 }
 
