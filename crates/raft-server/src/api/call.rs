@@ -48,11 +48,12 @@ impl Origin {
     pub(super) async fn read_long<T: Send + 'static>(
         &self,
         member: &Arc<Member>,
+        keys: u64,
         read: impl FnOnce(&Member, Option<&Caller>, &AtomicBool) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let (own, caller) = (Arc::clone(member), self.caller.clone());
         let read = move |stop: &AtomicBool| read(&own, caller.as_ref(), stop);
-        Box::pin(member.turns.run(self.turns(), Work::Read, read)).await
+        Box::pin(member.turns.run(self.turns(), Work::Read(keys), read)).await
     }
 
     /// Records a response of a watch.

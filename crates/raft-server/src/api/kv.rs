@@ -113,7 +113,7 @@ impl Api {
         } else {
             let request = Box::new(request.clone());
             origin
-                .read_long(&self.0, move |member, caller, stop| {
+                .read_long(&self.0, report.cost.keys(), move |member, caller, stop| {
                     read(member, caller, &request, stop)
                 })
                 .await
@@ -142,7 +142,7 @@ impl Api {
         must_be_affordable(&report.cost)?;
         let request = request.clone();
         origin
-            .read_long(&self.0, move |member, caller, stop| {
+            .read_long(&self.0, report.cost.keys(), move |member, caller, stop| {
                 answer_txn(member, caller, &request, stop)
             })
             .await
@@ -169,7 +169,7 @@ impl Api {
             let answer = response_op(answer)?;
             let Some(mut unread) = unread else { return message(member, answer.into(), &NEVER) };
             let request = request.clone();
-            let read = origin.read_long(member, move |member, _, stop| {
+            let read = origin.read_long(member, cost.read, move |member, _, stop| {
                 let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
                 message(member, answer.ok_or_else(too_many_keys)?, stop)
             });

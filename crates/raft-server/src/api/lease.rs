@@ -21,7 +21,7 @@ use crate::auth::{Access, Caller, Opener, known};
 use crate::member::{Member, lease_ticker};
 use crate::shutdown::asked_to_stop;
 use crate::store::protobuf;
-use crate::store::turns::{FREE_WEIGHT_MAX, weight_of};
+use crate::store::turns::{FREE_WEIGHT_MAX, in_turn, weight_of};
 
 #[async_trait]
 impl Lease for Api {
@@ -161,13 +161,13 @@ impl Api {
             report.cost.applied = self.0.store.lease_len(lease);
         }
         let weight = weight_of(report.cost.applied);
+        let (member, caller) = (Arc::clone(&self.0), origin.caller.clone());
+        let changing = async move { lease_ticker::change(&member, caller, change).await };
         let changing = async {
-            let _turn = if weight > FREE_WEIGHT_MAX {
-                Some(self.0.turn_to_write(weight, origin.turns()).await?)
-            } else {
-                None
-            };
-            lease_ticker::change(&self.0, origin.caller.clone(), change).await
+            if weight <= FREE_WEIGHT_MAX {
+                return changing.await;
+            }
+            in_turn(self.0.turn_to_write(weight, origin.turns()).await?, changing).await
         };
         report.end(changing.await)
     }
@@ -189,7 +189,11 @@ impl Api {
             let found = if report.cost.is_short() {
                 read(&self.0, origin.caller.as_ref())
             } else {
-                origin.read_long(&self.0, |member, caller, _| Ok(read(member, caller))).await?
+                origin
+                    .read_long(&self.0, report.cost.read, |member, caller, _| {
+                        Ok(read(member, caller))
+                    })
+                    .await?
             };
             let (len, found) = found.map_err(|error| protobuf::refused(&error))?;
             origin.reserve(len as u64)?;

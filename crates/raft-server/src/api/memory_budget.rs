@@ -139,7 +139,7 @@ impl Reservation {
 
     /// The queues of the costly requests of this connection.
     pub(crate) fn turns(&self) -> &Turns {
-        self.budget.turns.get_or_init(Turns::default)
+        self.budget.turns.get_or_init(Turns::of_connection)
     }
 
     /// Releases all but this number of bytes.

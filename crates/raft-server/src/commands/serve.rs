@@ -496,7 +496,7 @@ fn start_node(
         cluster_id,
         raft_cluster,
         quota,
-        turns: Turns::default(),
+        turns: Turns::of_member(),
         handover,
         corrupt,
         catch_up,

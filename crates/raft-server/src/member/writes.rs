@@ -3,14 +3,12 @@
 //! Every member has to apply an entry, whatever it costs. So a write is judged here by its effect
 //! on the present store, and a refused one was certainly not applied.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use raft_api::EtcdError;
 use raft_api::prost::{Message, length_delimiter_len};
 use raft_api::tonic::Status;
 use raft_kv::{Command, Cost, RequestError, overlapping};
-use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::Member;
@@ -18,7 +16,7 @@ use crate::auth::audit::Audited;
 use crate::auth::{Caller, known};
 use crate::store::handover::Written;
 use crate::store::proposer::write_refused;
-use crate::store::turns::{BYTES_PER_KEY, FREE_WEIGHT_MAX, Turn, Turns, Work, weight_of};
+use crate::store::turns::{BYTES_PER_KEY, FREE_WEIGHT_MAX, Turn, Turns, Work, in_turn, weight_of};
 use crate::store::{protobuf, quota};
 
 /// The first version of the application whose members apply an [`overlapping`] transaction.
@@ -68,7 +66,10 @@ impl Member {
         let proposal = command.encode_for(known(caller.as_ref()));
         let proposal = if invalid.is_some() { overlapping(&proposal) } else { proposal };
         let written = match turn {
-            Some(turn) => self.write_in_turn(proposal, bytes, turn).await,
+            Some(turn) => {
+                let member = Arc::clone(self);
+                in_turn(turn, async move { member.write(proposal, bytes).await }).await
+            }
             None => self.write(proposal, bytes).await,
         };
         if let Some(mut audited) = audited {
@@ -137,45 +138,11 @@ impl Member {
         })
     }
 
-    /// Proposes a command that keeps its turn and its quota until it is applied, even if its client
-    /// goes away.
-    async fn write_in_turn(
-        self: &Arc<Self>,
-        proposal: Vec<u8>,
-        bytes: u64,
-        turn: Turn,
-    ) -> Result<Written, Status> {
-        let member = Arc::clone(self);
-        let mut unfinished = Unfinished(None);
-        let writing = unfinished.0.insert(Box::pin(async move {
-            let _turn = turn;
-            member.write(proposal, bytes).await
-        }));
-        let written = writing.await;
-        unfinished.0 = None;
-        written
-    }
-
     /// Proposes a command that makes the store larger by at most this many bytes.
     async fn write(&self, proposal: Vec<u8>, bytes: u64) -> Result<Written, Status> {
         let _permit = self.reserve_quota(bytes)?;
         let answer = self.raft.try_propose(proposal).await;
         self.handover.take(&answer.map_err(|error| write_refused(&error))?)
-    }
-}
-
-type Writing = Pin<Box<dyn Future<Output = Result<Written, Status>> + Send>>;
-
-/// Moves a write to a task of its own when its call is dropped.
-struct Unfinished(Option<Writing>);
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if let Some(writing) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(writing);
-        }
     }
 }
 

@@ -2,25 +2,27 @@
 //!
 //! * Writes wait before the log. Only some megabytes of them are under way, which is all that a
 //!   renewal of a lease, a login or a health check can find before itself.
-//! * Long reads run on as many threads as there are CPUs, and stop when their call is dropped.
+//! * Long reads run on a few threads, and stop when their call is dropped.
 //! * A request waits for the turn of its connection first, and then for that of the member. So a
 //!   connection with a thousand requests delays another one by a few of them.
 
 use std::num::NonZero;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 
 /// A kind of work that waits only for work of the same kind.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Work {
-    /// A long read of keys.
-    Read,
+    /// A long read of this many keys.
+    Read(u64),
     /// A pass over the history, for a watch.
     Scan,
     /// A hash of the whole store.
@@ -32,7 +34,8 @@ pub(crate) enum Work {
 /// The queues of a member, or of a connection.
 #[derive(Debug)]
 pub(crate) struct Turns {
-    reads: Arc<Semaphore>,
+    light_reads: Arc<Semaphore>,
+    heavy_reads: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     hashes: Arc<Semaphore>,
     light_writes: Arc<Semaphore>,
@@ -42,22 +45,31 @@ pub(crate) struct Turns {
 /// The turn of a request, until this is dropped.
 pub(crate) type Turn = [Option<OwnedSemaphorePermit>; 2];
 
-impl Default for Turns {
-    fn default() -> Self {
-        static THREADS: LazyLock<usize> =
-            LazyLock::new(|| available_parallelism().map_or(1, NonZero::get).max(2));
+static THREADS: LazyLock<usize> =
+    LazyLock::new(|| available_parallelism().map_or(1, NonZero::get).clamp(2, 8));
+
+impl Turns {
+    pub(crate) fn of_member() -> Self {
+        Self::new(*THREADS)
+    }
+
+    /// A connection leaves a thread to the others.
+    pub(crate) fn of_connection() -> Self {
+        Self::new(*THREADS - 1)
+    }
+
+    fn new(threads: usize) -> Self {
         let queue = |permits| Arc::new(Semaphore::new(permits));
         Self {
-            reads: queue(*THREADS),
-            scans: queue(*THREADS),
+            light_reads: queue(threads),
+            heavy_reads: queue(threads),
+            scans: queue(threads),
             hashes: queue(1),
             light_writes: queue(WEIGHT_MAX as usize),
             heavy_writes: queue(WEIGHT_MAX as usize),
         }
     }
-}
 
-impl Turns {
     /// Waits for the turn of a request of this connection.
     pub(crate) async fn wait(&self, connection: Option<&Self>, work: Work) -> Turn {
         let own = match connection {
@@ -85,7 +97,8 @@ impl Turns {
 
     async fn acquire(&self, work: Work) -> Option<OwnedSemaphorePermit> {
         let (queue, permits) = match work {
-            Work::Read => (&self.reads, 1),
+            Work::Read(..=LIGHT_KEYS_MAX) => (&self.light_reads, 1),
+            Work::Read(_) => (&self.heavy_reads, 1),
             Work::Scan => (&self.scans, 1),
             Work::Hash => (&self.hashes, 1),
             Work::Write(weight @ ..=LIGHT_WEIGHT_MAX) => (&self.light_writes, weight),
@@ -95,6 +108,34 @@ impl Turns {
             return Some(permit);
         }
         Arc::clone(queue).acquire_many_owned(permits).await.ok()
+    }
+}
+
+/// Runs a write that keeps its turn and its quota until it is applied, even if its client leaves.
+pub(crate) async fn in_turn<T: Send + 'static>(
+    turn: Turn,
+    write: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let mut unfinished = Unfinished(None);
+    let writing = unfinished.0.insert(Box::pin(async move {
+        let _turn = turn;
+        write.await
+    }));
+    let written = writing.await;
+    unfinished.0 = None;
+    written
+}
+
+/// Moves a write to a task of its own when its call is dropped.
+struct Unfinished<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+
+impl<T: Send + 'static> Drop for Unfinished<T> {
+    fn drop(&mut self) {
+        if let Some(writing) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(writing);
+        }
     }
 }
 
@@ -110,6 +151,9 @@ impl Drop for SetOnDrop {
 pub(crate) fn weight_of(keys: u64) -> u32 {
     u32::try_from(keys).unwrap_or(u32::MAX).min(WEIGHT_MAX)
 }
+
+/// A read up to this many keys, some ten milliseconds, does not wait behind longer ones.
+const LIGHT_KEYS_MAX: u64 = 200_000;
 
 /// This many bytes of a write weigh as much as a key that it visits.
 pub(crate) const BYTES_PER_KEY: u64 = 256;
@@ -133,8 +177,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn one_connection_does_not_take_all_turns_to_read() {
+        let (member, greedy) = (Turns::of_member(), Turns::of_connection());
+        let take = |own, keys| member.wait(own, Work::Read(keys)).now_or_never();
+        let _taken: Vec<_> = std::iter::from_fn(|| take(Some(&greedy), u64::MAX)).collect();
+        let last = take(None, u64::MAX);
+        assert!(last.is_some() && take(None, 5000).is_some());
+    }
+
+    #[tokio::test]
     async fn a_connection_with_many_heavy_writes_delays_others_by_one_and_light_ones_not_at_all() {
-        let [member, greedy, modest] = [(); 3].map(|()| Turns::default());
+        let [member, greedy, modest] = [(); 3].map(|()| Turns::new(2));
         let heavy = Work::Write(weight_of(u64::MAX));
         let first = member.wait(Some(&greedy), heavy).await;
         let mut second = pin!(member.wait(Some(&greedy), heavy));
@@ -147,8 +200,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_read_runs_on_another_thread_until_its_call_is_dropped() {
-        let (turns, (ended, has_ended)) = (Turns::default(), oneshot::channel());
-        let read = turns.run(None, Work::Read, |stop| {
+        let (turns, (ended, has_ended)) = (Turns::new(2), oneshot::channel());
+        let read = turns.run(None, Work::Read(0), |stop| {
             while !stop.load(Ordering::Relaxed) {
                 std::thread::yield_now();
             }

@@ -103,12 +103,15 @@ pub(super) async fn compress(
         // This reservation ends with a failed attempt.
         let held = reservation.another();
         held.grow(message.list_bytes()).ok()?;
-        let message = message.clone();
-        let compressing = member.turns.run(Some(reservation.turns()), Work::Read, move |stop| {
-            let grow =
-                |bytes| (held.grow_if_ample(bytes) && !stop.load(Ordering::Relaxed)).then_some(());
-            Ok(compressed(message, grow).map(|bytes| held.offer(bytes)))
-        });
+        // To compress a byte takes about as long as to visit a key.
+        let (message, len) = (message.clone(), message.len());
+        let compressing =
+            member.turns.run(Some(reservation.turns()), Work::Read(len as u64), move |stop| {
+                let grow = |bytes| {
+                    (held.grow_if_ample(bytes) && !stop.load(Ordering::Relaxed)).then_some(())
+                };
+                Ok(compressed(message, grow).map(|bytes| held.offer(bytes)))
+            });
         timeout(COMPRESSION_TIME_MAX, compressing).await.ok()?.ok()??
     };
     let mut answer = of_pieces(tokio_stream::once(Ok(compressed)));
