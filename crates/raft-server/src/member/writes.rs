@@ -140,6 +140,10 @@ impl Member {
 
     /// Proposes a command that makes the store larger by at most this many bytes.
     async fn write(&self, proposal: Vec<u8>, bytes: u64) -> Result<Written, Status> {
+        if bytes > 0 && self.quota.lacks(bytes) {
+            // Right after a compaction or a replay, the store is not as full as it seems.
+            Box::pin(self.quota.reclaim()).await;
+        }
         let _permit = self.reserve_quota(bytes)?;
         let answer = self.raft.try_propose(proposal).await;
         self.handover.take(&answer.map_err(|error| write_refused(&error))?)

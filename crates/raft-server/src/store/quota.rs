@@ -95,7 +95,11 @@ impl Quota {
 
     /// Whether the last refused write, or even the smallest one, would exceed the quota.
     pub(crate) fn is_full(&self) -> bool {
-        let cost = self.alarm.lock().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES);
+        self.lacks(self.alarm.lock().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES))
+    }
+
+    /// Whether a write of this cost would exceed the quota by itself.
+    pub(crate) fn lacks(&self, cost: u64) -> bool {
         self.bytes_max.is_some_and(|max| self.store.bytes() + cost > max)
     }
 

@@ -107,11 +107,14 @@ async fn a_full_store_is_emptied_by_one_deletion_and_a_compaction() {
         fill(&client, 100, value_len).await.unwrap_err();
         let deleted = client.delete_range(delete_all()).await.unwrap();
         assert_eq!(usize::try_from(deleted.deleted), Ok(deleted.prev_kvs.len()));
-        if !is_automatic {
+        let large = put("k", &"v".repeat(450_000));
+        if is_automatic {
+            eventually("a large put fits", || client.put(large.clone())).await;
+        } else {
             let revision = deleted.header.unwrap().revision;
-            client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+            client.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+            client.put(large).await.unwrap();
         }
-        eventually("a large put fits", || client.put(put("k", &"v".repeat(450_000)))).await;
     }
 }
 
