@@ -30,6 +30,16 @@ impl Changes {
         Cursor { mvcc: &self.view.0, run: 0..0, runs: &self.runs }
     }
 
+    /// Drops the changes after a revision.
+    pub fn truncate(&mut self, until: i64) {
+        let end = self.view.0.history.number_at(Revision::new(until).next());
+        self.runs.retain_mut(|run| {
+            run.end = run.end.min(end);
+            run.start < end
+        });
+        self.until = self.until.min(until);
+    }
+
     fn push(&mut self, number: ChangeNumber) {
         match self.runs.last_mut() {
             Some(run) if run.end == number => run.end += 1,

@@ -5,8 +5,8 @@
 //! * A watch that is *behind*, because it started in the past or its client is slow, reads the
 //!   history in parts, and then joins the others (`Watchers::join`). So a client never costs more
 //!   memory than its bounded event queue.
-//! * A revision with many changes is not queued. The watches that it concerns fall behind, and read
-//!   it from one frozen store, so that a compaction right after it takes nothing from them.
+//! * A revision with many changes is one item in a queue. The watches that it concerns read it
+//!   from one frozen store, so that a compaction right after it takes nothing from them.
 //! * No event is sent twice or left out, and no revision is split: a part ends with a whole
 //!   revision, and a watch joins at a known one.
 
@@ -26,7 +26,7 @@ use self::index::Index;
 
 pub(crate) use self::index::Keys;
 use self::queue::Put;
-pub(crate) use self::queue::{EventQueue, LeftOut};
+pub(crate) use self::queue::{EventQueue, EventsOf, Item};
 
 /// All watches of a member.
 #[derive(Debug)]
@@ -112,16 +112,20 @@ impl Watchers {
             return false;
         }
         let from = progress.until + 1;
+        let mut reached = Reached::default();
         let until = match self.store.news(from, BATCH_EVENTS_MAX) {
-            Ok(News::Events(batch)) => progress.queue_events(batch),
-            Ok(News::Large(view)) => progress.hand_out(&view, from),
+            Ok(News::Events(batch)) => progress.queue_events(batch, &mut reached),
+            Ok(News::Large(view)) => progress.queue_large(view, from, &mut reached),
             Err(_) => {
                 // The events were compacted, for example in a snapshot from the leader. Each watch
                 // falls behind, and finds out from the history whether it has lost events.
-                progress.watches.for_each(|watch| watch.queue.leave_out(from, None));
+                progress.watches.for_each(|watch| watch.queue.leave_out(from));
                 self.store.revision()
             }
         };
+        for queue in reached.0 {
+            queue.publish();
+        }
         progress.until = until;
         drop(progress);
         self.store.revision() > until
@@ -199,40 +203,48 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// A watch that falls behind leaves the index at once, so that a client which does not read costs
-/// the writes nothing.
 impl Progress {
     /// Adds events to the queues of their watches, and returns the last revision.
-    fn queue_events(&mut self, batch: Events) -> i64 {
-        let mut reached = Vec::new();
+    fn queue_events(&mut self, batch: Events, reached: &mut Reached) -> i64 {
         for event in batch.events {
-            let event = Arc::new(event);
-            self.watches.retain_matching(&event.kv.key, |watch| {
-                if event.kv.mod_revision < watch.from {
-                    return true;
-                }
-                let put = watch.queue.put(watch.number, &event);
-                if put == Put::First {
-                    reached.push(Arc::clone(&watch.queue));
-                }
-                put != Put::LeftOut
-            });
-        }
-        for queue in reached {
-            queue.publish();
+            let (key, item) = (event.kv.key.clone(), Arc::new(Item::Event(event)));
+            self.watches.retain_matching(&key, |watch| reached.put(watch, &item));
         }
         batch.until
     }
 
-    /// Lets the watches that a large revision concerns read it themselves, and returns it.
-    fn hand_out(&mut self, view: &View, revision: i64) -> i64 {
+    /// Adds a large revision once for each watch that it concerns, and returns that revision.
+    fn queue_large(&mut self, view: View, revision: i64, reached: &mut Reached) -> i64 {
+        let mut concerned = Vec::new();
         for key in view.keys_changed_at(revision) {
-            self.watches.retain_matching(key, |watch| {
-                watch.queue.leave_out(revision, Some(view));
-                false
-            });
+            self.watches.take_matching(key, &mut concerned);
+        }
+        let item = Arc::new(Item::Large(revision, view));
+        for (keys, watch) in concerned {
+            if reached.put(&watch, &item) {
+                self.watches.add(&keys, watch);
+            }
         }
         revision
+    }
+}
+
+/// The queues that have got something in one round.
+#[derive(Default)]
+struct Reached(Vec<Arc<EventQueue>>);
+
+impl Reached {
+    /// Queues an item, and returns whether the watch stays in the index. One that falls behind
+    /// leaves it at once, so that a client which does not read costs the writes nothing.
+    fn put(&mut self, watch: &Watch, item: &Arc<Item>) -> bool {
+        if item.revision() < watch.from {
+            return true;
+        }
+        let put = watch.queue.put(watch.number, item);
+        if put == Put::First {
+            self.0.push(Arc::clone(&watch.queue));
+        }
+        put != Put::LeftOut
     }
 }
 

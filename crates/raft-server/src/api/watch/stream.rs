@@ -29,7 +29,7 @@ use crate::member::Member;
 use crate::shutdown::asked_to_stop;
 use crate::store::overtaken::overtaken;
 use crate::store::turns::Work;
-use crate::store::watchers::{EventQueue, Joined, Keys, LeftOut, QUICK_STEPS_MAX, Watch};
+use crate::store::watchers::{EventQueue, EventsOf, Item, Joined, Keys, QUICK_STEPS_MAX, Watch};
 
 /// A watch stream of a client.
 pub(super) struct WatchStream {
@@ -288,15 +288,19 @@ impl WatchStreamContext {
             let (mut events, left_out) = self.queue.take();
             events.sort_by_key(|queued| queued.watch);
             let mut rest = &events[..];
-            while let Some(number) = rest.first().map(|queued| queued.watch) {
-                let own;
-                (own, rest) = rest.split_at(rest.partition_point(|next| next.watch == number));
+            while let Some(first) = rest.first() {
+                let own = EventsOf(first.watch, rest);
+                rest = &rest[own.clone().count().max(1)..];
                 // A cancelled watch gets no more events.
-                let Some(id) = self.ids.get(&number).copied() else { continue };
-                self.send_events(id, own.iter()).await?;
+                let Some(id) = self.ids.get(&first.watch).copied() else { continue };
+                if let Item::Large(revision, view) = &*first.event {
+                    Box::pin(self.read_history(id, view.clone(), Some(*revision))).await?;
+                } else {
+                    self.send_events(id, own).await?;
+                }
             }
-            if let Some(left_out) = left_out {
-                Box::pin(self.fall_behind(left_out)).await?;
+            if let Some(revision) = left_out {
+                self.fall_behind(revision);
             }
             if events.is_empty() {
                 return Ok(());
@@ -305,24 +309,17 @@ impl WatchStreamContext {
     }
 
     /// Marks all watches as behind, so that they read the history from a revision on.
-    async fn fall_behind(&mut self, LeftOut { revision, view }: LeftOut) -> SendResult {
-        let (member, mut fallen) = (&self.with.member, Vec::new());
+    fn fall_behind(&mut self, revision: i64) {
+        let member = &self.with.member;
         // The newest watches leave the index fastest.
         for (id, watch) in self.watches.iter_mut().rev().filter(|(_, watch)| watch.is_live) {
-            fallen.push(*id);
+            self.behind.insert(*id);
             member.watchers.leave(&watch.keys, watch.number);
             member.metrics.slow_watchers.add(1.0);
             watch.is_live = false;
             watch.next = watch.next.max(revision);
         }
-        self.behind.extend(&fallen);
         self.queue.open();
-        if let Some(view) = view {
-            for id in fallen {
-                self.read_history(id, view.clone()).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Lets a watch that is behind join the others, or sends it a part of the history.
@@ -331,7 +328,7 @@ impl WatchStreamContext {
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
         let joining = Watch { number: watch.number, from: watch.next, queue };
         let Ok(Some(Joined { missed })) = member.watchers.join(&watch.keys, joining) else {
-            return Box::pin(self.read_history(id, member.store.view())).await;
+            return Box::pin(self.read_history(id, member.store.view(), None)).await;
         };
         watch.is_live = true;
         self.behind.remove(&id);
@@ -340,14 +337,16 @@ impl WatchStreamContext {
         Box::pin(self.send_changes(id, missed)).await
     }
 
-    /// Sends a part of the history, or cancels a watch whose events are compacted.
-    async fn read_history(&mut self, id: i64, view: View) -> SendResult {
+    /// Sends a part of the history, or `only` one revision. Cancels a watch whose events are
+    /// compacted.
+    async fn read_history(&mut self, id: i64, view: View, only: Option<i64>) -> SendResult {
         let Some(watch) = self.watches.get(&id) else { return Ok(()) };
-        let (keys, next) = (watch.keys.clone(), watch.next);
+        let (keys, next) = (watch.keys.clone(), only.unwrap_or(watch.next));
         let WatchStream { member, origin, responses, .. } = &mut self.with;
-        let held = origin.reservation.as_ref().map(|reservation| reservation.another());
+        let held =
+            origin.reservation.as_ref().filter(|_| only.is_none()).map(|held| held.another());
         // Long parts are a gain in speed, for which no request shall be refused.
-        let is_affordable = held.as_ref().is_none_or(|held| held.grow_if_ample(PART_LIST_BYTES));
+        let is_affordable = held.as_ref().is_some_and(|held| held.grow_if_ample(PART_LIST_BYTES));
         let events_max = if is_affordable { PART_EVENTS_MAX } else { PART_EVENTS_MAX / 64 };
         let since = responses.since;
         let read = tokio::select! {
@@ -357,7 +356,10 @@ impl WatchStreamContext {
             status = overtaken(&member.store, since) => return Err(status.into()),
         };
         let ended = match read {
-            Ok(changes) => return self.send_changes(id, changes).await,
+            Ok(mut changes) => {
+                changes.truncate(only.unwrap_or(changes.until));
+                return self.send_changes(id, changes).await;
+            }
             Err(RequestError::Compacted { compacted, .. }) => {
                 WatchResponse { compact_revision: compacted, ..Default::default() }
             }

@@ -78,7 +78,22 @@ impl Index {
                 self.keys.remove(key);
             }
         }
-        self.ranges.retain_at(key, &mut keep);
+        self.ranges.retain_at(key, &mut |_, watch| keep(watch));
+    }
+
+    /// Removes the watches that match a key, and adds them to a list.
+    pub(super) fn take_matching(&mut self, key: &[u8], taken: &mut Vec<(Keys, Watch)>) {
+        if let Some((key, watches)) = self.keys.remove_entry(key) {
+            taken.extend(watches.into_iter().map(|watch| (Keys::one(key.clone()), watch)));
+        }
+        self.ranges.retain_at(key, &mut |Interval { start, end }, watch| {
+            let range_end = match end {
+                End::Before(end) => end.clone(),
+                End::Never => Bytes::from_static(b"\0"),
+            };
+            taken.push((Keys { key: start.clone(), range_end }, watch.clone()));
+            false
+        });
     }
 
     /// Calls `visit` with each watch.

@@ -79,14 +79,18 @@ impl<T> Intervals<T> {
 
     /// Keeps those items of the intervals with this key for which `keep` is true. Returns whether
     /// an interval has lost its last one.
-    pub(super) fn retain_at(&mut self, key: &[u8], keep: &mut impl FnMut(&T) -> bool) -> bool {
+    pub(super) fn retain_at(
+        &mut self,
+        key: &[u8],
+        keep: &mut impl FnMut(&Interval, &T) -> bool,
+    ) -> bool {
         let Some(node) = self.0.as_mut().filter(|node| node.reach.is_after(key)) else {
             return false;
         };
         let mut has_changed = node.children[0].retain_at(key, keep);
         if node.interval.start[..] <= *key {
             if node.interval.end.is_after(key) {
-                node.items.retain(&mut *keep);
+                node.items.retain(|item| keep(&node.interval, item));
             }
             has_changed |= node.children[1].retain_at(key, keep) || node.items.is_empty();
         }
@@ -142,7 +146,7 @@ mod tests {
         for key in (0..2100).map(|step| step * 1009 % 2100) {
             let (holds, mut found) =
                 (|start: &u32| (*start..end(*start)).contains(&key), Vec::new());
-            tree.retain_at(&bytes(key), &mut |start| {
+            tree.retain_at(&bytes(key), &mut |_, start| {
                 found.push(*start);
                 *start != key
             });

@@ -31,8 +31,17 @@ impl Reader {
     /// Takes events as a watch stream does.
     fn read(&mut self, watchers: &Watchers) {
         let (events, left_out) = self.watch.queue.take();
-        self.note(events.iter().map(|queued| &*queued.event));
-        if let Some(LeftOut { revision, .. }) = left_out {
+        for queued in events {
+            match &*queued.event {
+                Item::Event(event) => self.note([event]),
+                Item::Large(revision, view) => {
+                    let mut changes = view.changes(self.keys.range(), *revision, 20).unwrap();
+                    changes.truncate(*revision);
+                    self.note(&changes.events().collect::<Vec<_>>());
+                }
+            }
+        }
+        if let Some(revision) = left_out {
             watchers.leave(&self.keys, self.watch.number);
             self.watch.queue.open();
             self.watch.from = self.watch.from.max(revision);
@@ -137,7 +146,7 @@ fn a_watch_that_misses_compacted_events_gets_an_error() {
     store.apply(EntryId::ZERO, &compact.encode()).unwrap();
     watchers.distribute();
     let (events, left_out) = reader.watch.queue.take();
-    assert_eq!((events.len(), left_out.map(|left| left.revision)), (0, Some(2)));
+    assert_eq!((events.len(), left_out), (0, Some(2)));
     let refused = watchers.join(&reader.keys, reader.watch.clone()).unwrap_err();
     assert_eq!(refused, RequestError::Compacted { requested: 2, compacted: 5 });
 }
@@ -159,20 +168,18 @@ fn the_end_of_a_long_history_needs_no_further_command() {
 }
 
 #[test]
-fn a_large_revision_is_not_queued_and_outlives_its_compaction() {
+fn a_large_revision_is_one_item_and_its_watches_outlive_a_later_compaction() {
     let (mut store, watchers) = store();
-    write(&store, &[b"a"]);
-    let mut readers = [b"a", b"x"].map(|key| Reader::new(&watchers, (key, b""), 3));
-    for reader in &mut readers {
-        reader.read(&watchers);
+    let mut reader = Reader::new(&watchers, (b"b", b"c"), 2);
+    reader.read(&watchers);
+    for keys in [&[&b"a"[..], b"b1", b"b2", b"c"][..], &[b"a"], &[b"b1"]] {
+        write(&store, keys);
     }
-    write(&store, &[b"a", b"b1", b"b2", b"c"]);
     watchers.catch_up();
-    store.apply(EntryId::ZERO, &raft_kv::forget(3)).unwrap();
-    assert_eq!(watchers.pending_events(), 0);
-    let [concerned, other] = readers.map(|reader| reader.watch.queue.take().1);
-    let changes = concerned.unwrap().view.unwrap().changes((b"a", b""), 3, 1).unwrap();
-    assert!(changes.events().next().unwrap().prev_kv.is_some() && other.is_none());
+    store.apply(EntryId::ZERO, &raft_kv::forget(4)).unwrap();
+    assert_eq!(watchers.pending_events(), 2);
+    reader.read(&watchers);
+    assert!(reader.seen.iter().map(|(revision, _)| *revision).eq([2, 2, 4]));
 }
 
 /// Commands pay for watches only while there are any.
