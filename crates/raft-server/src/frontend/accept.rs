@@ -204,6 +204,8 @@ impl ClientListener {
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADERS_TIME_MAX)
+            // Otherwise a long chunk is copied to a buffer that the memory budget does not count.
+            .writev(true)
             .max_buf_size(HEADERS_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service)
             .with_upgrades();

@@ -154,14 +154,12 @@ async fn begin(
         None if is_stream => return as_json(StatusCode::OK, Body::empty()),
         None => return refuse(&Status::internal("the call had no answer")),
     };
-    let rest =
-        stream::unfold(answers, |mut answers| async { Some((answers.next().await?, answers)) });
-    let frames = stream::iter([first]).chain(rest).map(move |piece| {
-        let Piece { mut json, ends_message, .. } = piece?;
-        if is_stream && ends_message {
-            json.push('\n');
-        }
-        Ok::<_, Status>(Frame::data(Bytes::from(json)))
+    let frames = stream::unfold((Some(first), answers), |(first, mut answers)| async {
+        let piece = match first {
+            Some(first) => first,
+            None => answers.next().await?,
+        };
+        Some((answers.chunk(piece).await.map(Frame::data), (None, answers)))
     });
     as_json(StatusCode::OK, Body::new(StreamBody::new(frames.fuse())))
 }

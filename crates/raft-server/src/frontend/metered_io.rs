@@ -75,14 +75,14 @@ impl AsyncRead for MeteredStream {
     }
 }
 
-impl AsyncWrite for MeteredStream {
+impl MeteredStream {
     /// Counts the written bytes. Fails if the socket has not been writable for `UNREAD_TIME_MAX`.
-    fn poll_write(
-        mut self: Pin<&mut Self>,
+    fn wrote(
+        &mut self,
         context: &mut Context<'_>,
-        bytes: &[u8],
+        polled: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(written) = Pin::new(&mut self.stream).poll_write(context, bytes) {
+        if let Poll::Ready(written) = polled {
             self.deadline = None;
             self.metrics.client_sent_bytes.add(written.as_ref().map_or(0, |bytes| *bytes as u64));
             return Poll::Ready(written);
@@ -90,6 +90,26 @@ impl AsyncWrite for MeteredStream {
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(UNREAD_TIME_MAX)));
         ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl AsyncWrite for MeteredStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.wrote(context, polled)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.wrote(context, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -275,3 +275,14 @@ async fn health_checks_are_answered_while_other_clients_hold_all_memory() {
         assert_eq!(http(port, "GET", path).await.unwrap().status, 200, "{path}");
     }
 }
+
+/// The client `etcd3gw` parses each chunk by itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_line_of_a_watch_is_one_chunk() {
+    let cluster = Cluster::with_members(1).await;
+    cluster.client(0).write("key", &"vvv".repeat(50_000)).await.unwrap();
+    let body = r#"{"create_request": {"key": "a2V5", "start_revision": 1}}"#;
+    let rest = format!("content-length: {}\r\n\r\n{body}", body.len());
+    let mut watch = Connection::post(cluster.ports().client(0), "watch", &rest).await;
+    watch.wait_for(&"dnZ2".repeat(50_000)).await;
+}

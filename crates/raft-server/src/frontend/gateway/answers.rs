@@ -90,6 +90,26 @@ impl Answers {
         }))
     }
 
+    /// Makes a chunk of HTTP that begins with a piece. In a stream it is a whole line as far as the
+    /// memory budget allows, because some clients parse each chunk by itself.
+    pub(super) async fn chunk(&mut self, piece: Result<Piece, Status>) -> Result<Bytes, Status> {
+        let Piece { mut json, mut ends_message, .. } = piece?;
+        if !self.method.is_server_streaming() {
+            return Ok(json.into());
+        }
+        let held = self.reservation.another();
+        while !ends_message
+            && json.len() < CHUNK_BYTES_MAX
+            && held.grow_if_ample((PIECE_BYTES + STEP_BYTES) as u64)
+            && let Some(piece) = self.next().await.transpose()?
+        {
+            json.push_str(&piece.json);
+            ends_message = piece.ends_message;
+        }
+        json.extend(ends_message.then_some('\n'));
+        Ok(held.offer(json.into()))
+    }
+
     async fn read_piece(&mut self) -> Result<Option<Piece>, Status> {
         if let Some(status) = self.refusal.take() {
             return Err(status);
@@ -153,6 +173,9 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
 
 /// A longer message leaves in pieces of about this size.
 const PIECE_BYTES: usize = 16 << 10;
+
+/// A longer line of a stream leaves in several chunks.
+const CHUNK_BYTES_MAX: usize = 8 << 20;
 
 /// A long answer holds a frame of protobuf, a piece, and the buffer of the connection.
 const HELD_BYTES: u64 = 64 << 10;
