@@ -239,15 +239,19 @@ async fn learn_member(
 ) -> MemberId {
     // Members try the URLs of all founders for any member that is down. So at a URL that a founder
     // has left, the first connection may be meant for another member.
-    if let Some(id) = self_join::later_id(config, found).await {
+    if let Some(id) = self_join::own_id(config, found).await {
         return id;
     }
     let listen = transport::addresses(&config.listen_peer_urls);
+    let listed = config.initial_member_ids();
+    let is_of_another =
+        |id: MemberId| id != config.member_id() && listed.values().any(|other| *other == id);
     let wanted = async {
         loop {
             match wanted_node_at_any(&listen, &config.ports.peers, cluster).await {
                 // A member that is behind still looks here for one that has moved away.
                 Ok(node) if must_be_free(node.get().into(), found).is_err() => {}
+                Ok(node) if is_of_another(node.get().into()) => {}
                 wanted => return wanted,
             }
         }

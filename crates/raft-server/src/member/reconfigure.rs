@@ -27,7 +27,6 @@ use raft_runtime::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
-use super::join::ids_at;
 use super::peer_client::connect_to_member;
 use super::state_machine::announcement;
 use crate::auth::{Caller, TOKEN};
@@ -290,9 +289,7 @@ impl Member {
             Kind::Add(add) => {
                 let urls = peer_urls(&add.peer_urls)?;
                 self.check_urls(&urls, membership, None)?;
-                let id = ids_at(&urls, &self.config.initial_cluster_token)
-                    .find(|id| membership.members().keys().all(|node| node.get() != id.get()));
-                let id = id.ok_or(EtcdError::MemberExist)?.get();
+                let id = self.free_id(membership, &urls).ok_or(EtcdError::MemberExist)?;
                 let promotion = match (add.promotion(), add.replaces) {
                     (_, old @ 1..) => Promotion::Replaces(node(old)?),
                     (own::Promotion::Automatic, 0) => Promotion::Automatic,

@@ -80,14 +80,12 @@ impl Request {
 /// Whether the cluster knows that the id of the flags is not that of this member.
 pub(super) async fn has_other_id(config: &Config, members: &Found) -> bool {
     let answer = look_up(config, members).await;
-    answer.is_some_and(|answer| answer.is_taken || answer.id != config.member_id().get())
+    answer.is_some_and(|answer| answer.id != config.member_id().get())
 }
 
-/// The id that this member was added under, if another member had that of its flags.
-pub(super) async fn later_id(config: &Config, members: &Found) -> Option<MemberId> {
-    let answer = look_up(config, members).await?;
-    let ids = ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token);
-    ids.skip(1).find(|id| id.get() == answer.id)
+/// The id that this member was added under, or else the one that it would get.
+pub(super) async fn own_id(config: &Config, members: &Found) -> Option<MemberId> {
+    Some(look_up(config, members).await?.id.into())
 }
 
 async fn look_up(config: &Config, members: &Found) -> Option<Answer> {
@@ -205,13 +203,13 @@ impl Member {
         if MemberId::of(&urls, &self.config.initial_cluster_token).get() != flags_id {
             return Err("the cluster has another --initial-cluster-token".to_owned());
         }
+        if request.is_lookup {
+            return self.answer_lookup(new, &urls).await;
+        }
         // A member that has lost its disk gets its id without a quorum, so that it can start and
         // the others see that it is empty.
         if let Some(answer) = self.listed(&self.raft.membership().await, new) {
             return Ok(answer);
-        }
-        if request.is_lookup {
-            return Err("it is not a member".to_owned());
         }
         let proof = self.check_proof(request)?;
         let failed =
@@ -263,6 +261,30 @@ impl Member {
         let pb::Member { name, peer_urls, .. } = &request.member;
         let command = format!("raftctl member add {name} --peer-urls={}", peer_urls.join(","));
         Err(format!("{refusal}; correct that, or run {command}"))
+    }
+
+    /// The id that a member has, or else the one that `member add` would give it.
+    async fn answer_lookup(&self, new: &pb::Member, urls: &[Url]) -> Result<Answer, String> {
+        if self.leader() != 0 {
+            // The membership may just have changed. Without a quorum, the known one has to do.
+            _ = timeout(LOOKUP_TIME_MAX / 4, self.log.linearizable()).await;
+        }
+        let membership = self.raft.membership().await;
+        if membership.members().is_empty() {
+            return Err("this member knows no members yet".to_owned());
+        }
+        let listed = self.listed(&membership, new).filter(|listed| !listed.is_taken);
+        let id = listed.map(|listed| listed.id).or_else(|| self.free_id(&membership, urls));
+        Ok(Answer {
+            id: id.ok_or("other members have all ids for its peer URLs")?,
+            ..Answer::default()
+        })
+    }
+
+    /// The first id for these peer URLs that no member has.
+    pub(super) fn free_id(&self, membership: &Membership, urls: &[Url]) -> Option<u64> {
+        let mut ids = ids_at(urls, &self.config.initial_cluster_token).map(MemberId::get);
+        ids.find(|id| membership.members().keys().all(|node| node.get() != *id))
     }
 
     /// The id of the member that has one of these peer URLs, or else this id.

@@ -438,3 +438,20 @@ async fn a_member_joins_by_itself_at_a_url_that_another_has_left() {
 async fn a_member_with_the_urls_of_the_founders_joins_at_one_that_another_has_left() {
     reuse_a_url("auto", &[0, 1, 3]).await;
 }
+
+/// The others look for the member that is down at the URLs of all founders.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_starts_before_it_is_added_does_not_take_the_id_of_one_that_is_down() {
+    let mut cluster = Cluster::with_members(3).await;
+    let (client, id) = (cluster.client(0), cluster.member_id(2));
+    cluster.stop(2).await;
+    eventually("the member is removed", || client.member_remove(pb::MemberRemoveRequest { id }))
+        .await;
+    cluster.kill(1).await;
+    cluster.wipe(2);
+    cluster.set_flags(2, &["--initial-cluster-state=existing".to_owned()]);
+    cluster.launch(2);
+    let new = cluster.client(2);
+    let status = eventually("the new member runs", || new.status(pb::StatusRequest {})).await;
+    assert_eq!(status.header.unwrap().member_id, id);
+}
