@@ -40,7 +40,8 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<ExitCode> {
     let mut command = match arguments {
         [] => {
             let searched = succeed(&mut copy.simulator(&["mutants"]));
-            return searched.and(named_tests::run(&copy, &[])).map(|()| ExitCode::SUCCESS);
+            let tested = named_tests::run(&copy, &[]);
+            return searched.and(tested).map(|()| ExitCode::SUCCESS);
         }
         ["--named", ids @ ..] => return named_tests::run(&copy, ids).map(|()| ExitCode::SUCCESS),
         ["--fast"] => copy.simulator(&["mutants", "--only", FAST]),

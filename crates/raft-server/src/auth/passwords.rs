@@ -109,7 +109,7 @@ impl Passwords {
         user: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let from = CLIENT.try_get().map_or(Ipv4Addr::UNSPECIFIED.into(), |from| from.ip());
+        let from = CLIENT.try_get().map_or_else(|_| Ipv4Addr::UNSPECIFIED.into(), |from| from.ip());
         let turn = self.turns.take(from, user).await;
         let done = tokio::task::spawn_blocking(move || {
             let done = work();

@@ -243,9 +243,9 @@ async fn learn_member(
         return id;
     }
     let listen = transport::addresses(&config.listen_peer_urls);
-    let listed = config.initial_member_ids();
+    let initial = config.initial_member_ids();
     let is_of_another =
-        |id: MemberId| id != config.member_id() && listed.values().any(|other| *other == id);
+        |id: MemberId| id != config.member_id() && initial.values().any(|other| *other == id);
     let wanted = async {
         loop {
             match wanted_node_at_any(&listen, &config.ports.peers, cluster).await {

@@ -217,6 +217,7 @@ mod tests {
             message
         }
 
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the protocol has no other kinds")]
         fn value(&mut self, kind: &Kind, depth: u32) -> Value {
             let len = self.pick(&[0, 1, 2, 3, 4, 5, 6, 50, 130, 5000]);
             let text = (0..len).map(|_| self.pick(&['a', '"', '\\', '\n', '\0', 'é', '€', '🦀']));
