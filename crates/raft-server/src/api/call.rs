@@ -45,12 +45,16 @@ impl Origin {
     }
 
     /// Runs a long read on another thread, so that it does not delay the connections of this one.
-    pub(super) async fn read_long<T: Send + 'static>(
+    pub(super) async fn read_long<T, F>(
         &self,
         member: &Arc<Member>,
         keys: u64,
-        read: impl FnOnce(&Member, Option<&Caller>, &AtomicBool) -> Result<T, Status> + Send + 'static,
-    ) -> Result<T, Status> {
+        read: F,
+    ) -> Result<T, Status>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Member, Option<&Caller>, &AtomicBool) -> Result<T, Status> + Send + 'static,
+    {
         let (own, caller) = (Arc::clone(member), self.caller.clone());
         let read = move |stop: &AtomicBool| read(&own, caller.as_ref(), stop);
         Box::pin(member.turns.run(self.turns(), Work::Read(keys), read)).await

@@ -93,15 +93,17 @@ impl Api {
     }
 
     /// Waits until a range may be read, and calls `read` where it delays no other call.
-    async fn read_range<'a, T: Send + 'static>(
+    async fn read_range<'a, T: Send + 'static, F>(
         &self,
         origin: &Origin,
         request: &'a pb::RangeRequest,
         report: &mut Report<'a>,
-        read: impl FnOnce(&Member, Option<&Caller>, &pb::RangeRequest, &AtomicBool) -> Result<T, Status>
-        + Send
-        + 'static,
-    ) -> Result<T, Status> {
+        read: F,
+    ) -> Result<T, Status>
+    where
+        F: FnOnce(&Member, Option<&Caller>, &pb::RangeRequest, &AtomicBool) -> Result<T, Status>,
+        F: Send + 'static,
+    {
         report.cost.range = (&request.key, &request.range_end);
         report.request_bytes = request.key.len() + request.range_end.len();
         protobuf::range(request).validate().map_err(|error| protobuf::refused(&error))?;

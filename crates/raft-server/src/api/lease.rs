@@ -174,13 +174,16 @@ impl Api {
 
     /// Reads leases. `count` says how many items that visits, and `read` returns the length of the
     /// response with its content.
-    async fn read_leases<T: Send + 'static>(
+    async fn read_leases<T: Send + 'static, F>(
         &self,
         origin: &Origin,
         method: &'static str,
         count: impl FnOnce(&Member) -> u64,
-        read: impl FnOnce(&Member, Option<&Caller>) -> Result<(usize, T), RequestError> + Send + 'static,
-    ) -> Result<T, Status> {
+        read: F,
+    ) -> Result<T, Status>
+    where
+        F: FnOnce(&Member, Option<&Caller>) -> Result<(usize, T), RequestError> + Send + 'static,
+    {
         let mut report = origin.report(&self.0, method);
         let reading = async {
             self.wait_until_readable(false).await?;

@@ -174,7 +174,7 @@ fn weight(cost: &Cost<'_>, len: u64) -> u32 {
     weight_of(keys + bytes / BYTES_PER_KEY)
 }
 
-/// The keys that a transaction may visit beside those of its largest range: some tenths of a second.
+/// The keys that a transaction may visit beside its largest range: some tenths of a second.
 const TXN_KEYS_MAX: u64 = 2_000_000;
 
 /// The bytes of the values that a transaction may keep.

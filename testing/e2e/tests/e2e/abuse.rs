@@ -355,7 +355,7 @@ async fn unfinished_messages_of_web_sockets_count_against_the_limit() {
     nothing_is_held(&cluster).await;
 }
 
-/// A long answer in JSON is translated piece by piece, and its buffers count until its client has taken it.
+/// The buffers in which a long answer becomes JSON count until its client has taken it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_answer_in_json_counts_against_the_limit() {
     let cluster = Cluster::with_members(1).await;

@@ -1,7 +1,7 @@
 //! The response to a call of the KV service, encoded while it is sent.
 //!
 //! The length of a message comes before its bytes, so a first pass over the keys computes it.
-//! However slowly a client reads, its response costs a piece and what the readers of the store hold.
+//! However slowly a client reads, its response costs a piece and what its readers hold.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::vec;

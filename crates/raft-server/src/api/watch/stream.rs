@@ -402,8 +402,8 @@ impl WatchStreamContext {
         };
         self.forget(id);
         let cancel_reason = format!(
-            "etcdserver: the events of one revision have {bytes} bytes, and the limit of a response \
-             is {RESPONSE_BYTES_MAX}; watch with fragment, or without prev_kv"
+            "etcdserver: the events of one revision have {bytes} bytes, and the limit of a \
+             response is {RESPONSE_BYTES_MAX}; watch with fragment, or without prev_kv"
         );
         let ended =
             WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() };

@@ -182,7 +182,7 @@ impl Packer {
 /// After this time a long response is sent as it is.
 const COMPRESSION_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A longer message of a stream is not compressed, because the other calls of its thread would wait.
+/// A longer message of a stream is not compressed, because other calls of its thread would wait.
 const STREAMED_BYTES_MAX: usize = 2 << 20;
 
 /// Compresses a message that comes in pieces, the first with its prefix. Returns `None` if `grow`
