@@ -39,7 +39,7 @@ use crate::member::join::{self, MemberIdentity};
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
 use crate::member::readiness::announce_when_ready;
-use crate::member::self_join::{Doorkeeper, ask_until_led};
+use crate::member::self_join::{Doorkeeper, ask_until_led, other_id};
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::writes::OVERLAP_VERSION;
 use crate::member::{Member, transport, trouble};
@@ -142,6 +142,12 @@ pub enum ServeError {
     /// A background task failed, which is a bug.
     #[error("this member stopped because of a bug")]
     Task(#[source] JoinError),
+    /// This member has taken the id of another one.
+    #[error(
+        "this empty member has taken the id of one that has moved away from its peer URL; move its \
+         data directory away and start it again, and it gets the id {0:x}"
+    )]
+    WrongId(u64),
     /// This member was removed from its cluster.
     #[error(
         "this member was removed from the cluster; to add it again, move its data directory away, \
@@ -166,6 +172,7 @@ impl ServeError {
             | Self::Start(_)
             | Self::Listen { .. }
             | Self::Join(_)
+            | Self::WrongId(_)
             | Self::Task(_)
             | Self::Halted(_) => 1,
             Self::Removed => REMOVED_STATUS,
@@ -255,6 +262,7 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
                 ServeError::Halted(halted)
             }
         }),
+        id = other_id(&member) => Err(ServeError::WrongId(id)),
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
     tracing::info!("stopping");

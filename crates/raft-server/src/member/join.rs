@@ -239,19 +239,22 @@ async fn learn_member(
 ) -> MemberId {
     // Members try the URLs of all founders for any member that is down. So at a URL that a founder
     // has left, the first connection may be meant for another member.
-    if let Some(id) = self_join::own_id(config, found).await {
-        return id;
-    }
+    let (guess, others) = match self_join::look_up(config, found).await {
+        Some(answer) if !answer.is_guess => return answer.id.into(),
+        // The member may have been added under another spelling of its URL.
+        Some(answer) => (answer.id.into(), answer.others),
+        None => {
+            let initial = config.initial_member_ids().into_values();
+            (config.member_id(), initial.map(MemberId::get).collect())
+        }
+    };
     let listen = transport::addresses(&config.listen_peer_urls);
-    let initial = config.initial_member_ids();
-    let is_of_another =
-        |id: MemberId| id != config.member_id() && initial.values().any(|other| *other == id);
     let wanted = async {
         loop {
             match wanted_node_at_any(&listen, &config.ports.peers, cluster).await {
                 // A member that is behind still looks here for one that has moved away.
                 Ok(node) if must_be_free(node.get().into(), found).is_err() => {}
-                Ok(node) if is_of_another(node.get().into()) => {}
+                Ok(node) if node.get() != guess.get() && others.contains(&node.get()) => {}
                 wanted => return wanted,
             }
         }
@@ -263,7 +266,7 @@ async fn learn_member(
         Ok(Ok(node)) => node.get().into(),
         // This member was not added yet. An unusable listen address is reported when the node
         // starts.
-        Ok(Err(_)) | Err(_) => config.member_id(),
+        Ok(Err(_)) | Err(_) => guess,
     }
 }
 

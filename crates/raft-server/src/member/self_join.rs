@@ -6,6 +6,7 @@
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` deletes the announcement.
 
+use std::future::pending;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -51,15 +52,21 @@ struct Request {
 
 #[derive(Message)]
 #[prost(prost_path = "prost")]
-struct Answer {
+pub(super) struct Answer {
     /// The id that the member has in the cluster; zero if it was not added.
     #[prost(uint64, tag = "1")]
-    id: u64,
+    pub(super) id: u64,
     #[prost(string, tag = "2")]
     refusal: String,
     /// Whether the id belongs to another member, which has moved away from these peer URLs.
     #[prost(bool, tag = "3")]
     is_taken: bool,
+    /// In a lookup: whether no member is listed at these peer URLs, so that the id is a guess.
+    #[prost(bool, tag = "4")]
+    pub(super) is_guess: bool,
+    /// In a lookup: the ids of the members that have run under another name.
+    #[prost(uint64, repeated, tag = "5")]
+    pub(super) others: Vec<u64>,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -83,12 +90,29 @@ pub(super) async fn has_other_id(config: &Config, members: &Found) -> bool {
     answer.is_some_and(|answer| answer.id != config.member_id().get())
 }
 
-/// The id that this member was added under, or else the one that it would get.
-pub(super) async fn own_id(config: &Config, members: &Found) -> Option<MemberId> {
-    Some(look_up(config, members).await?.id.into())
+/// Returns the id that the cluster has for the peer URLs of an empty member, if that member runs
+/// under another one. It had to guess its id if it started first, and the guess may be the id of a
+/// member that has moved away, whose connections it would displace.
+pub(crate) async fn other_id(member: &Member) -> u64 {
+    let config = &member.config;
+    loop {
+        sleep(ASK_INTERVAL).await;
+        if member.raft.metrics().status().last.index.get() > 0 {
+            return pending().await;
+        }
+        let (mut found, _) =
+            probe_all(&other_addresses(config), &config.ports.peers, LOOKUP_TIME_MAX).await;
+        found.retain(|_, node| node.cluster == member.raft_cluster);
+        match look_up(config, &found).await {
+            Some(Answer { id, .. }) if id == member.id() => return pending().await,
+            Some(answer) if answer.others.contains(&member.id()) => return answer.id,
+            Some(_) | None => {}
+        }
+    }
 }
 
-async fn look_up(config: &Config, members: &Found) -> Option<Answer> {
+/// Asks for the id that this member was added under, or else the one that it would get.
+pub(super) async fn look_up(config: &Config, members: &Found) -> Option<Answer> {
     let request =
         Request { is_lookup: true, flags_id: 0, ..Request::new(config, config.member_id()) };
     let (answer, _) = timeout(LOOKUP_TIME_MAX, ask(config, request, members)).await.ok()?.ok()?;
@@ -274,9 +298,15 @@ impl Member {
             return Err("this member knows no members yet".to_owned());
         }
         let listed = self.listed(&membership, new).filter(|listed| !listed.is_taken);
+        let is_guess = listed.is_none();
+        let others = membership.members().keys().map(|node| node.get());
+        let is_other =
+            |id: &u64| self.announced.get(*id).is_some_and(|known| known.name != new.name);
         let id = listed.map(|listed| listed.id).or_else(|| self.free_id(&membership, urls));
         Ok(Answer {
             id: id.ok_or("other members have all ids for its peer URLs")?,
+            is_guess,
+            others: others.filter(is_other).collect(),
             ..Answer::default()
         })
     }

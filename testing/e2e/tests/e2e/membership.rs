@@ -387,7 +387,7 @@ async fn a_changed_membership_outlives_a_restart_of_all() {
 
 /// Moves the last of three members, and starts member 3 at the URL that it has left, with `listed`
 /// in its `--initial-cluster`. Both have to come back from their disks as well.
-async fn reuse_a_url(state: &str, listed: &[usize]) {
+async fn reuse_a_url(state: &str, listed: &[usize]) -> Cluster {
     let auto = ["--initial-cluster-state=auto", "--join-secret=sixteen-characters"];
     let flags = if state == "auto" { auto.map(str::to_owned).to_vec() } else { Vec::new() };
     let mut cluster = Cluster::start(Settings { spares: 1, flags, ..Settings::default() }).await;
@@ -421,6 +421,7 @@ async fn reuse_a_url(state: &str, listed: &[usize]) {
         assert_eq!(start(&mut cluster, member, "auto", &[0, 1, 2, 3]).await, id);
     }
     wait_for(&client, "it has four members", |it| it.members.len() == 4 && votes(it, moved)).await;
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -437,6 +438,40 @@ async fn a_member_joins_by_itself_at_a_url_that_another_has_left() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_the_urls_of_the_founders_joins_at_one_that_another_has_left() {
     reuse_a_url("auto", &[0, 1, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_that_has_guessed_the_id_of_another_stops() {
+    let mut cluster = reuse_a_url("auto", &[0, 1, 3]).await;
+    cluster.kill_all().await;
+    cluster.wipe(3);
+    let [one, two, own] = [0, 1, 2].map(|place| cluster.peer_url(place));
+    let [first, second, name] = [0, 1, 3].map(|member| cluster.name(member));
+    let flags = [
+        format!("--listen-peer-urls={own}"),
+        format!("--initial-advertise-peer-urls={own}"),
+        format!("--initial-cluster={first}={one},{second}={two},{name}={own}"),
+        "--initial-cluster-state=auto".to_owned(),
+    ];
+    cluster.set_flags(3, &flags);
+    cluster.launch(3);
+    let empty = cluster.client(3);
+    eventually("the empty member runs", || empty.status(pb::StatusRequest {})).await;
+    (0..3).for_each(|member| cluster.launch(member));
+    cluster.log(3).wait_for(0, "has taken the id of one that has moved away").await;
+    let moved = cluster.client(2);
+    eventually("the others serve", || moved.write("key", "value")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_that_was_added_under_another_spelling_of_its_url() {
+    let mut cluster = Cluster::with_members(1).await;
+    let new = cluster.add_place();
+    let url = cluster.peer_url(new).replace("127.0.0.1", "localhost");
+    cluster.client(0).add_member(&url, true).await.unwrap();
+    cluster.launch(new);
+    let client = cluster.client(new);
+    eventually("it serves", || client.write("key", "value")).await;
 }
 
 /// The others look for the member that is down at the URLs of all founders.
