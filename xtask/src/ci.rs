@@ -85,6 +85,7 @@ const RELEASE: &[Step] = &[
     part("mutants", &["xtask", "mutants"]),
     part("disks", &["xtask", "disks"]),
     part("torture", &["xtask", "torture", "--seeds", "60"]),
+    part("costly", &["xtask", "torture", "--workloads=costly", "--seeds=1", "--seconds=900"]),
     part("upgrade", &["xtask", "upgrade"]),
     part("api", &["xtask", "api"]),
     part("package", &["xtask", "package"]),
