@@ -132,7 +132,7 @@ impl Drop for Report<'_> {
             key: self.cost.range.0,
             range_end: self.cost.range.1,
             is_write: self.is_write,
-            keys: self.cost.keys(),
+            keys: if self.code == Code::PermissionDenied { 0 } else { self.cost.keys() },
             request_bytes: self.request_bytes as u64 + self.cost.kept_bytes,
             response_bytes: self.response_bytes as u64,
             took: self.began.elapsed(),

@@ -101,7 +101,11 @@ fn backups(backups: &BackupConfig, config: &Config, parsed: &Parsed) -> Vec<Stri
         let text = "--backup-log-interval is longer than --backup-interval; check their units";
         found.push(text.to_owned());
     }
-    if matches!(location, Location::Directory(path) if path.starts_with(&config.data_dir)) {
+    if let Location::Directory(path) = location
+        && let (Ok(path), Ok(data_dir)) =
+            (std::path::absolute(path), std::path::absolute(&config.data_dir))
+        && path.starts_with(data_dir)
+    {
         let text = "--backup-url is inside of --data-dir, and is lost with it; name another disk";
         found.push(text.to_owned());
     }

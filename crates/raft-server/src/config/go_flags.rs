@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::source::HIDDEN;
+
 /// A flag that a command knows.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
@@ -87,10 +89,16 @@ pub(super) fn parse_with_warnings(
     warnings: &mut Vec<String>,
 ) -> Parsed {
     let mut parsed = Parsed::default();
+    // After a slip, the secret may be an argument of its own.
+    let is_secret = |word: &str| {
+        arguments
+            .windows(2)
+            .any(|pair| pair[1] == word && pair[0].trim_end_matches('=').ends_with("-join-secret"))
+    };
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         let Some(body) = flag_body(argument) else {
-            parsed.problems.push(stray(argument));
+            parsed.problems.push(stray(if is_secret(argument) { HIDDEN } else { argument }));
             continue;
         };
         if body.is_empty() {
@@ -102,7 +110,11 @@ pub(super) fn parse_with_warnings(
             None => (body, None),
         };
         let Some(flag) = table.iter().find(|flag| flag.name == name) else {
-            parsed.problems.push(unknown(name, table));
+            parsed.problems.push(if name.starts_with("join-secret ") {
+                stray(&format!("--join-secret {HIDDEN}"))
+            } else {
+                unknown(name, table)
+            });
             continue;
         };
         let value = match (flag.kind, attached) {
@@ -271,6 +283,14 @@ mod tests {
         }
         assert_eq!(read(&["--data-dir=a=b"]).text("data-dir"), Some("a=b"), "the first = counts");
         assert_eq!(read(&["--data-dir", "-x"]).text("data-dir"), Some("-x"), "a value may be -x");
+    }
+
+    #[test]
+    fn a_secret_that_has_lost_its_flag_is_not_printed() {
+        for arguments in [&["--data-dir", "--join-secret", "sesame"][..], &["--join-secret sesame"]]
+        {
+            assert!(!problem(arguments).contains("sesame"));
+        }
     }
 
     /// As in Go, the word after a switch is not its value.

@@ -62,6 +62,16 @@ fn if_empty(name: &str, parsed: &Parsed) -> Option<&'static str> {
         "backup-url" => "there are no backups",
         "backup-recipients" if has("backup-url") => "backups are not encrypted",
         "trusted-ca-file" if has("cert-file") => "clients need no certificate",
+        "client-cert-allowed-cn" | "client-cert-allowed-hostname" | "client-crl-file"
+            if has("cert-file") =>
+        {
+            "it keeps no client out"
+        }
+        "peer-cert-allowed-cn" | "peer-cert-allowed-hostname" | "peer-crl-file"
+            if has("peer-cert-file") =>
+        {
+            "it keeps no peer out"
+        }
         _ => return None,
     })
 }
@@ -98,6 +108,9 @@ fn time(written: &str, value: &str, min: Duration) -> Option<String> {
     let time = duration(value)?;
     if value.starts_with('-') {
         return Some("is negative, and counts as 0".to_owned());
+    }
+    if has_thousands_point(value.trim_end_matches(char::is_alphabetic)) {
+        return Some(format!("means {}, because a point begins a fraction", format_duration(time)));
     }
     let unit = if written == value { "" } else { "has no unit, so it counts nanoseconds, and " };
     (!time.is_zero() && time < min)

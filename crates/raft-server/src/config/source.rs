@@ -48,6 +48,8 @@ pub(super) fn without_secrets(line: &str) -> String {
         }
         shown + &piece[word.len()..]
     };
+    // A line of the file that is indented by mistake becomes a part of the value above it.
+    let line = line.replace("\\njoin-secret: ", "\\njoin-secret=");
     line.split_inclusive(' ').map(hide).collect()
 }
 

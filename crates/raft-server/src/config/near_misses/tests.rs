@@ -250,6 +250,7 @@ fn a_setting_that_another_one_defeats_is_named() {
         (("backup-retention-age", "720h"), &["--backup-url=/b"]),
         (("backup-log-interval", "3h"), &["--backup-url=/b"]),
         (("backup-url", "/d/backups"), &["--data-dir=/d"]),
+        (("backup-retention-age", "1.000h"), &["--backup-url=/b"]),
     ] {
         for place in PLACES {
             let outcome = Outcome::of_setting(place, setting, flags);
