@@ -275,6 +275,17 @@ impl Client {
         Ok(answer.ttl)
     }
 
+    /// Sends many renewals of a lease at once, and returns the stream of their answers.
+    pub async fn renewals(
+        &self,
+        id: i64,
+        count: usize,
+    ) -> Result<Streaming<pb::LeaseKeepAliveResponse>, Status> {
+        let requests = tokio_stream::iter(vec![pb::LeaseKeepAliveRequest { id }; count]);
+        let mut client = LeaseClient::new(self.channel.clone());
+        Ok(client.lease_keep_alive(self.signed(requests)).await?.into_inner())
+    }
+
     /// Opens a watch stream.
     pub async fn watch(&self) -> Result<Watching, Status> {
         let (sender, requests) = unbounded_channel();

@@ -16,12 +16,13 @@ use tokio::task::JoinHandle;
 use super::Api;
 use super::call::Origin;
 use super::encoding::fields::field_len;
+use super::memory_budget::Reservation;
 use super::stream_metrics::{Streamed, needs_leader};
 use crate::auth::{Access, Caller, Opener, known};
 use crate::member::{Member, lease_ticker};
 use crate::shutdown::asked_to_stop;
 use crate::store::protobuf;
-use crate::store::turns::{FREE_WEIGHT_MAX, in_turn, weight_of};
+use crate::store::turns::{FREE_WEIGHT_MAX, Work, in_turn, weight_of};
 
 #[async_trait]
 impl Lease for Api {
@@ -62,7 +63,7 @@ impl Lease for Api {
         let opener = Opener::from_request(&request);
         let (origin, mut requests) = Origin::take(request);
         let mut streamed = Streamed::new(&self.0, "/etcdserverpb.Lease/LeaseKeepAlive");
-        let (answers, waiting) = mpsc::channel::<JoinHandle<_>>(RENEWALS_MAX);
+        let (answers, waiting) = mpsc::channel::<Renewal>(RENEWALS_MAX);
         let (api, mut stopping) = (self.clone(), self.0.stopping.subscribe());
         tokio::spawn(async move {
             let member = Arc::clone(&api.0);
@@ -82,14 +83,13 @@ impl Lease for Api {
                     Ok((Some(request), caller)) => {
                         streamed.received();
                         streamed.sent();
-                        tokio::spawn(
-                            api.keep_alive(Origin { caller, ..origin.clone() }, request.id),
-                        )
+                        let origin = Origin { caller, ..origin.clone() };
+                        Box::pin(api.begin_renewal(origin, request.id, &answers)).await
                     }
                     Ok((None, _)) => return,
                     Err(status) => {
                         streamed.end(status.code());
-                        _ = answers.send(tokio::spawn(async { Err(status) })).await;
+                        _ = answers.send(tokio::spawn(async { (Err(status), None) })).await;
                         return;
                     }
                 };
@@ -99,7 +99,7 @@ impl Lease for Api {
             }
         });
         let answers = ReceiverStream::new(waiting).then(|answer| async {
-            answer.await.unwrap_or_else(|_| Err(EtcdError::Stopped.into()))
+            answer.await.map_or_else(|_| Err(EtcdError::Stopped.into()), |(answer, _)| answer)
         });
         Ok(Response::new(Box::pin(answers)))
     }
@@ -148,7 +148,29 @@ impl Lease for Api {
     }
 }
 
+/// A renewal that is under way, with the memory that it holds until it is answered.
+type Renewal = JoinHandle<(Result<pb::LeaseKeepAliveResponse, Status>, Option<Arc<Reservation>>)>;
+
 impl Api {
+    /// Starts a renewal when it has its turn. It is never refused: without memory to spare, it
+    /// waits for the earlier ones of its stream.
+    async fn begin_renewal(
+        self,
+        origin: Origin,
+        id: i64,
+        earlier: &mpsc::Sender<Renewal>,
+    ) -> Renewal {
+        let held = origin.reservation.as_ref().map(|reservation| reservation.another());
+        let held = held.filter(|held| held.grow_if_ample(RENEWAL_BYTES));
+        _ = earlier.reserve_many(if held.is_some() { 1 } else { RENEWALS_MAX }).await;
+        let turn = self.0.turns.wait(origin.turns(), Work::Renewal).await;
+        tokio::spawn(async move {
+            let _turn = turn;
+            // The box is freed with the renewal, and the task only when its answer is taken.
+            (Box::pin(self.keep_alive(origin, id)).await, held)
+        })
+    }
+
     async fn change_lease(
         &self,
         origin: &Origin,
@@ -231,6 +253,9 @@ fn random_id() -> Result<i64, Status> {
 
 /// The encoded length of a lease in a list, at most.
 const LISTED_LEASE_BYTES: usize = 13;
+
+/// The memory of a renewal whose answer waits for its client.
+const RENEWAL_BYTES: u64 = 512;
 
 /// Renewals of one client that are under way at the same time.
 const RENEWALS_MAX: usize = 64;

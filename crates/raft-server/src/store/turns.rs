@@ -27,6 +27,8 @@ pub(crate) enum Work {
     Scan,
     /// A hash of the whole store.
     Hash,
+    /// The renewal of a lease.
+    Renewal,
     /// A write of this weight.
     Write(u32),
 }
@@ -38,6 +40,7 @@ pub(crate) struct Turns {
     heavy_reads: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     hashes: Arc<Semaphore>,
+    renewals: Arc<Semaphore>,
     light_writes: Arc<Semaphore>,
     heavy_writes: Arc<Semaphore>,
 }
@@ -65,6 +68,7 @@ impl Turns {
             heavy_reads: queue(threads),
             scans: queue(threads),
             hashes: queue(1),
+            renewals: queue(threads * RENEWALS_PER_THREAD),
             light_writes: queue(WEIGHT_MAX as usize),
             heavy_writes: queue(WEIGHT_MAX as usize),
         }
@@ -100,6 +104,7 @@ impl Turns {
             Work::Read(..=LIGHT_KEYS_MAX) => (&self.light_reads, 1),
             Work::Read(_) => (&self.heavy_reads, 1),
             Work::Scan => (&self.scans, 1),
+            Work::Renewal => (&self.renewals, 1),
             Work::Hash => (&self.hashes, 1),
             Work::Write(weight @ ..=LIGHT_WEIGHT_MAX) => (&self.light_writes, weight),
             Work::Write(weight) => (&self.heavy_writes, weight),
@@ -154,6 +159,9 @@ pub(crate) fn weight_of(keys: u64) -> u32 {
 
 /// A read up to this many keys, some ten milliseconds, does not wait behind longer ones.
 const LIGHT_KEYS_MAX: u64 = 200_000;
+
+/// Enough renewals for full batches in the log, and few enough to take only milliseconds.
+const RENEWALS_PER_THREAD: usize = 1024;
 
 /// This many bytes of a write weigh as much as a key that it visits.
 pub(crate) const BYTES_PER_KEY: u64 = 256;

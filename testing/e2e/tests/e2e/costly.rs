@@ -193,3 +193,16 @@ async fn roles_cannot_fill_the_memory() {
         assert_eq!(added.is_ok(), number < 16);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_renewals_waits_outside_of_the_memory() {
+    let mut cluster = by_default().await;
+    let leader = cluster.leader().await;
+    let (client, before) = (cluster.client(leader), peak_mib(&mut cluster, leader));
+    // Without a quorum, no renewal ends.
+    (1..3).for_each(|other| cluster.process((leader + other) % 3).pause());
+    let streams = (0..600).map(|_| client.renewals(7, 64));
+    let _open = futures_util::future::try_join_all(streams).await.unwrap();
+    client.status(pb::StatusRequest {}).await.unwrap();
+    assert!(peak_mib(&mut cluster, leader) < before + 35);
+}
