@@ -36,6 +36,7 @@ use crate::config::{PRODUCT_VERSION, STORAGE_VERSION};
 use crate::member::Member;
 use crate::member::freshness::Freshness;
 use crate::member::state_machine::Machine;
+use crate::store::overtaken::replaces;
 use crate::store::proposer::read_refused;
 
 mod database;
@@ -150,7 +151,7 @@ pub(crate) async fn begin(
     member.must_not_be_excluded()?;
     // The store is frozen, so the users that decide from here on are not older than the backup.
     member.users.must_still_have(Access::Root, opener.caller(&member.users)?.as_ref())?;
-    let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+    let (sender, receiver) = mpsc::channel(2);
     let member = Arc::clone(member);
     tokio::spawn(run(Arc::clone(&member), frozen, sender, permit));
     let messages = ReceiverStream::new(receiver).map(move |message| {
@@ -169,11 +170,40 @@ pub(crate) async fn begin(
 type Sender = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
 
 /// Sends the whole backup.
-async fn run(member: Arc<Member>, frozen: Frozen, sender: Sender, _: OwnedSemaphorePermit) {
+async fn run(member: Arc<Member>, frozen: Frozen, sender: Sender, permit: OwnedSemaphorePermit) {
     let revision = frozen.revision;
     tracing::info!(applied = %frozen.applied, revision, "backup started");
-    match send_all(&member, frozen, &sender).await {
-        Ok(bytes) => tracing::info!(revision, bytes, "backup sent"),
+    let (made, mut waiting) = mpsc::channel(MESSAGES_MAX);
+    let (since, quota) = (member.store.mark(), member.config.quota.unwrap_or(u64::MAX));
+    // The messages pass through here, so that the thread which makes them ends with this future.
+    let relay = async {
+        while let Ok(place) = sender.reserve().await
+            && let Some(message) = waiting.recv().await
+        {
+            place.send(message);
+        }
+    };
+    let sent = tokio::select! {
+        sent = send_all(&member, frozen, &made) => sent,
+        () = relay => Err(Ended::ClientGone),
+        () = sender.closed() => Err(Ended::ClientGone),
+        () = replaces(&member.store, since, quota) => Err(Ended::Overtaken),
+    };
+    waiting.close();
+    drop(permit);
+    match sent {
+        Ok(bytes) => {
+            tracing::info!(revision, bytes, "backup sent");
+            while let Ok(message) = waiting.try_recv()
+                && matches!(timeout(IDLE_MAX, sender.send(message)).await, Ok(Ok(())))
+            {}
+        }
+        Err(Ended::Overtaken) => {
+            let text = "backup aborted: the store has replaced more than its quota meanwhile";
+            tracing::warn!(revision, "{text}");
+            drop((waiting, made));
+            drop(sender.send(Err(Status::unavailable(format!("etcdserver: {text}")))).await);
+        }
         Err(Ended::ClientGone) => {
             tracing::info!(revision, "backup aborted: the client disconnected");
         }
@@ -194,6 +224,8 @@ async fn run(member: Arc<Member>, frozen: Frozen, sender: Sender, _: OwnedSemaph
 enum Ended {
     ClientGone,
     ClientIdle,
+    /// Backups of different times would each keep a whole store in memory.
+    Overtaken,
     Failed(SnapshotError),
 }
 

@@ -20,10 +20,16 @@ pub(crate) fn must_keep_up(store: &SharedStore, since: Mark) -> Result<(), Statu
 
 /// Waits until an answer that began at `since` is overtaken, and returns the error for its client.
 pub(crate) async fn overtaken(store: &SharedStore, since: Mark) -> Status {
+    replaces(store, since, 0).await;
+    too_slow()
+}
+
+/// Waits until the store has replaced more than this many bytes, and more than an answer may keep.
+pub(crate) async fn replaces(store: &SharedStore, since: Mark, bytes: u64) {
     loop {
         sleep(POLL_INTERVAL).await;
-        if let Err(status) = must_keep_up(store, since) {
-            return status;
+        if store.replaced_since(since) > bytes.max(REPLACED_BYTES_MAX) {
+            return;
         }
     }
 }

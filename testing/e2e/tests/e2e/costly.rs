@@ -206,3 +206,20 @@ async fn a_flood_of_renewals_waits_outside_of_the_memory() {
     client.status(pb::StatusRequest {}).await.unwrap();
     assert!(peak_mib(&mut cluster, leader) < before + 35);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unread_backup_ends_when_the_store_has_replaced_its_quota() {
+    let cluster = alone(&["--quota-backend-bytes=100000000"]).await;
+    let (client, key) = (cluster.client(0), |number| format!("k{number}"));
+    for number in 0..25 {
+        client.write(&key(number), &"v".repeat(1 << 20)).await.unwrap();
+    }
+    let _unread = Client::new(&cluster.url(0)).begin_backup().await.unwrap();
+    let keep = |number| pb::PutRequest { ignore_value: true, ..put(&key(number), "") };
+    for _ in 0..11 {
+        let done = client.txn(txn((0..25).map(keep).map(Request::RequestPut))).await.unwrap();
+        let revision = done.header.unwrap().revision;
+        client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    }
+    cluster.log(0).wait_for(0, "has replaced more than its quota").await;
+}
