@@ -30,8 +30,8 @@ impl Election for Api {
         &self,
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
-        let (caller, pb::CampaignRequest { name, lease, value }) = Caller::take(request);
-        let waiter = Waiter::join(self, caller, name.clone(), lease, value).await;
+        let (origin, pb::CampaignRequest { name, lease, value }) = Origin::take(request);
+        let waiter = Waiter::join(self, origin, name.clone(), lease, value).await;
         let first = waiter.map_err(refused)?.wait().await.map_err(refused)?;
         let first = first.ok_or_else(not_leader)?;
         let header = self.0.header(first.revision);

@@ -8,6 +8,7 @@ use raft_api::v3lockpb as pb;
 use raft_api::v3lockpb::lock_server::Lock;
 
 use super::Api;
+use super::call::Origin;
 use super::lock_queue::{Waiter, refused, with};
 use crate::auth::Caller;
 
@@ -17,8 +18,8 @@ impl Lock for Api {
         &self,
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
-        let (caller, pb::LockRequest { name, lease }) = Caller::take(request);
-        let waiter = Waiter::join(self, caller, name, lease, Bytes::new()).await;
+        let (origin, pb::LockRequest { name, lease }) = Origin::take(request);
+        let waiter = Waiter::join(self, origin, name, lease, Bytes::new()).await;
         let first = waiter.map_err(refused)?.wait().await.map_err(refused)?;
         // The text of etcd, which clients compare.
         let first = first.ok_or_else(|| Status::unknown("mutex: session is expired"))?;

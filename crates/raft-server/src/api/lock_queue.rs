@@ -29,6 +29,9 @@ use crate::shutdown::asked_to_stop;
 use crate::store::proposer::partly_applied;
 use crate::store::watchers::Keys;
 
+/// How often a waiting client holds its name and value: in keys, ranges and their answers.
+const COPIES: u64 = 5;
+
 /// A client with a key in the queue. Dropping it deletes the key, unless that is kept.
 pub(super) struct Waiter {
     api: Api,
@@ -62,16 +65,21 @@ impl Waiter {
     /// lease, one of 60 s is created, whose time starts when the wait is over.
     pub(super) async fn join(
         api: &Api,
-        caller: Option<Caller>,
+        origin: Origin,
         name: Bytes,
         lease: i64,
         value: Bytes,
     ) -> Result<Self, Status> {
-        let joining = Self::join_now(api.clone(), caller, name, lease, value);
+        origin.reserve(COPIES * (name.len() + value.len()) as u64)?;
+        let joining = Self::join_now(api.clone(), origin.caller, name, lease, value);
+        let joining = async move {
+            let _held = origin.reservation;
+            joining.await
+        };
         // The task finishes even if the client disconnects, so that no key is left over.
-        let task = match audit::CLIENT.try_get() {
-            Ok(from) => tokio::spawn(audit::CLIENT.scope(from, joining)),
-            Err(_) => tokio::spawn(joining),
+        let task = match origin.from {
+            Some(from) => tokio::spawn(audit::CLIENT.scope(from, joining)),
+            None => tokio::spawn(joining),
         };
         task.await.map_err(|_| EtcdError::Stopped)?
     }

@@ -223,3 +223,20 @@ async fn an_unread_backup_ends_when_the_store_has_replaced_its_quota() {
     }
     cluster.log(0).wait_for(0, "has replaced more than its quota").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_campaign_is_charged_for_its_copies() {
+    let cluster = alone(&[]).await;
+    let campaign = CampaignRequest { name: vec![b'e'; 100_000].into(), ..Default::default() };
+    let client = cluster.client(0);
+    client.campaign(campaign.clone()).await.unwrap();
+    tokio::spawn(async move { client.campaign(campaign).await });
+    eventually("the copies count", async || {
+        let all =
+            raft_tests::http(cluster.ports().client(0), "GET", "/metrics").await.unwrap().body;
+        let held = all.lines().find_map(|line| line.strip_prefix("raftd_client_inflight_bytes "));
+        let held: f64 = held.unwrap().parse().unwrap();
+        if held > 500e3 { Ok(()) } else { Err(held) }
+    })
+    .await;
+}
