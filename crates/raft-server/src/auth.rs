@@ -234,7 +234,7 @@ impl Users {
         if self.store.auth().check(Some(caller.known()), command).is_ok() {
             return Ok(Some(caller));
         }
-        let caller = self.renewed(caller).await?;
+        let caller = Box::pin(self.renewed(caller)).await?;
         let checked = self.store.auth().check(Some(caller.known()), command);
         checked.map_err(|error| protobuf::refused(&error.into()))?;
         Ok(Some(caller))

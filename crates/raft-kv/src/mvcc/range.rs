@@ -81,6 +81,9 @@ impl Mvcc {
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let max = if request.count_only { 0 } else { fetch_max(request, limit) };
         let mut versions = match (at == At::NEWEST, is_by_key_descending(request)) {
+            (true, _) if request.range_end.is_empty() => {
+                fetch(self.newest(request.key).into_iter(), max, stop)
+            }
             (true, false) => fetch(self.keys_now(range), max, stop),
             (true, true) => fetch(self.keys_now(range).rev(), max, stop),
             (false, false) => fetch(self.keys_at(range, at), max, stop),

@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft_api::EtcdError;
 use raft_api::tonic::{Code, Request, Status};
 use raft_kv::Cost;
-use tokio::time::Instant;
 
 use super::memory_budget::Reservation;
 use crate::auth::{Caller, audit};
+use crate::clock;
 use crate::member::Member;
 use crate::store::turns::{Turns, Work};
 use crate::telemetry::requests::Served;
@@ -45,19 +45,19 @@ impl Origin {
     }
 
     /// Runs a long read on another thread, so that it does not delay the connections of this one.
-    pub(super) async fn read_long<T, F>(
-        &self,
-        member: &Arc<Member>,
+    pub(super) fn read_long<'a, T, F>(
+        &'a self,
+        member: &'a Arc<Member>,
         keys: u64,
         read: F,
-    ) -> Result<T, Status>
+    ) -> impl Future<Output = Result<T, Status>>
     where
         T: Send + 'static,
         F: FnOnce(&Member, Option<&Caller>, &AtomicBool) -> Result<T, Status> + Send + 'static,
     {
         let (own, caller) = (Arc::clone(member), self.caller.clone());
         let read = move |stop: &AtomicBool| read(&own, caller.as_ref(), stop);
-        Box::pin(member.turns.run(self.turns(), Work::Read(keys), read)).await
+        Box::pin(member.turns.run(self.turns(), Work::Read(keys), read))
     }
 
     /// Records a response of a watch.
@@ -82,7 +82,7 @@ impl Origin {
             took: Duration::ZERO,
             code: Code::Ok,
         };
-        member.metrics.requests.record(&served, Duration::MAX);
+        member.metrics.requests.record(clock::now(), &served, Duration::MAX);
     }
 
     /// Begins the report of a call of this client.
@@ -90,7 +90,7 @@ impl Origin {
         Report {
             member,
             origin: self,
-            began: Instant::now(),
+            began: clock::now(),
             code: Code::Cancelled,
             method,
             is_write: false,
@@ -125,6 +125,7 @@ impl Report<'_> {
 impl Drop for Report<'_> {
     fn drop(&mut self) {
         let Some(from) = self.origin.from else { return };
+        let now = clock::now();
         let served = Served {
             method: self.method,
             user: self.origin.caller.as_ref().map(Caller::user),
@@ -135,10 +136,10 @@ impl Drop for Report<'_> {
             keys: if self.code == Code::PermissionDenied { 0 } else { self.cost.keys() },
             request_bytes: self.request_bytes as u64 + self.cost.kept_bytes,
             response_bytes: self.response_bytes as u64,
-            took: self.began.elapsed(),
+            took: now - self.began,
             code: self.code,
         };
-        self.member.metrics.requests.record(&served, self.member.config.clients.slow_request);
+        self.member.metrics.requests.record(now, &served, self.member.config.clients.slow_request);
     }
 }
 

@@ -30,7 +30,7 @@ impl Api {
         self.0.must_have_right_data()?;
         self.0.must_not_be_excluded()?;
         if is_serializable {
-            self.0.must_have_caught_up().await
+            Box::pin(self.0.must_have_caught_up()).await
         } else {
             self.0.log.linearizable().await
         }

@@ -68,8 +68,8 @@ pub(crate) const fn text_bytes_max(message_bytes_max: usize) -> usize {
 }
 
 fn method_at(path: &str) -> Option<&'static str> {
-    let path = path.split('?').next()?;
     let rest = path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))?;
+    let rest = rest.split('?').next()?;
     ROUTES.iter().find(|(route, _)| *route == rest).map(|(_, method)| *method)
 }
 

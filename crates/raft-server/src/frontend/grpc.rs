@@ -39,7 +39,7 @@ use raft_http2::Head;
 use tower_service::Service as _;
 
 use self::go_status::translate_status;
-use self::kv_fast_path::StoreCall;
+use self::kv_fast_path::{Call, StoreCall};
 use crate::api::Api;
 use crate::api::call::Origin;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS, Reply};
@@ -290,9 +290,7 @@ impl Services {
         if !credentials::are_needed(&self.member) && self.member.config.audit_prefixes.is_empty() {
             let origin =
                 Origin { caller: None, from: Some(client.from), reservation: Some(reservation) };
-            return Box::pin(
-                async move { reply(call.answer(api, origin, is_gzip).await, &method) },
-            );
+            return call.answer(Call { api, origin, is_gzip, method });
         }
         let Some(mut request) = request(&head, Body::empty(), client) else {
             return malformed(Some(&method));
@@ -343,7 +341,7 @@ async fn call_store_as(
     mut request: Request<Body>,
     is_gzip: bool,
     from: SocketAddr,
-    method: &MethodMetrics,
+    method: &Arc<MethodMetrics>,
 ) -> Reply {
     let caller = match credentials::check(&api.0, &mut request, from).await {
         Ok(caller) => caller,
@@ -352,7 +350,9 @@ async fn call_store_as(
     let (mut parts, _) = request.into_parts();
     let origin =
         Origin { caller: caller.clone(), from: Some(from), reservation: parts.extensions.remove() };
-    let reply = reply(audit::CLIENT.scope(from, call.answer(api, origin, is_gzip)).await, method);
+    let reply = audit::CLIENT
+        .scope(from, call.answer(Call { api, origin, is_gzip, method: Arc::clone(method) }))
+        .await;
     if let (Some(caller), Reply::Http(answer)) = (&caller, &reply) {
         audit::answered(caller, parts.uri.path(), from, answer.headers());
     }

@@ -68,7 +68,7 @@ impl Member {
         let written = match turn {
             Some(turn) => {
                 let member = Arc::clone(self);
-                in_turn(turn, async move { member.write(proposal, bytes).await }).await
+                in_turn(turn, Box::pin(async move { member.write(proposal, bytes).await })).await
             }
             None => self.write(proposal, bytes).await,
         };

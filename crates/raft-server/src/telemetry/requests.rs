@@ -21,7 +21,6 @@ use raft_api::usagepb::{TopResponse, Traffic};
 use self::busiest::{Busiest, Cost, NAME_BYTES_MAX, Name, Summary};
 use self::costly::CostlyLog;
 use self::durations::Durations;
-use crate::clock;
 use crate::telemetry::metrics::Exposition;
 
 /// A request that has ended, or a batch of events for a watch.
@@ -74,8 +73,7 @@ impl Requests {
     }
 
     /// Counts a request, and logs it if it is large or took at least `slow`.
-    pub(crate) fn record(&self, served: &Served<'_>, slow: Duration) {
-        let now = clock::now();
+    pub(crate) fn record(&self, now: Instant, served: &Served<'_>, slow: Duration) {
         self.count(now, served);
         self.costly.check(now, served, slow);
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message;
 use raft_api::tonic::Status;
-use raft_kv::{AnswerReader, KeyValue, RangeReader};
+use raft_kv::{AnswerReader, KeyValue, PutResponse, RangeReader};
 
 use super::fields::{Output, PIECE_BYTES, field_len, key_value_len};
 use super::framing::PREFIX_BYTES;
@@ -60,7 +60,16 @@ impl KvMessage {
         answer: AnswerReader,
         stop: &AtomicBool,
     ) -> Result<Self, Status> {
-        let (mut parts, mut output) = (Vec::with_capacity(3), Output::default());
+        let (mut parts, mut output) = (Vec::new(), Output::default());
+        if let AnswerReader::Put(PutResponse { prev_kv: None, .. }) = answer {
+            // The answer to most writes needs no list of parts.
+            let head = Head { header, number: 0 };
+            let len = head.encoded_len();
+            output.reserve(PREFIX_BYTES + len);
+            output.prefix(len)?;
+            output.fields(&head);
+            return Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len });
+        }
         let len = add(header, answer, &mut parts, stop)
             .ok_or_else(|| Status::cancelled("context canceled"))?;
         output.reserve(PREFIX_BYTES + len.min(PIECE_BYTES));
@@ -191,7 +200,7 @@ const RESPONSES: u8 = 3;
 
 #[cfg(test)]
 mod tests {
-    use raft_kv::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseOp, TxnResponse};
+    use raft_kv::{DeleteRangeResponse, RangeResponse, ResponseOp, TxnResponse};
 
     use super::*;
     use crate::api::encoding::framing::framed;

@@ -13,14 +13,17 @@ use raft_api::tonic::codegen::tokio_stream;
 use super::compression::compress;
 use super::deep_txn::{decode_txn, decoded_bytes};
 use super::go_status::malformed_message;
+use super::{PendingReply, reply};
 use crate::api::Api;
 use crate::api::call::Origin;
 use crate::api::encoding::Reply;
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len, only_message};
+use crate::api::encoding::message::KvMessage;
 use crate::api::encoding::response::of_pieces;
 use crate::api::kv::{applied_but, is_read_only};
 use crate::api::memory_budget::Reservation;
 use crate::store::overtaken::UntilOvertaken;
+use crate::telemetry::metrics::MethodMetrics;
 
 /// A decoded call.
 pub(super) enum StoreCall {
@@ -62,36 +65,55 @@ impl StoreCall {
         })
     }
 
-    /// Executes the call. `is_gzip` is whether the client wants a compressed response.
-    pub(super) async fn answer(
-        self,
-        api: Arc<Api>,
-        origin: Origin,
-        is_gzip: bool,
-    ) -> Result<Reply, Status> {
-        let mut message = match &self {
-            Self::Range(request) => api.run_range(&origin, request).await?,
-            Self::Put(request) => api.run_put(&origin, request).await?,
-            Self::DeleteRange(request) => Box::pin(api.run_delete(&origin, request)).await?,
-            Self::Txn(request) => Box::pin(api.run_txn(&origin, request)).await?,
-        };
-        if is_gzip
-            && let Some(reservation) = origin.reservation
-            && let Some(answer) = Box::pin(compress(&api.0, &message, reservation)).await
-        {
-            return Ok(Reply::Http(answer));
+    /// Executes the call. Each kind has a future of its own size, because a future is copied.
+    pub(super) fn answer(self, call: Call) -> PendingReply {
+        macro_rules! run {
+            ($run:ident, $request:ident, $is_read:expr) => {
+                Box::pin(async move {
+                    let message = match call.api.$run(&call.origin, &$request).await {
+                        Ok(message) if call.is_gzip => Box::new(message),
+                        Ok(message) => return call.plain(message, $is_read),
+                        Err(status) => return reply(Err(status), &call.method),
+                    };
+                    Box::pin(call.compressed(message, $is_read)).await
+                })
+            };
         }
+        match self {
+            Self::Range(request) => run!(run_range, request, true),
+            Self::Put(request) => run!(run_put, request, false),
+            Self::DeleteRange(request) => run!(run_delete, request, false),
+            Self::Txn(request) => run!(run_txn, request, is_read_only(&request)),
+        }
+    }
+}
+
+/// What a call needs beside its request.
+pub(super) struct Call {
+    pub(super) api: Arc<Api>,
+    pub(super) origin: Origin,
+    /// Whether the client wants a compressed response.
+    pub(super) is_gzip: bool,
+    pub(super) method: Arc<MethodMetrics>,
+}
+
+impl Call {
+    fn plain(&self, mut message: KvMessage, is_read: bool) -> Reply {
         if message.is_short() {
-            return Ok(Reply::Message(message.next().unwrap_or_default()));
+            return reply(Ok(Reply::Message(message.next().unwrap_or_default())), &self.method);
         }
-        let is_read = match &self {
-            Self::Range(_) => true,
-            Self::Txn(txn) => is_read_only(txn),
-            Self::Put(_) | Self::DeleteRange(_) => false,
-        };
-        let pieces = UntilOvertaken::new(message, &api.0.store)
+        let pieces = UntilOvertaken::new(message, &self.api.0.store)
             .map(move |piece| piece.map_err(|end| if is_read { end } else { applied_but(&end) }));
-        Ok(Reply::Http(of_pieces(tokio_stream::iter(pieces))))
+        reply(Ok(Reply::Http(of_pieces(tokio_stream::iter(pieces)))), &self.method)
+    }
+
+    async fn compressed(&self, message: Box<KvMessage>, is_read: bool) -> Reply {
+        if let Some(reservation) = self.origin.reservation.clone()
+            && let Some(answer) = compress(&self.api.0, &message, reservation).await
+        {
+            return reply(Ok(Reply::Http(answer)), &self.method);
+        }
+        self.plain(*message, is_read)
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use prost_reflect::prost_types::{FileDescriptorSet, MethodDescriptorProto};
 use raft_api::prost::Message as _;
 use raft_api::tonic::Code;
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::exposition::{Exposition, MetricKind};
@@ -19,6 +20,8 @@ use super::instruments::{Counter, Histogram, Series as _};
 pub struct RpcMetrics {
     /// By path, such as `/etcdserverpb.KV/Put`.
     methods: BTreeMap<String, Arc<MethodMetrics>>,
+    /// The same methods. Each call looks its own up several times, and paths begin alike.
+    by_path: FxHashMap<String, Arc<MethodMetrics>>,
 }
 
 /// Counters of one method.
@@ -135,13 +138,13 @@ impl RpcMetrics {
                 }
             }
         }
-        Self { methods }
+        Self { by_path: methods.clone().into_iter().collect(), methods }
     }
 
     /// The counters of a method by its path, such as `/etcdserverpb.KV/Put`; `None` for a path that
     /// is not a method, which a client may send.
     pub fn method(&self, path: &str) -> Option<&Arc<MethodMetrics>> {
-        self.methods.get(path)
+        self.by_path.get(path)
     }
 
     /// The paths of all methods.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::*;
+use crate::clock;
 
 const SLOW: Duration = Duration::from_millis(300);
 
@@ -129,7 +130,7 @@ fn victims_do_not_crowd_the_culprit_out_of_the_log() {
 #[test]
 fn durations_have_the_types_and_bounds_of_etcd() {
     let (requests, mut out) = (Requests::new(clock::now()), Exposition::default());
-    requests.record(&Served { method: "Txn", ..read("k") }, SLOW);
+    requests.record(clock::now(), &Served { method: "Txn", ..read("k") }, SLOW);
     requests.render(&mut out);
     let text = out.into_text();
     for (bound, count) in [("0.001", 0), ("0.002", 1), ("8.192", 1)] {
