@@ -413,6 +413,8 @@ impl WatchStreamContext {
     /// Answers a progress request, unless a watch is behind. In that case the client has to ask
     /// again.
     async fn answer_progress(&mut self) -> SendResult {
+        // Each request visits all watches, and a client may send thousands at once.
+        self.with.responses.pause().await?;
         for _ in 0..PROGRESS_TRIES {
             let revision = self.with.member.watchers.catch_up();
             self.take_queued().await?;
