@@ -84,15 +84,22 @@ impl AuthStore {
     ) -> Result<(), AuthError> {
         let Rights::Granted { auth, user } = self.rights_at(caller)? else { return Ok(()) };
         let mut next = keys.first();
-        while let Some(key) = next {
-            let range = auth.granted(user, Need::Write).find(|range| range.holds(key));
-            next = match range.ok_or(AuthError::PermissionDenied)? {
+        let mut ranges: Vec<_> =
+            auth.granted(user, Need::Write).take_while(|_| next.is_some()).collect();
+        ranges.sort_by_key(|range| {
+            let (KeyRange::One(start) | KeyRange::Between(start, _) | KeyRange::From(start)) =
+                range;
+            *start
+        });
+        for range in ranges {
+            let Some(key) = next.filter(|key| range.holds(key)) else { continue };
+            next = match range {
                 KeyRange::One(_) => keys.range(key..).nth(1),
                 KeyRange::Between(_, end) => keys.range(SharedBytes::from(end)..).next(),
                 KeyRange::From(_) => None,
             };
         }
-        Ok(())
+        if next.is_none() { Ok(()) } else { Err(AuthError::PermissionDenied) }
     }
 
     /// The ranges to which the roles of a user give this access.

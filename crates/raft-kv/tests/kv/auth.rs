@@ -375,3 +375,28 @@ fn one_foreign_key_among_granted_ones_forbids_a_lease() {
         assert_eq!(apply_as(&mut store, "ann", leased("w/c")).is_ok(), is_allowed, "{foreign}");
     }
 }
+
+/// Earlier versions check each key by itself, and all members have to decide alike.
+#[test]
+fn a_lease_is_allowed_exactly_if_each_of_its_keys_is() {
+    let (names, mut allowed) = (["a", "b", "b\0", "c", "d", "e", "f"], 0);
+    for seed in 0..2000 {
+        let (mut random, mut store) = (crate::random::Random::new(seed), guarded());
+        let mut actions = vec![Action::Lease(raft_kv::LeaseChange::Grant { lease: 7, ttl: 9 })];
+        for _ in 0..6 {
+            let (key, end) = (random.pick(&names), random.pick(&["", "", "\0", "c", "d", "f"]));
+            let access = random.pick(&[Access::Read, Access::Write, Access::ReadWrite]);
+            actions.push(Action::Auth(grant("half", access, key, end)));
+        }
+        let leased = |key| Command::Put(PutRequest { lease: 7, ..put(key, "") });
+        let keys = [(); 3].map(|()| random.pick(&names));
+        for action in actions.into_iter().chain(keys.map(|key| Action::Command(leased(key)))) {
+            _ = store.apply_proposal(&Proposal { caller: Some(caller(&store, "root")), action });
+        }
+        let may = |key| store.auth().check(Some(caller(&store, "ann")), &leased(key)).is_ok();
+        let expected = keys.into_iter().all(may);
+        assert_eq!(apply_as(&mut store, "ann", leased("w/")).is_ok(), expected, "seed {seed}");
+        allowed += usize::from(expected);
+    }
+    assert!((200..1800).contains(&allowed), "{allowed}");
+}
