@@ -13,6 +13,7 @@ use super::Api;
 use crate::auth::{Access, Caller, Remote, audit, lockout};
 use crate::config::jwt::TokenKind;
 use crate::store::protobuf;
+use crate::store::turns::{BYTES_PER_KEY, FREE_WEIGHT_MAX, weight_of};
 
 impl Api {
     /// Applies a change, and returns the header of the response.
@@ -29,6 +30,13 @@ impl Api {
             must_fit(auth, change)?;
             lockout::must_take_effect(auth, change)?;
             if needs_password { lockout::must_leave_root(auth, change) } else { Ok(()) }
+        };
+        // Long names must neither pass the limit together nor pile up before renewals.
+        let weight = weight_of(change.encode_for(None).len() as u64 / BYTES_PER_KEY);
+        let _turn = if weight > FREE_WEIGHT_MAX {
+            Some(self.0.turn_to_write(weight, None).await?)
+        } else {
+            None
         };
         let revision = self.0.users.change_if(caller, change, check).await?;
         Ok(self.0.header(revision))

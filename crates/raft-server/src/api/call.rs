@@ -9,7 +9,7 @@ use raft_api::EtcdError;
 use raft_api::tonic::{Code, Request, Status};
 use raft_kv::Cost;
 
-use super::memory_budget::Reservation;
+use super::memory_budget::{Reservation, UNCOUNTED_BYTES_MAX};
 use crate::auth::{Caller, audit};
 use crate::clock;
 use crate::member::Member;
@@ -142,6 +142,3 @@ impl Drop for Report<'_> {
         self.member.metrics.requests.record(now, &served, self.member.config.clients.slow_request);
     }
 }
-
-/// The fixed cost of a request covers this much.
-const UNCOUNTED_BYTES_MAX: u64 = 4 << 10;

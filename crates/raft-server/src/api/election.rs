@@ -66,8 +66,9 @@ impl Election for Api {
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         let (origin, pb::LeaderRequest { name }) = Origin::take(request);
         let (revision, kv) = self.elected(origin.caller.as_ref(), &name).await.map_err(refused)?;
-        let leader = kv.as_ref().ok_or_else(|| Status::unknown("election: no leader"))?;
-        origin.reserve((leader.key.len() + leader.value.len()) as u64)?;
+        if kv.is_none() {
+            return Err(Status::unknown("election: no leader"));
+        }
         Ok(Response::new(pb::LeaderResponse { header: self.0.header(revision), kv }))
     }
 

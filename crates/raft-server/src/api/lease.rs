@@ -221,7 +221,6 @@ impl Api {
                     .await?
             };
             let (len, found) = found.map_err(|error| protobuf::refused(&error))?;
-            origin.reserve(len as u64)?;
             report.response_bytes = len;
             Ok(found)
         };

@@ -182,6 +182,9 @@ impl AsRef<[u8]> for Offered {
 /// The fixed cost of a request: its task and its headers.
 const REQUEST_OVERHEAD_BYTES: u64 = 8 << 10;
 
+/// The part of that cost that a response may take without a further charge.
+pub(super) const UNCOUNTED_BYTES_MAX: u64 = 4 << 10;
+
 /// What a connection may hold although others from its address have used up their share.
 const MODEST_BYTES: u64 = 20 << 10;
 

@@ -42,6 +42,7 @@ use self::go_status::translate_status;
 use self::kv_fast_path::{Call, StoreCall};
 use crate::api::Api;
 use crate::api::call::Origin;
+use crate::api::encoding::response::charged;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS, Reply};
 use crate::api::memory_budget::Reservation;
 use crate::auth::{ACCESS, audit};
@@ -256,6 +257,9 @@ impl Services {
         from: SocketAddr,
     ) -> Response<Body> {
         let uri = request.uri().clone();
+        let is_unary = method.as_ref().is_some_and(|method| !method.is_stream());
+        let reservation =
+            request.extensions().get::<Arc<Reservation>>().filter(|_| is_unary).cloned();
         let mut answer = match credentials::check(&self.member, &mut request, from).await {
             Ok(caller) => {
                 let answer = audit::CLIENT.scope(from, self.call(method.is_some(), request)).await;
@@ -270,7 +274,10 @@ impl Services {
             translate_status(answer.headers_mut());
         }
         count(method.as_deref(), &answer);
-        answer
+        match reservation {
+            Some(reservation) => charged(answer, reservation),
+            None => answer,
+        }
     }
 
     /// Answers a KV call on the fast path.

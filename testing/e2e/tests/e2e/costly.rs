@@ -8,6 +8,8 @@ use raft_api::etcdserverpb::response_op::Response;
 use raft_api::tonic::{Code, Status};
 use raft_api::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest};
 use raft_tests::{Client, Cluster, Settings, eventually};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::kv::{by_default, delete, op, prefix, put};
@@ -192,6 +194,9 @@ async fn roles_cannot_fill_the_memory() {
         let added = cluster.client(0).role_add(pb::AuthRoleAddRequest { name }).await;
         assert_eq!(added.is_ok(), number < 16);
     }
+    let mut unread = TcpStream::connect(("127.0.0.1", cluster.ports().client(0))).await.unwrap();
+    unread.write_all(b"POST /v3/auth/role/list HTTP/1.1\r\n\r\n").await.unwrap();
+    is_charged(&cluster, 16e6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,12 +236,16 @@ async fn a_waiting_campaign_is_charged_for_its_copies() {
     let client = cluster.client(0);
     client.campaign(campaign.clone()).await.unwrap();
     tokio::spawn(async move { client.campaign(campaign).await });
-    eventually("the copies count", async || {
+    is_charged(&cluster, 500e3).await;
+}
+
+async fn is_charged(cluster: &Cluster, bytes: f64) {
+    eventually("the memory budget counts it", async || {
         let all =
             raft_tests::http(cluster.ports().client(0), "GET", "/metrics").await.unwrap().body;
         let held = all.lines().find_map(|line| line.strip_prefix("raftd_client_inflight_bytes "));
         let held: f64 = held.unwrap().parse().unwrap();
-        if held > 500e3 { Ok(()) } else { Err(held) }
+        if held > bytes { Ok(()) } else { Err(held) }
     })
     .await;
 }

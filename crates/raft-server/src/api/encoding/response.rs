@@ -2,14 +2,18 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame};
+use http_body_util::BodyExt as _;
 use raft_api::tonic::codegen::tokio_stream::Stream;
 use raft_api::tonic::{self, Status};
+
+use crate::api::memory_budget::{Reservation, UNCOUNTED_BYTES_MAX};
 
 /// A response with these pieces of its messages. Its trailers have the first error, or success.
 pub(crate) fn of_pieces(
@@ -18,6 +22,32 @@ pub(crate) fn of_pieces(
     let mut answer = Response::new(tonic::body::Body::new(Pieces(Some(pieces))));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     answer
+}
+
+/// Charges a response that tonic builds whole, or replaces it by an error if it does not fit.
+pub(crate) fn charged(
+    answer: Response<tonic::body::Body>,
+    reservation: Arc<Reservation>,
+) -> Response<tonic::body::Body> {
+    let charge = move |frame: Frame<Bytes>| {
+        let len = frame.data_ref().map_or(0, Bytes::len) as u64;
+        if len <= UNCOUNTED_BYTES_MAX || reservation.grow(len).is_ok() {
+            return frame;
+        }
+        // "Too many requests" would say that the call had no effect.
+        trailers(&Status::unavailable(format!(
+            "etcdserver: a response of {len} bytes does not fit the limit of bytes in progress; \
+             make fewer calls at once"
+        )))
+    };
+    answer.map(|body| tonic::body::Body::new(body.map_frame(charge)))
+}
+
+fn trailers(status: &Status) -> Frame<Bytes> {
+    let mut trailers = HeaderMap::new();
+    // The code is added first, and any text can be encoded.
+    _ = status.add_header(&mut trailers);
+    Frame::trailers(trailers)
 }
 
 struct Pieces<S>(Option<S>);
@@ -37,9 +67,6 @@ impl<S: Stream<Item = Result<Bytes, Status>> + Unpin> Body for Pieces<S> {
             None => Status::ok(""),
         };
         self.0 = None;
-        let mut trailers = HeaderMap::new();
-        // The code is added first, and any text can be encoded.
-        _ = status.add_header(&mut trailers);
-        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+        Poll::Ready(Some(Ok(trailers(&status))))
     }
 }
