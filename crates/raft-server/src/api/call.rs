@@ -16,7 +16,7 @@ use crate::member::Member;
 use crate::store::turns::{Turns, Work};
 use crate::telemetry::requests::Served;
 
-/// The client of a call. A call that one service makes to another lacks some of the fields.
+/// The client of a call. A call that one service makes to another may lack fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) caller: Option<Caller>,

@@ -16,7 +16,7 @@ use super::Api;
 use super::call::Origin;
 use super::lock_queue::{Done, Waiter, created_at, refused, waiting_keys};
 use super::watch::stream::changes;
-use crate::auth::{Caller, Opener};
+use crate::auth::Opener;
 use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;
 use crate::store::protobuf;
@@ -43,7 +43,7 @@ impl Election for Api {
         &self,
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
-        let (caller, pb::ProclaimRequest { leader, value }) = Caller::take(request);
+        let (origin, pb::ProclaimRequest { leader, value }) = Origin::take(request);
         let leader = leader.ok_or_else(no_proof)?;
         if leader.rev == 0 {
             // Revision 0 would match a key that does not exist, for which etcd returns this error.
@@ -53,7 +53,7 @@ impl Election for Api {
         // The lease is that of the election; the one in the request is ignored.
         let (key, ignore_lease) = (leader.key, true);
         let put = Op::RequestPut(PutRequest { key, value, ignore_lease, ..Default::default() });
-        let done = self.execute(caller.as_ref(), Some(still), [put]).await.map_err(refused)?;
+        let done = self.execute(&origin, Some(still), [put]).await.map_err(refused)?;
         if !done.succeeded {
             return Err(not_leader());
         }
@@ -65,7 +65,7 @@ impl Election for Api {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         let (origin, pb::LeaderRequest { name }) = Origin::take(request);
-        let (revision, kv) = self.elected(origin.caller.as_ref(), &name).await.map_err(refused)?;
+        let (revision, kv) = self.elected(&origin, &name).await.map_err(refused)?;
         if kv.is_none() {
             return Err(Status::unknown("election: no leader"));
         }
@@ -93,12 +93,12 @@ impl Election for Api {
         &self,
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {
-        let (caller, pb::ResignRequest { leader }) = Caller::take(request);
+        let (origin, pb::ResignRequest { leader }) = Origin::take(request);
         let leader = leader.ok_or_else(no_proof)?;
         let still = created_at(&leader.key, leader.rev);
         let key = leader.key;
         let delete = Op::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() });
-        let done = self.execute(caller.as_ref(), Some(still), [delete]).await.map_err(refused)?;
+        let done = self.execute(&origin, Some(still), [delete]).await.map_err(refused)?;
         Ok(Response::new(pb::ResignResponse { header: self.0.header(done.revision) }))
     }
 }
@@ -107,11 +107,11 @@ impl Api {
     /// The key of the elected client, and the revision of this read.
     async fn elected(
         &self,
-        caller: Option<&Caller>,
+        origin: &Origin,
         name: &[u8],
     ) -> Result<(i64, Option<KeyValue>), Status> {
         let Done { revision, found, .. } =
-            self.execute(caller, None, [Op::RequestRange(waiting_keys(name))]).await?;
+            self.execute(origin, None, [Op::RequestRange(waiting_keys(name))]).await?;
         Ok((revision, found.into_iter().next()))
     }
 
@@ -143,7 +143,11 @@ impl Api {
                 self.0.must_be_allowed_to_read(opener, all.range())?;
                 known
             } else {
-                self.elected(opener.caller(&self.0.users)?.as_ref(), name).await?
+                self.elected(
+                    &Origin { caller: opener.caller(&self.0.users)?, ..origin.clone() },
+                    name,
+                )
+                .await?
             };
             // While this key exists, no other client is elected.
             let keys = kv.as_ref().map_or_else(|| all.clone(), |kv| Keys::one(kv.key.clone()));

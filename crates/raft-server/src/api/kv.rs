@@ -194,8 +194,8 @@ impl Api {
 /// Borrows a command from its request.
 type ToCommand<M> = for<'a> fn(&'a M) -> Result<Command<'a>, Status>;
 
-/// The frontend calls the methods above, and encodes their answers while it sends them. The unary
-/// methods here serve locks and elections, whose answers are short.
+/// The frontend calls the methods above, and encodes their answers while it sends them. It leaves
+/// only malformed calls to the unary methods here.
 #[async_trait]
 impl Kv for Api {
     type RangeStreamStream = BoxStream<pb::RangeStreamResponse>;

@@ -10,7 +10,6 @@ use raft_api::v3lockpb::lock_server::Lock;
 use super::Api;
 use super::call::Origin;
 use super::lock_queue::{Waiter, refused, with};
-use crate::auth::Caller;
 
 #[async_trait]
 impl Lock for Api {
@@ -31,9 +30,10 @@ impl Lock for Api {
         &self,
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
-        let (caller, pb::UnlockRequest { key }) = Caller::take(request);
+        let (origin, pb::UnlockRequest { key }) = Origin::take(request);
         let delete = DeleteRangeRequest { key, ..Default::default() };
-        let deleted = self.delete_range(with(caller.as_ref(), delete)).await.map_err(refused)?;
+        let deleted =
+            self.delete_range(with(origin.caller.as_ref(), delete)).await.map_err(refused)?;
         Ok(Response::new(pb::UnlockResponse { header: deleted.into_inner().header }))
     }
 }

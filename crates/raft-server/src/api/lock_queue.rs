@@ -12,7 +12,6 @@ use bytes::Bytes;
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use raft_api::etcdserverpb::kv_server::Kv as _;
 use raft_api::etcdserverpb::lease_server::Lease as _;
 use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_api::etcdserverpb::request_op::Request as Op;
@@ -35,7 +34,7 @@ const COPIES: u64 = 5;
 /// A client with a key in the queue. Dropping it deletes the key, unless that is kept.
 pub(super) struct Waiter {
     api: Api,
-    caller: Option<Caller>,
+    origin: Origin,
     name: Bytes,
     lease: i64,
     /// Whether this member created the lease and renews it, because the client does not know it
@@ -71,13 +70,10 @@ impl Waiter {
         value: Bytes,
     ) -> Result<Self, Status> {
         origin.reserve(COPIES * (name.len() + value.len()) as u64)?;
-        let joining = Self::join_now(api.clone(), origin.caller, name, lease, value);
-        let joining = async move {
-            let _held = origin.reservation;
-            joining.await
-        };
+        let from = origin.from;
+        let joining = Self::join_now(api.clone(), origin, name, lease, value);
         // The task finishes even if the client disconnects, so that no key is left over.
-        let task = match origin.from {
+        let task = match from {
             Some(from) => tokio::spawn(audit::CLIENT.scope(from, joining)),
             None => tokio::spawn(joining),
         };
@@ -86,7 +82,7 @@ impl Waiter {
 
     async fn join_now(
         api: Api,
-        caller: Option<Caller>,
+        origin: Origin,
         name: Bytes,
         lease: i64,
         value: Bytes,
@@ -94,7 +90,7 @@ impl Waiter {
         let is_lent = lease == 0;
         let lease = if is_lent {
             let grant = pb::LeaseGrantRequest { ttl: LENT_SECONDS, id: 0 };
-            api.lease_grant(with(caller.as_ref(), grant)).await?.into_inner().id
+            api.lease_grant(with(origin.caller.as_ref(), grant)).await?.into_inner().id
         } else {
             lease
         };
@@ -107,18 +103,18 @@ impl Waiter {
             Op::RequestRange(waiting_keys(&name)),
         ];
         let is_new = created_at(&key, 0);
-        let mut done = api.execute(caller.as_ref(), Some(is_new), ops.clone()).await?;
+        let mut done = api.execute(&origin, Some(is_new), ops.clone()).await?;
         // The client has a key already. Only one that is first with this value can rely on it as it
         // is: another call that still waits deletes its key when it ends.
         if !done.succeeded && !done.is_first(&put) {
-            done = api.execute(caller.as_ref(), None, ops).await?;
+            done = api.execute(&origin, None, ops).await?;
         }
         let own = done.found.first().map(|own| (own.create_revision, own.mod_revision));
         let (created, modified) = own.unwrap_or((done.revision, done.revision));
         // A client that was first before the request stays first, even if the request fails.
         let was_there = !done.succeeded || created < modified;
         let is_kept = was_there && done.found.last().is_some_and(|first| first.key == key);
-        Ok(Self { api, caller, name, lease, is_lent, key, created, modified, is_kept })
+        Ok(Self { api, origin, name, lease, is_lent, key, created, modified, is_kept })
     }
 
     /// Waits until this client is the first, and leaves the key to it. Returns `None` if the key
@@ -181,8 +177,7 @@ impl Waiter {
         };
         let own = pb::RangeRequest { key: self.key.clone(), ..Default::default() };
         let ops = [Op::RequestRange(own), Op::RequestRange(before)];
-        let Done { revision, found, .. } =
-            self.api.execute(self.caller.as_ref(), None, ops).await?;
+        let Done { revision, found, .. } = self.api.execute(&self.origin, None, ops).await?;
         let (own, before): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|kv| kv.create_revision == self.created);
         let Some(own) = own.first() else { return Ok(Position::Gone) };
@@ -203,21 +198,24 @@ impl Waiter {
         let key = self.key.clone();
         let put = pb::PutRequest { key, ignore_value, ignore_lease, ..Default::default() };
         let same = created_at(&self.key, self.created);
-        let done =
-            self.api.execute(self.caller.as_ref(), Some(same), [Op::RequestPut(put)]).await?;
+        let done = self.api.execute(&self.origin, Some(same), [Op::RequestPut(put)]).await?;
         Ok(if done.succeeded { Position::First(done.revision) } else { Position::Gone })
     }
 
     /// Renews a lease that the client does not know. Errors are ignored: an expired lease shows as
     /// a deleted key, and after other errors there are two more tries before the lease ends.
     async fn renew(&self) {
-        let origin = Origin { caller: self.caller.clone(), from: None, reservation: None };
-        _ = self.api.clone().keep_alive(origin, self.lease).await;
+        _ = self.api.clone().keep_alive(self.origin.clone(), self.lease).await;
     }
 
     /// Deletes the key, unless a later request relies on it.
     fn withdraw(&mut self) -> impl Future<Output = ()> + Send + 'static {
-        let (api, caller, key) = (self.api.clone(), self.caller.take(), self.key.clone());
+        // No limit of the connection may keep the key in the queue.
+        let (api, origin, key) = (
+            self.api.clone(),
+            Origin { reservation: None, ..self.origin.clone() },
+            self.key.clone(),
+        );
         let same = pb::Compare {
             key: key.clone(),
             target: CompareTarget::Mod.into(),
@@ -227,7 +225,7 @@ impl Waiter {
         async move {
             let delete = pb::DeleteRangeRequest { key, ..Default::default() };
             // If the deletion fails, the key ends with its lease.
-            _ = api.execute(caller.as_ref(), Some(same), [Op::RequestDeleteRange(delete)]).await;
+            _ = api.execute(&origin, Some(same), [Op::RequestDeleteRange(delete)]).await;
         }
     }
 }
@@ -290,7 +288,7 @@ impl Api {
     /// those that read.
     pub(super) async fn execute<const N: usize>(
         &self,
-        caller: Option<&Caller>,
+        origin: &Origin,
         condition: Option<pb::Compare>,
         ops: [Op; N],
     ) -> Result<Done, Status> {
@@ -299,7 +297,10 @@ impl Api {
         let is_read = |op: &&pb::RequestOp| matches!(op.request, Some(Op::RequestRange(_)));
         let failure = success.iter().filter(is_read).cloned().collect();
         let txn = pb::TxnRequest { compare, success, failure };
-        let answer = self.txn(with(caller, txn)).await?.into_inner();
+        // The memory of the answer is free again before the call ends.
+        let reservation = origin.reservation.as_ref().map(|reservation| reservation.another());
+        let origin = Origin { reservation, ..origin.clone() };
+        let answer: pb::TxnResponse = Box::pin(self.run_txn(&origin, &txn)).await?.decode()?;
         let revision = answer.header.unwrap_or_default().revision;
         let ranges = answer.responses.into_iter().filter_map(|op| match op.response? {
             Answer::ResponseRange(range) => Some(range.kvs),
