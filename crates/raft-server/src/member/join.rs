@@ -150,7 +150,9 @@ fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -
     let is_owner_here = members
         .clone()
         .any(|(node, member)| node.get() == owner.get() && is_at(own_urls, &member.address));
-    let is_listed = config.initial_member_ids().into_values().any(|id| id == owner);
+    // An empty disk says nothing about moves, and `self_join::other_id` checks its id.
+    let is_listed = members.clone().next().is_some()
+        && config.initial_member_ids().into_values().any(|id| id == owner);
     let has_other_place = members.into_iter().any(|(node, member)| {
         let is_here = is_at(own_urls, &member.address);
         if node.get() == owner.get() {
