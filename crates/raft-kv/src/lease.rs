@@ -287,25 +287,24 @@ impl Leases {
     pub(crate) fn follow(&mut self, change: &Change) {
         let before = change.replaced.as_ref().map_or(0, |version| version.written().lease);
         let after = change.version.written().lease;
-        if before == after {
-            return;
-        }
-        if let Some(lease) = self.all.get_mut(&before) {
+        if before != after
+            && let Some(lease) = self.all.get_mut(&before)
+        {
             lease.keys.remove(&change.version.shared_key());
         }
         if after != 0 {
             assert!(
-                self.attach(after, change.version.key()),
+                self.attach(after, change.version.shared_key()),
                 "a put with an unknown lease was refused"
             );
         }
     }
 
-    /// Attaches a key to a lease, if there is such a lease. The key is copied, or it would keep its
-    /// first value in memory.
-    pub(crate) fn attach(&mut self, lease: i64, key: &[u8]) -> bool {
+    /// Attaches a key to a lease, if there is such a lease. The key is a part of its newest
+    /// version, so it replaces the part of an older one, whose value would stay in memory.
+    pub(crate) fn attach(&mut self, lease: i64, key: SharedBytes) -> bool {
         let lease = self.all.get_mut(&lease);
-        lease.map(|lease| lease.keys.insert(key.into())).is_some()
+        lease.map(|lease| lease.keys.replace(key)).is_some()
     }
 
     fn add(&mut self, id: i64, lease: Lease) {

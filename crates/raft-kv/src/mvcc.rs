@@ -146,9 +146,10 @@ impl Mvcc {
     }
 
     /// The keys that are attached to a lease now, and to which.
-    pub(crate) fn attached(&self) -> impl Iterator<Item = (&[u8], i64)> {
+    pub(crate) fn attached(&self) -> impl Iterator<Item = (SharedBytes, i64)> {
         let slots = self.index.live_slots(KeyRange::From(&[]));
-        slots.map(|newest| (newest.key(), newest.written().lease)).filter(|(_, lease)| *lease != 0)
+        let leased = slots.filter(|newest| newest.written().lease != 0);
+        leased.map(|newest| (newest.shared_key(), newest.written().lease))
     }
 
     /// The version of the changed key before the revision of the change, unless that is compacted.

@@ -129,3 +129,14 @@ fn the_cost_has_own_puts_tombstones_named_revisions_and_the_length_of_sorted_val
     }
     assert!(cost(&store, vec![RequestOp::Range(all)]) > 500);
 }
+
+#[test]
+fn a_lease_shares_its_keys_with_their_newest_versions() {
+    let mut store = Fixture::default();
+    store.0.copy_lease(7, Some(60));
+    for value in ["first", "second"] {
+        store.try_put(raft_kv::PutRequest { lease: 7, ..put("k", value) }).unwrap();
+        let listed = store.0.lease(7).unwrap().keys;
+        assert_eq!(listed[0].as_ptr(), store.get("k").unwrap().key.as_ptr());
+    }
+}
