@@ -15,7 +15,6 @@ use tokio::task::JoinHandle;
 
 use super::Api;
 use super::call::Origin;
-use super::encoding::fields::field_len;
 use super::memory_budget::Reservation;
 use super::stream_metrics::{Streamed, needs_leader};
 use crate::auth::{Access, Caller, Opener, known};
@@ -113,7 +112,7 @@ impl Lease for Api {
         let read = move |member: &Member, caller: Option<&Caller>| {
             let lease = member.store.lease_for(known(caller), id, keys)?;
             let keys = lease.iter().flat_map(|lease| &lease.keys);
-            Ok((keys.map(|key| field_len(key.len())).sum(), lease))
+            Ok((keys.map(|key| LISTED_KEY_BYTES + key.len()).sum(), lease))
         };
         let lease = self.read_leases(&origin, "LeaseTimeToLive", count, read).await?;
         let header = self.0.header(self.0.store.revision());
@@ -221,6 +220,15 @@ impl Api {
                     .await?
             };
             let (len, found) = found.map_err(|error| protobuf::refused(&error))?;
+            if len > LIST_BYTES_MAX {
+                return Err(Status::resource_exhausted(format!(
+                    "etcdserver: the list would take {len} bytes, and the limit is \
+                     {LIST_BYTES_MAX}; a range shows the lease of each key"
+                )));
+            }
+            // The frontend charges the response, but only after it is built.
+            let reservation = origin.reservation.as_ref().map(|held| held.another());
+            Origin { reservation, ..origin.clone() }.reserve(len as u64)?;
             report.response_bytes = len;
             Ok(found)
         };
@@ -249,6 +257,12 @@ fn random_id() -> Result<i64, Status> {
     })?;
     Ok((random >> 1).max(1).cast_signed())
 }
+
+/// A list of leases, or of the keys of one, is built whole.
+const LIST_BYTES_MAX: usize = 100 << 20;
+
+/// What a key takes in such a list beside its bytes.
+const LISTED_KEY_BYTES: usize = 32;
 
 /// The encoded length of a lease in a list, at most.
 const LISTED_LEASE_BYTES: usize = 13;

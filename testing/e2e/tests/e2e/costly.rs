@@ -249,3 +249,16 @@ async fn is_charged(cluster: &Cluster, bytes: f64) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_many_keys_of_a_lease_are_refused_with_the_limit() {
+    let cluster = alone(&[]).await;
+    let client = cluster.client(0);
+    client.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    for number in 0..100 {
+        let key = vec![number; 1 << 20].into();
+        client.put(pb::PutRequest { key, lease: 7, ..Default::default() }).await.unwrap();
+    }
+    let listed = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 7, keys: true }).await;
+    assert!(listed.map(drop).unwrap_err().message().contains("the limit is 104857600"));
+}
