@@ -49,7 +49,9 @@ impl<'a> Cost<'a> {
             Command::DeleteRange(delete) => Self::of_delete(delete, store),
             Command::Txn(txn) => {
                 let cost = Self::of_txn(txn, store);
-                Self { read: cost.read + cost.puts * cost.lists, ..cost }
+                // A list may also have to pass over the keys that the transaction has deleted.
+                let changed = cost.puts + cost.applied / TOMBSTONES_PER_KEY;
+                Self { read: cost.read + changed * cost.lists, ..cost }
             }
             Command::Compact(_) => Self::default(),
         }
@@ -132,6 +134,9 @@ fn keys_in((key, range_end): (&[u8], &[u8]), store: Store<'_>) -> u64 {
     }
     store().keys_visited(&RangeRequest { key, range_end, ..RangeRequest::default() })
 }
+
+/// To pass over this many tombstones counts as to visit a key.
+const TOMBSTONES_PER_KEY: u64 = 16;
 
 /// To compare this many bytes of a value takes about as long as to visit a key.
 const COMPARED_BYTES_PER_KEY: usize = 1024;

@@ -171,6 +171,17 @@ impl Index {
             .filter(|slot| !slot.is_tombstone())
     }
 
+    /// The slots of a range, without the leaves whose keys were all deleted before a revision.
+    pub(crate) fn slots_live_since<'a>(
+        &'a self,
+        range: KeyRange<'_>,
+        since: Revision,
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
+        self.leaves(self.edges(range))
+            .filter(move |(leaf, _)| leaf.live > 0 || leaf.modified >= since)
+            .flat_map(|(_, slots)| slots)
+    }
+
     /// The slots of a range, without the leaves in which no key has changed since a revision.
     pub(crate) fn slots_changed_since<'a>(
         &'a self,

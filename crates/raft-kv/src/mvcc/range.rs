@@ -163,7 +163,11 @@ impl Mvcc {
         range: KeyRange<'_>,
         at: At,
     ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
-        self.index.slots(range).filter_map(move |newest| {
+        let since = match at {
+            At::Revision(revision) => revision,
+            At::Change { .. } => self.revision,
+        };
+        self.index.slots_live_since(range, since).filter_map(move |newest| {
             let version = match at {
                 At::Revision(revision) => self.history.version_at(newest, revision)?,
                 At::Change { number, .. } => self.version_before(newest, number)?,

@@ -122,6 +122,9 @@ fn the_cost_has_own_puts_tombstones_named_revisions_and_the_length_of_sorted_val
     assert!(cost(&store, vec![RequestOp::Range(counted)]) >= 2000);
     let sorted = RangeRequest { sort_target: SortTarget::Value, ..all };
     assert!(cost(&store, vec![RequestOp::Range(sorted)]) >= 20_000);
+    let mut ops = vec![RequestOp::Range(RangeRequest { limit: 1, ..all }); 100];
+    ops.insert(0, RequestOp::DeleteRange(delete("k", "l")));
+    assert!(cost(&store, ops) > 10_000);
     for part in keys.chunks(100) {
         store
             .apply(EntryId::ZERO, &Command::DeleteRange(delete(&part[0], &part[99])).encode())
