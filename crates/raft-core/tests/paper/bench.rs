@@ -4,18 +4,19 @@
 //! Messages are sent and writes done only by the test; `settle` writes and takes output until the
 //! node is quiet.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use raft_core::{
     AppendEntries, AppendEntriesResponse, AppendResult, ApplyJob, Body, Change, ChangeRequest,
-    ClockBound, Entry, EntryId, Epoch, Fetch, HardState, Incarnation, Index, InstallSnapshot,
-    LogSlice, Member, Membership, Message, NodeId, Notice, Payload, Peer, Persist, Promotion,
-    RaftConfig, RaftNode, RequestVote, RequestVoteResponse, RoleName, Round, SnapshotId,
-    SnapshotMeta, SnapshotPolicy, Status, Term, Ticket, Time,
+    ClockBound, Entry, EntryId, Epoch, Fetch, Founding, HardState, Index, InstallSnapshot,
+    LogSlice, Membership, Message, NodeId, Notice, Payload, Peer, Persist, Promotion, RaftConfig,
+    RaftNode, RequestVote, RequestVoteResponse, RoleName, Round, SnapshotId, SnapshotMeta,
+    SnapshotPolicy, Status, Term, Ticket, Time,
 };
 
 use crate::disk::Disk;
+use crate::peers::{HISTORY, disk_of, is_about_reports, recorded, report, with_history};
 
 pub(crate) fn n(id: u64) -> NodeId {
     NodeId::new(id).expect("tests count nodes from one")
@@ -88,9 +89,9 @@ pub(crate) fn installed(messages: &[Message]) -> Vec<u64> {
 pub(crate) fn members(voters: &[u64], outgoing: &[u64], learners: &[u64]) -> Membership {
     let set = |ids: &[u64]| ids.iter().copied().map(n).collect::<BTreeSet<_>>();
     let all = set(&[voters, outgoing, learners].concat());
-    let members = all.into_iter().map(|node| (node, Member::default())).collect();
-    Membership::from_parts(EntryId::ZERO, members, set(voters), set(outgoing))
-        .expect("every voter is a member")
+    let members = all.into_iter().map(recorded).collect();
+    let membership = Membership::from_parts(EntryId::ZERO, members, set(voters), set(outgoing));
+    with_history(&membership.expect("every voter is a member"), HISTORY)
 }
 
 /// A request to remove a node.
@@ -140,9 +141,9 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Node 1 of a group of `nodes`, on a blank disk and without pre-vote, as in the paper.
+    /// Node 1 of a group of `nodes`, with an empty log and without pre-vote, as in the paper.
     pub(crate) fn new(nodes: u64) -> Self {
-        Self::on_disk(Self::config(1, nodes), Disk::default())
+        Self::with_log(nodes, 0, &[])
     }
 
     /// Node 1 in this term, with a log of these terms.
@@ -152,9 +153,7 @@ impl Bench {
 
     /// Node 1 in this term, with this vote given and a log of these terms.
     pub(crate) fn voted(nodes: u64, (term, vote): (u64, Option<u64>), terms: &[u64]) -> Self {
-        let members: BTreeMap<NodeId, Member> =
-            (1..=nodes).map(|id| (n(id), Member::default())).collect();
-        let created = Membership::bootstrap(members);
+        let created = members(&Vec::from_iter(1..=nodes), &[], &[]);
         let (term, voted_for, commit) = (Term::new(term), vote.map(n), Index::ZERO);
         let hard = HardState { term, voted_for, commit };
         Self::on_disk(Self::config(1, nodes), Disk::with_state(created, hard, entries(0, terms)))
@@ -203,7 +202,6 @@ impl Bench {
             .with_election_timeout(Duration::from_millis(150), Duration::from_millis(300))
             .with_snapshots(on_demand())
             .without_pre_vote_returning_nodes_disturb()
-            .without_recorded_incarnations_wiped_disks_vote()
     }
 
     pub(crate) fn on_disk(config: RaftConfig, disk: Disk) -> Self {
@@ -212,14 +210,32 @@ impl Bench {
         let raft = Self::process(&config, &disk, now, 1);
         let (writing, processes, notices) = (VecDeque::new(), 1, Vec::new());
         let (fetching, became) = (None, Vec::new());
-        Self { raft, disk, now, notices, id, config, processes, writing, fetching, became }
+        let mut bench =
+            Self { raft, disk, now, notices, id, config, processes, writing, fetching, became };
+        bench.meet_peers();
+        bench
     }
 
     fn process(config: &RaftConfig, disk: &Disk, now: Time, number: u64) -> RaftNode {
-        let incarnation = Incarnation::new(config.node_id().get().into());
-        let config = config.clone().with_seed(number);
+        let incarnation = disk_of(config.node_id());
+        let config = config.clone().with_seed(number).with_founding(Founding::Unanimous);
         RaftNode::new(config, incarnation, disk.restored(), now)
             .expect("what the disk holds can be restored")
+    }
+
+    /// Gives a new process the reports of its peers, without which an empty one would not vote.
+    fn meet_peers(&mut self) {
+        for peer in self.raft.peer_list().into_keys() {
+            if peer != self.id {
+                self.hand_over(peer, Term::ZERO, Epoch::ZERO, report(&self.raft, None, Term::ZERO));
+            }
+        }
+        for message in self.raft.take_messages() {
+            if let Body::FetchEntry(request) = message.body {
+                let answer = report(&self.raft, None, request.id.term);
+                self.hand_over(message.to, Term::ZERO, Epoch::ZERO, answer);
+            }
+        }
     }
 
     /// Power is lost: memory and unfinished writes are gone. Then the node starts again.
@@ -228,6 +244,7 @@ impl Bench {
         self.writing.clear();
         self.fetching = None;
         self.raft = Self::process(&self.config, &self.disk, self.now, self.processes);
+        self.meet_peers();
     }
 
     // Input of the node.
@@ -244,9 +261,16 @@ impl Bench {
     }
 
     pub(crate) fn receive_in(&mut self, from: u64, term: u64, epoch: Epoch, body: Body) {
-        let from = Peer { node: n(from), incarnation: Incarnation::new(from.into()) };
-        let message = Message { from, to: self.id, term: Term::new(term), epoch, body };
-        self.raft.handle_message(self.now, message);
+        let (from, term) = (n(from), Term::new(term));
+        let leads = matches!(body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
+        let report = report(&self.raft, leads.then_some(term), Term::ZERO);
+        self.hand_over(from, Term::ZERO, epoch, report);
+        self.hand_over(from, term, epoch, body);
+    }
+
+    fn hand_over(&mut self, node: NodeId, term: Term, epoch: Epoch, body: Body) {
+        let from = Peer { node, incarnation: disk_of(node) };
+        self.raft.handle_message(self.now, Message { from, to: self.id, term, epoch, body });
     }
 
     /// Answers a message this node sent, in its conversation, and settles.
@@ -329,7 +353,8 @@ impl Bench {
 
     /// Takes the messages that leave without waiting for the disk.
     pub(crate) fn pull(&mut self) -> Vec<Message> {
-        let messages = self.raft.take_messages();
+        let mut messages = self.raft.take_messages();
+        messages.retain(|message| !is_about_reports(message));
         if let Some(fetch) = self.raft.take_fetch() {
             assert!(self.fetching.replace(fetch).is_none(), "one fetch at a time");
         }

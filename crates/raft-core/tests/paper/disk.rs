@@ -48,7 +48,8 @@ impl Disk {
         match persist.base() {
             None => {}
             Some(Base::Created(membership)) => {
-                assert!(self.created.is_none(), "a group is created once");
+                let is_note = membership.id() != EntryId::ZERO;
+                assert!(self.created.is_none() || is_note, "a group is created once");
                 self.created = Some(membership.clone());
             }
             Some(Base::Compacted { snapshot, upto }) => self.compact(snapshot, *upto),

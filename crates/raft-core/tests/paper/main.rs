@@ -5,7 +5,8 @@
 //! The tests play the peers of a single node (`bench.rs`); rules for a whole cluster are shown by
 //! the golden scripts and the simulations of `raft-sim`. Deviations: a pre-vote comes before a vote
 //! (thesis §9.6), so these tests switch it off; a new leader appends a no-op (§8); a rejection
-//! carries a hint (§5.3, end).
+//! carries a hint (§5.3, end). As in the runtime, the group has a history and its disks are
+//! recorded (`peers.rs`).
 //!
 //! Other files test what the paper leaves open: what a host relies on (`host.rs`), groups without
 //! work (`idle.rs`), entries that a disk lost (`repair.rs`), bugs that were found once
@@ -16,6 +17,7 @@ mod disk;
 mod figure_2;
 mod host;
 mod idle;
+mod peers;
 mod quorum;
 mod regressions;
 mod repair;

@@ -152,6 +152,7 @@ fn s6_the_new_membership_is_committed_by_itself_alone() {
     let mut leader = Bench::leading(3);
     let sent = change(&mut leader, &remove(3));
     let sent = leader.hears_matched(to(&sent, 2)[0]);
+    leader.notices.clear();
     let committed = |bench: &Bench| {
         bench.notices.iter().any(|notice| {
             matches!(notice, Notice::MembershipCommitted { membership } if !membership.is_joint())
@@ -170,7 +171,9 @@ fn leaving() -> (Bench, Vec<Message>) {
     let sent = change(&mut leader, &remove(1));
     leader.hears_matched(to(&sent, 2)[0]);
     let sent = leader.hears_matched(to(&sent, 3)[0]);
-    assert_eq!(leader.status().membership, members(&[2, 3], &[], &[]).brought_by(at(3, 1)));
+    let (left, expected) = (leader.status().membership, members(&[2, 3], &[], &[]));
+    assert_eq!((left.id(), left.members()), (at(3, 1), expected.members()));
+    assert_eq!((left.voters(), left.is_joint()), (expected.voters(), false));
     (leader, sent)
 }
 
@@ -276,13 +279,13 @@ fn s4_1_a_second_change_waits_for_the_first() {
 fn s4_a_refused_change_leaves_no_trace() {
     let mut leader = Bench::leading(3);
     let twice = ChangeRequest::new([Change::Remove { node: n(2) }, Change::Demote { node: n(2) }]);
-    let stale = remove(3).with_expected(at(1, 1));
+    let stale = remove(3).with_expected(at(0, 0));
     let add = |promotion| {
         ChangeRequest::new([Change::AddLearner { node: n(4), address: "".into(), promotion }])
     };
     for (request, error) in [
         (twice, ChangeError::NamedTwice { node: n(2) }),
-        (stale, ChangeError::Stale { current: at(0, 0) }),
+        (stale, ChangeError::Stale { current: at(1, 1) }),
         (remove(9), ChangeError::UnknownMember { node: n(9) }),
         (add(Promotion::Replaces(n(9))), ChangeError::UnknownMember { node: n(9) }),
         (add_learner(2), ChangeError::AlreadyMember { node: n(2) }),

@@ -3,7 +3,7 @@
 //! Deviation: InstallSnapshot offers a snapshot and carries no bytes; the follower fetches it. So
 //! steps 2 to 4 of Figure 13 are the business of the host.
 
-use raft_core::{AppendResult, Index, Member, Notice, Ticket, Violation};
+use raft_core::{AppendResult, Index, Notice, Ticket, Violation};
 
 use crate::bench::{
     Bench, append, appends, at, installed, members, n, offer, offered, result_in, to, vote_for_me,
@@ -179,7 +179,7 @@ fn figure_13_the_membership_of_the_snapshot_is_used() {
     assert_eq!(node.status().membership, joint, "joint, with both halves");
     node.crash_and_restart();
     assert_eq!(node.status().membership, joint);
-    assert_eq!(node.status().membership.members().get(&n(4)), Some(&Member::default()));
+    assert!(node.status().membership.members().contains_key(&n(4)));
 }
 
 /// An installation is acknowledged when the disk holds it, not before.
