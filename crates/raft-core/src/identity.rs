@@ -34,8 +34,8 @@ use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Body, EntryId, Epoch, FetchEntry, History, Incarnation, Index, Membership, Message, NodeId,
-    Peer, Restored, SnapshotMeta, Term, Time,
+    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Incarnation, Index, Membership, Message,
+    NodeId, Peer, Restored, SnapshotMeta, Term, Time,
 };
 
 /// What a replica knows about itself and its peers, beyond Figure 2.
@@ -160,6 +160,10 @@ impl Replica {
         self.floor
     }
 
+    pub(crate) const fn standing(&self) -> Standing {
+        self.standing
+    }
+
     pub(crate) const fn is_note_due(&self) -> bool {
         self.is_note_due
     }
@@ -214,6 +218,10 @@ impl ServerState {
     fn has_committed_history(&self) -> bool {
         let is_committed = |history: &Arc<History>| history.since.index <= self.commit_index();
         self.replica.admitted_by.is_some() || self.history().is_some_and(is_committed)
+    }
+
+    pub(crate) fn committed_history(&self) -> Option<HistoryId> {
+        self.history().filter(|_| self.has_committed_history()).map(|history| history.id)
     }
 
     /// Whether this replica has no entry, and no leader has admitted it.

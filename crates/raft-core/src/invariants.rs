@@ -2,9 +2,10 @@
 //! states. A violation is a bug in this crate, so it panics with a message that names the
 //! invariant.
 
+use crate::membership::Standing;
 use crate::role::Role;
 use crate::state::RaftState;
-use crate::{EntryId, HardState, Index, NodeId, RoleName, Term};
+use crate::{EntryId, HardState, HistoryId, Index, NodeId, RoleName, Term};
 
 /// The part of a state that a later state is compared with.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -15,6 +16,10 @@ pub(crate) struct Summary {
     last: EntryId,
     role: RoleName,
     leader: Option<NodeId>,
+    floor: EntryId,
+    standing: Standing,
+    /// The history, once it is committed.
+    history: Option<HistoryId>,
 }
 
 impl Summary {
@@ -31,6 +36,9 @@ impl Summary {
             last: server.log.last(),
             role: state.role.name(server),
             leader: state.role.leader(server.me.node),
+            floor: server.replica.floor(),
+            standing: server.replica.standing(),
+            history: server.committed_history(),
         }
     }
 
@@ -71,6 +79,7 @@ pub(crate) fn check_step(before: &Summary, after: &Summary) {
     assert!(after.hard.term >= before.hard.term, "terms only grow");
     assert!(after.commit_index >= before.commit_index, "commit_index only grows");
     assert!(after.last_applied >= before.last_applied, "last_applied only grows");
+    check_identity(before, after);
     if after.hard.term != before.hard.term {
         return;
     }
@@ -83,6 +92,25 @@ pub(crate) fn check_step(before: &Summary, after: &Summary) {
     }
     if let (Some(leader), Some(other)) = (before.leader, after.leader) {
         assert!(leader == other, "a term has one leader (Election Safety)");
+    }
+}
+
+/// Checks a step against the rules of `identity.rs`.
+fn check_identity(before: &Summary, after: &Summary) {
+    assert!(after.floor >= before.floor, "the floor never falls");
+    assert!(
+        before.history.is_none() || after.history == before.history,
+        "a committed history never changes"
+    );
+    if before.standing == Standing::Diverged {
+        assert!(after.standing == Standing::Diverged, "a diverged replica stays so");
+        assert!(after.last == before.last, "a diverged log stays as it is");
+    }
+    if after.standing != Standing::Sound {
+        let ballot = |summary: &Summary| (summary.hard.term, summary.hard.voted_for);
+        let has_voted = after.hard.voted_for.is_some() && ballot(after) != ballot(before);
+        assert!(!has_voted, "only a sound replica votes");
+        assert!(after.role != RoleName::Leader, "only a sound replica leads");
     }
 }
 

@@ -268,6 +268,9 @@ fn follower() -> Summary {
         last: at(6, 5),
         role: RoleName::Follower,
         leader: Some(n(2)),
+        floor: EntryId::ZERO,
+        standing: Standing::Sound,
+        history: None,
     }
 }
 
@@ -406,4 +409,43 @@ fn a_leader_may_become_known_and_unknown() {
 #[should_panic(expected = "a term has one leader (Election Safety)")]
 fn a_second_leader_of_a_term_is_noticed() {
     check_step(&follower(), &Summary { leader: Some(n(3)), ..follower() });
+}
+
+#[test]
+#[should_panic(expected = "the floor never falls")]
+fn a_floor_that_falls_is_noticed() {
+    check_step(&Summary { floor: at(3, 2), ..follower() }, &follower());
+}
+
+#[test]
+#[should_panic(expected = "a committed history never changes")]
+fn another_committed_history_is_noticed() {
+    let with = |id| Summary { history: Some(HistoryId::new(id)), ..follower() };
+    check_step(&with(1), &with(2));
+}
+
+#[test]
+#[should_panic(expected = "a diverged replica stays so")]
+fn a_diverged_replica_that_takes_part_again_is_noticed() {
+    check_step(&Summary { standing: Standing::Diverged, ..follower() }, &follower());
+}
+
+#[test]
+#[should_panic(expected = "a diverged log stays as it is")]
+fn a_change_of_a_diverged_log_is_noticed() {
+    let diverged = Summary { standing: Standing::Diverged, ..follower() };
+    check_step(&diverged, &Summary { last: at(99, 5), ..diverged });
+}
+
+#[test]
+#[should_panic(expected = "only a sound replica votes")]
+fn a_vote_of_a_disk_that_went_back_is_noticed() {
+    let set_back = Summary { standing: Standing::SetBack, ..follower() };
+    check_step(&voted(&set_back, None), &set_back);
+}
+
+#[test]
+#[should_panic(expected = "only a sound replica leads")]
+fn a_leader_whose_disk_went_back_is_noticed() {
+    check_step(&leading(), &Summary { standing: Standing::SetBack, ..leading() });
 }
