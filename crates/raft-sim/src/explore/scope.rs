@@ -120,6 +120,13 @@ impl Scope {
             "n1 has removed n3 and added it again, and n3 has missed both",
             &[unheard(Remove), unheard(AddLearner)].concat(),
         );
+        let beats = |count, settle| [At(1, Tick), settle].repeat(count);
+        let healed = [&asked.repeat(8)[..], &beats(2, Settle), &[At(3, Wipe)]].concat();
+        let silent = after(
+            &blank,
+            "n3 has lost its disk, and the leader is about to ask for another one",
+            &[healed, beats(6, SettleWithout(3))].concat(),
+        );
         let scope = |name, (begins, start): &Start, settings: &str| {
             let cluster = "nodes=3 joining=1 jitter=off founding=unanimous".to_owned();
             let (start, budget) = (start.clone(), Budget::default());
@@ -146,6 +153,7 @@ impl Scope {
             scope("wipes", &lagging, "wipes=2 timeouts=1"),
             scope("return", &returned, "heartbeats=1 timeouts=1"),
             scope("readmission", &readmitted, "crashes=1"),
+            scope("healing", &silent, "heal=1 heartbeats=1"),
             scope("older-disks", &copied, "set-backs=1 timeouts=1"),
             large("wiped-founder", &blank, "timeouts=2 wipes=1"),
             large("late-founder", &overtaken, "wipes=1 timeouts=1"),
@@ -183,7 +191,9 @@ impl Scope {
 
 /// The settings of scripts that a scope can have. With `message=1` an append has one entry. With
 /// `founding=off` and `record=off` nodes take a wiped disk for the old one, as in the Raft paper.
-const SETTINGS: [&str; 6] = [
+/// With `heal=1` the leader readmits a disk at the second heartbeat without contact.
+const SETTINGS: [&str; 7] = [
+    "heal=1",
     "pre-vote=off",
     "forwarding=off",
     "founding=majority",

@@ -1,6 +1,8 @@
 //! The settings of a script's cluster: the first line of every script.
 
-use raft_core::{Founding, Limits, NodeId, RaftConfig, SnapshotPolicy};
+use std::time::Duration;
+
+use raft_core::{Founding, Healing, Limits, NodeId, RaftConfig, SnapshotPolicy};
 
 use super::notation;
 use crate::choice::Choices;
@@ -64,7 +66,8 @@ impl Settings {
     /// The configuration of a node after this many crashes. Every process draws other random
     /// numbers, and every run the same.
     pub(crate) fn config(&self, node: NodeId, joins: bool, boot: u64) -> RaftConfig {
-        let config = self.parameters.config(node.get(), joins, node.get() * 1_000 + boot);
+        let mut config = self.parameters.config(node.get(), joins, node.get() * 1_000 + boot);
+        config.healing = self.parameters.healing;
         let config = match self.parameters.founding {
             Some(founding) => config.with_founding(founding),
             None => config,
@@ -93,6 +96,15 @@ impl Settings {
             ("founding", "off") => self.parameters.founding = None,
             ("founding", "majority") => self.set_founding(Founding::Majority),
             ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
+            ("heal", millis) => {
+                let time = Duration::from_millis(notation::number(millis)?);
+                let healing = Healing::default().with_readmission(time, time);
+                parameters.healing = Some(healing.with_exchange_after(2 * time));
+            }
+            ("voters", count) => {
+                let healing = parameters.healing.as_mut().ok_or("heal=… comes before voters=…")?;
+                healing.voters_max = usize::try_from(notation::number(count)?).ok();
+            }
             ("lease", ppm) => {
                 let ppm = ppm.parse().map_err(|_| format!("{ppm:?}: parts per million"))?;
                 parameters.lease_drift_ppm = Some(ppm);
