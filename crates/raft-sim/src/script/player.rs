@@ -635,3 +635,7 @@ pub(super) fn opened(packet: &Packet) -> Message {
 fn ensure(is_so: bool, otherwise: &str) -> Outcome {
     if is_so { Ok(()) } else { Err(otherwise.into()) }
 }
+
+#[cfg(test)]
+#[path = "player/tests.rs"]
+mod tests;
