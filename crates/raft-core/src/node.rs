@@ -102,7 +102,7 @@ impl RaftNode {
     /// everything else: elections, memberships, replication, and snapshots, which free space.
     pub fn handle_room(&mut self, now: Time, has_room: bool) {
         self.advance(now);
-        self.state.server.has_disk_space = has_room;
+        self.state.server.host.has_disk_space = has_room;
         self.finish();
     }
 
@@ -110,7 +110,7 @@ impl RaftNode {
     /// ([`handle_room`](Self::handle_room)), such as those that free space. The host passes `None`
     /// when the reserve is used up, too.
     pub fn reserve_for(&mut self, uses_reserve: Option<fn(&[u8]) -> bool>) {
-        self.state.server.uses_reserve = uses_reserve;
+        self.state.server.host.uses_reserve = uses_reserve;
     }
 
     /// Keeps this node from leading, or allows it again. It still votes and acknowledges entries.
@@ -118,7 +118,7 @@ impl RaftNode {
     /// leader for twice the longest election timeout. As a leader it offers no snapshot, and hands
     /// over as soon as another voter is fit to lead.
     pub fn avoid_leading(&mut self, avoids: bool) {
-        self.state.server.avoids_leading = avoids;
+        self.state.server.host.avoids_leading = avoids;
         self.state.server.declined_at = None;
     }
 
@@ -128,7 +128,7 @@ impl RaftNode {
     /// commands. Entries that all followers have acknowledged count as a heartbeat, and the commit
     /// index waits longer for a message that can carry it.
     pub fn set_overloaded(&mut self, is_overloaded: bool) {
-        self.state.server.is_overloaded = is_overloaded;
+        self.state.server.host.is_overloaded = is_overloaded;
     }
 
     /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.

@@ -14,6 +14,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::apply::Applying;
 use self::repair::Repair;
 use crate::compaction::Compaction;
 use crate::forward::Forwarding;
@@ -21,13 +22,12 @@ use crate::identity::Replica;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
-    Base, Body, Entries, EntryId, Epoch, HardState, Incarnation, Index, Log, Membership, Message,
-    NodeId, Notice, Payload, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
+    Base, Body, EntryId, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId,
+    Notice, Payload, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
 };
 
 /// Figure 2's state on all servers.
 #[derive(Clone, Debug, Hash)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ServerState {
     pub(crate) me: Peer,
     pub(crate) config: RaftConfig,
@@ -38,12 +38,7 @@ pub(crate) struct ServerState {
     pub(crate) membership: Membership,
     commit_index: Index,
     last_applied: Index,
-    /// The last entry handed out to be applied.
-    apply_handed: Index,
-    apply_backlog_bytes: u64,
-    /// Loaded from the disk to be applied next.
-    apply_loaded: Entries,
-    apply_loading: bool,
+    apply: Applying,
     pub(crate) compaction: Compaction,
     base: Option<Box<Base>>,
     /// The last write that names a snapshot, while it is under way.
@@ -56,14 +51,7 @@ pub(crate) struct ServerState {
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The round time of the current leader, from its messages.
     pub(crate) broadcast_time: Duration,
-    /// Whether the disk has more free space than the group needs to keep running.
-    pub(crate) has_disk_space: bool,
-    /// Selects the commands that a leader appends also without that space.
-    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
-    /// Whether the host wants this node not to lead.
-    pub(crate) avoids_leading: bool,
-    /// Whether the host of this node is short of processor time.
-    pub(crate) is_overloaded: bool,
+    pub(crate) host: HostHints,
     /// When this node first left an election to the others, since it last heard a leader.
     pub(crate) declined_at: Option<Time>,
     /// The latest time that the host passed in.
@@ -77,6 +65,19 @@ pub(crate) struct ServerState {
     quiet: (Index, Time),
     is_commit_hint_due: bool,
     log_cache_bytes_max: u64,
+}
+
+/// What the host has said about its machine.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct HostHints {
+    /// Whether the disk has more free space than the group needs to keep running.
+    pub(crate) has_disk_space: bool,
+    /// Selects the commands that a leader appends also without that space.
+    pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
+    /// Whether the host wants this node not to lead.
+    pub(crate) avoids_leading: bool,
+    /// Whether the host of this node is short of processor time.
+    pub(crate) is_overloaded: bool,
 }
 
 impl ServerState {
@@ -108,10 +109,7 @@ impl ServerState {
             membership: log.membership(),
             commit_index: hard.commit.max(covered),
             last_applied: covered,
-            apply_handed: covered,
-            apply_backlog_bytes: 0,
-            apply_loaded: Entries::default(),
-            apply_loading: false,
+            apply: Applying::after(covered),
             compaction: Compaction::default(),
             base: created.map(Base::Created).or(dropped).map(Box::new),
             base_write: None,
@@ -119,10 +117,12 @@ impl ServerState {
             supported: Vec::new(),
             unreachable: BTreeSet::new(),
             broadcast_time: Duration::ZERO,
-            has_disk_space: true,
-            uses_reserve: None,
-            avoids_leading: false,
-            is_overloaded: false,
+            host: HostHints {
+                has_disk_space: true,
+                uses_reserve: None,
+                avoids_leading: false,
+                is_overloaded: false,
+            },
             declined_at: None,
             now,
             epoch,
@@ -156,7 +156,7 @@ impl ServerState {
 
     /// The size of the entries that were handed out to be applied and have no receipt yet.
     pub(crate) const fn apply_backlog_bytes(&self) -> u64 {
-        self.apply_backlog_bytes
+        self.apply.backlog_bytes
     }
 
     /// Moves to a higher term, which resets the vote (§5.1).
@@ -245,13 +245,13 @@ impl ServerState {
 
     /// Whether a leader may append this command, as far as its disk is concerned.
     pub(crate) fn has_disk_space_for(&self, payload: &Payload) -> bool {
-        let uses_reserve = self.uses_reserve.filter(|_| !payload.is_split());
-        self.has_disk_space || uses_reserve.is_some_and(|it| it(payload.bytes()))
+        let uses_reserve = self.host.uses_reserve.filter(|_| !payload.is_split());
+        self.host.has_disk_space || uses_reserve.is_some_and(|it| it(payload.bytes()))
     }
 
     /// Whether this node leaves elections to the other voters. A lone voter has no others.
     pub(crate) fn declines_to_campaign(&self) -> bool {
-        self.avoids_leading && !self.is_lone_voter()
+        self.host.avoids_leading && !self.is_lone_voter()
     }
 
     /// Whether this node lets one more election timeout pass. If the others elect no leader for two
@@ -265,7 +265,7 @@ impl ServerState {
     /// Whether a leader should transfer leadership to this node. Responses carry this as
     /// `has_room`.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.has_disk_space && !self.avoids_leading && !self.replica.is_set_back()
+        self.host.has_disk_space && !self.host.avoids_leading && !self.replica.is_set_back()
     }
 
     /// Whether a committed change took the vote of this node (thesis §4.2.2).

@@ -547,7 +547,7 @@ impl Leader {
         self.send_reports(state, out);
         let mut context = self.append_context(state);
         let round_trip = self.broadcast.bound();
-        if state.is_overloaded && state.config.idle_interval().is_some() {
+        if state.host.is_overloaded && state.config.idle_interval().is_some() {
             self.notice.wait_longer(state.now, context.commit, round_trip);
         }
         context.is_commit_due = !self.notice.waits(state.now, context.commit, round_trip);
@@ -567,7 +567,7 @@ impl Leader {
                     }
                     // A leader that avoids leading offers no snapshot, because its state may be
                     // wrong.
-                    Step::Offer(_) if state.avoids_leading => {}
+                    Step::Offer(_) if state.host.avoids_leading => {}
                     Step::Offer(offer) => {
                         state.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
                     }

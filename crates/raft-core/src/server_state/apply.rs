@@ -15,6 +15,23 @@ use crate::{
     SnapshotMeta,
 };
 
+/// The entries on their way to the state machine.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Applying {
+    /// The last entry that was handed out.
+    handed: Index,
+    pub(super) backlog_bytes: u64,
+    /// Loaded from the disk to be applied next.
+    loaded: Entries,
+    is_loading: bool,
+}
+
+impl Applying {
+    pub(super) fn after(handed: Index) -> Self {
+        Self { handed, ..Self::default() }
+    }
+}
+
 impl ServerState {
     /// Takes the next job for the state machine: an installed snapshot, a capture that is due, or
     /// the next committed entries. A job never contains anything that is not durable here.
@@ -26,10 +43,10 @@ impl ServerState {
                 return None;
             }
             let snapshot = *self.compaction.restore().take()?;
-            self.apply_handed = covered;
+            self.apply.handed = covered;
             // A load that was under way when the log was replaced may have brought entries from
             // before the snapshot.
-            self.apply_loaded = Entries::default();
+            self.apply.loaded = Entries::default();
             return Some(ApplyJob::Restore(Restore { snapshot }));
         }
         if let Some(capture) = self.take_capture() {
@@ -37,16 +54,16 @@ impl ServerState {
         }
         let limits = &self.config.limits;
         let upto = self.commit_index.min(durable).min(self.log.intact());
-        let full = self.apply_backlog_bytes >= limits.apply_backlog_bytes_max;
-        mark!("apply-backlog-full", full && self.apply_handed < upto);
-        if self.apply_handed >= upto || full {
+        let full = self.apply.backlog_bytes >= limits.apply_backlog_bytes_max;
+        mark!("apply-backlog-full", full && self.apply.handed < upto);
+        if self.apply.handed >= upto || full {
             return None;
         }
-        let first = self.apply_handed.next();
-        let upto = upto.min(Compaction::boundary(self.apply_handed, &self.config.snapshots));
+        let first = self.apply.handed.next();
+        let upto = upto.min(Compaction::boundary(self.apply.handed, &self.config.snapshots));
         let entries = match self.log.entries(first, upto, limits.apply_bytes_max) {
             Cached::Entries(entries) => entries,
-            Cached::OnDisk if !self.apply_loaded.is_empty() => mem::take(&mut self.apply_loaded),
+            Cached::OnDisk if !self.apply.loaded.is_empty() => mem::take(&mut self.apply.loaded),
             Cached::OnDisk => {
                 self.load_for_apply(first, upto, out);
                 return None;
@@ -57,11 +74,11 @@ impl ServerState {
     }
 
     fn load_for_apply(&mut self, first: Index, upto: Index, out: &mut Outbox) {
-        if self.apply_loading {
+        if self.apply.is_loading {
             return;
         }
         mark!("load-for-apply");
-        self.apply_loading = true;
+        self.apply.is_loading = true;
         let bytes_max = self.config.limits.apply_bytes_max;
         out.load(Load { range: first..upto.next(), bytes_max, purpose: LoadPurpose::Apply });
     }
@@ -70,8 +87,8 @@ impl ServerState {
         assert!(entries[0].id.index == first, "entries are applied in order and without gaps");
         let last = entries.last().expect("it is not empty").id.index;
         let cost = entries.cost();
-        self.apply_handed = last;
-        self.apply_backlog_bytes += cost;
+        self.apply.handed = last;
+        self.apply.backlog_bytes += cost;
         self.compaction.handed(last, cost, &self.config.snapshots);
         let tickets = self.log.take_tickets(last);
         self.log.evict(self.log_cache_bytes_max, last);
@@ -80,7 +97,7 @@ impl ServerState {
 
     /// A snapshot of everything handed out so far, if it is due.
     fn take_capture(&mut self) -> Option<Capture> {
-        let (last, handed) = (self.log.snapshot(), self.apply_handed);
+        let (last, handed) = (self.log.snapshot(), self.apply.handed);
         let is_due = self.compaction.is_due(self.now, last, handed, &self.config.snapshots);
         if !is_due || !self.is_snapshot_recorded() {
             return None;
@@ -153,7 +170,7 @@ impl ServerState {
         }
         out.forget_promises();
         self.base = Some(Box::new(base));
-        self.apply_loaded = Entries::default();
+        self.apply.loaded = Entries::default();
         self.compaction.must_restore(snapshot);
         self.compaction.forget(covered.index);
         self.adopt_membership(out);
@@ -171,7 +188,7 @@ impl ServerState {
             out.notice(Notice::Dropped { ticket });
         }
         self.base = Some(Box::new(self.log.compact(snapshot.clone(), covered.index)));
-        self.apply_loaded = Entries::default();
+        self.apply.loaded = Entries::default();
         self.compaction.must_restore(snapshot);
         self.compaction.forget(covered.index);
         self.advance_commit(covered.index, out);
@@ -180,17 +197,17 @@ impl ServerState {
     /// Keeps loaded entries for [`take_apply`](Self::take_apply), if they are still the next to
     /// apply.
     pub(crate) fn loaded_for_apply(&mut self, entries: Entries) {
-        self.apply_loading = false;
-        if entries.first().is_some_and(|entry| entry.id.index == self.apply_handed.next()) {
-            self.apply_loaded = entries;
+        self.apply.is_loading = false;
+        if entries.first().is_some_and(|entry| entry.id.index == self.apply.handed.next()) {
+            self.apply.loaded = entries;
         }
     }
 
     pub(crate) fn finish_apply(&mut self, applied: Applied) {
         let EntryId { index, .. } = applied.last;
         assert!(index > self.last_applied, "receipts come back in the order of the jobs");
-        assert!(index <= self.apply_handed, "only what was handed out is applied");
+        assert!(index <= self.apply.handed, "only what was handed out is applied");
         self.last_applied = index;
-        self.apply_backlog_bytes -= applied.cost;
+        self.apply.backlog_bytes -= applied.cost;
     }
 }

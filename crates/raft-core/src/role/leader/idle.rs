@@ -47,7 +47,7 @@ impl Leader {
         let Some(idle) = state.config.idle_interval() else { return state.now.after(usual) };
         let longest = overloaded_interval(state);
         let interval = match self.idle.rounds {
-            0 if state.is_overloaded => longest,
+            0 if state.host.is_overloaded => longest,
             // While rounds are unanswered the interval grows, because more heartbeats would only
             // delay the responses further.
             0 => {
@@ -67,7 +67,7 @@ impl Leader {
     pub(super) fn spare_heartbeat(&mut self, state: &ServerState) -> bool {
         let (last, appended_at) = (state.log.last().index, self.idle.appended_at);
         let due = aligned(appended_at, overloaded_interval(state));
-        let is_spared = state.is_overloaded
+        let is_spared = state.host.is_overloaded
             && state.config.idle_interval().is_some()
             && due > state.now
             && state.commit_index() == last
