@@ -8,14 +8,11 @@
 //! * `leader.rs`: a follower compares its log with that of a leader before it takes entries.
 //! * `removal.rs`: a replica finds out that it was removed.
 //! * `trouble.rs`: what the operator has to know.
-//!
-//! What a replica must remember about itself is its *note*: a [`Base::Created`] whose id is the
-//! floor of the replica.
-//!
-//! [`Base::Created`]: crate::Base::Created
+//! * `note.rs`: what a replica must remember about itself.
 
 mod founding;
 mod leader;
+mod note;
 mod removal;
 pub(crate) mod report;
 mod trouble;
@@ -27,34 +24,29 @@ pub use self::founding::Founding;
 pub use self::trouble::{Extent, Trouble};
 
 use self::founding::Founder;
+use self::note::ReplicaNote;
 use self::removal::Removal;
-use self::report::{Offer, Report};
+use self::report::{Nonce, Offer, Report};
 use crate::membership::Standing;
 use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Incarnation, Index, Membership, Message,
-    NodeId, Peer, Restored, SnapshotMeta, Term, Time,
+    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Incarnation, Membership, Message, NodeId,
+    Peer, Restored, SnapshotMeta, Term, Time,
 };
 
 /// What a replica knows about itself and its peers, beyond Figure 2.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Replica {
-    /// The replica votes as if its log reached this entry, and does not campaign before it does. It
-    /// is zero for a founder.
-    floor: EntryId,
-    standing: Standing,
-    /// The history that admitted this replica, whose log may not reach that far yet.
-    admitted_by: Option<Arc<History>>,
+    note: ReplicaNote,
     /// Whether the disk has a term but nothing else, which shows that this node was in the group
     /// before.
     has_returned: bool,
     /// Whether the note has changed since it was last handed to a write.
     is_note_due: bool,
-    /// A random number that requests for reports carry. A report that repeats it was made after
-    /// this process started.
-    nonce: Term,
+    /// The nonce of this process. A report that repeats it was made after the process started.
+    nonce: Nonce,
     session: Option<FollowedLeader>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
@@ -86,8 +78,8 @@ struct FollowedLeader {
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Known {
     incarnation: Incarnation,
-    /// The nonce of the process that reported, or zero for a peer of version 0.1.
-    process: Term,
+    /// The nonce of the process that reported, or `None` for a peer of version 0.1.
+    process: Option<Nonce>,
     heard_at: Time,
     term: Term,
     extent: Extent,
@@ -134,16 +126,14 @@ const RECHECK_TIMEOUTS: u32 = 2;
 const KNOWN_MAX: usize = 128;
 
 impl Replica {
-    pub(crate) fn new(restored: &Restored, nonce: u64, now: Time) -> Self {
+    pub(crate) fn new(restored: &Restored, nonce: Nonce, now: Time) -> Self {
         let note = restored.created.as_ref();
         let is_empty = note.is_none() && restored.last == EntryId::ZERO;
         Self {
-            floor: restored.floor(),
-            standing: note.map_or(Standing::Sound, |note| note.standing),
-            admitted_by: note.and_then(|note| note.history.clone()),
+            note: note.map(ReplicaNote::decode).unwrap_or_default(),
             has_returned: is_empty && restored.hard_state.term > Term::ZERO,
             is_note_due: false,
-            nonce: Term::new(nonce | 1),
+            nonce,
             session: None,
             readmitted_by: None,
             known: NodeMap::new(),
@@ -157,11 +147,11 @@ impl Replica {
     }
 
     pub(crate) const fn floor(&self) -> EntryId {
-        self.floor
+        self.note.floor
     }
 
     pub(crate) const fn standing(&self) -> Standing {
-        self.standing
+        self.note.standing
     }
 
     pub(crate) const fn is_note_due(&self) -> bool {
@@ -170,11 +160,11 @@ impl Replica {
 
     /// Whether this replica holds committed entries that its group has lost.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.standing == Standing::Diverged
+        self.note.standing == Standing::Diverged
     }
 
     pub(crate) fn is_set_back(&self) -> bool {
-        self.standing == Standing::SetBack
+        self.note.standing == Standing::SetBack
     }
 
     /// Marks the peer's report as outdated, because the peer may come back as another version.
@@ -211,13 +201,13 @@ impl ServerState {
     }
 
     fn history(&self) -> Option<&Arc<History>> {
-        self.membership.history.as_ref().or(self.replica.admitted_by.as_ref())
+        self.membership.history.as_ref().or(self.replica.note.admitted_by.as_ref())
     }
 
     /// Whether the history of this replica is committed. Before that, a leader may replace it.
     fn has_committed_history(&self) -> bool {
         let is_committed = |history: &Arc<History>| history.since.index <= self.commit_index();
-        self.replica.admitted_by.is_some() || self.history().is_some_and(is_committed)
+        self.replica.note.admitted_by.is_some() || self.history().is_some_and(is_committed)
     }
 
     pub(crate) fn committed_history(&self) -> Option<HistoryId> {
@@ -226,7 +216,7 @@ impl ServerState {
 
     /// Whether this replica has no entry, and no leader has admitted it.
     fn is_empty(&self) -> bool {
-        self.log.last() == EntryId::ZERO && self.replica.floor == EntryId::ZERO
+        self.log.last() == EntryId::ZERO && self.replica.note.floor == EntryId::ZERO
     }
 
     /// The entry that the first leader finds in the log: that of a backup, or none.
@@ -236,8 +226,8 @@ impl ServerState {
     }
 
     /// Whether this replica has nothing from any leader: it is empty, or was just restored.
-    fn is_unled(&self) -> bool {
-        self.log.last() == self.origin() && self.replica.floor == EntryId::ZERO
+    fn is_at_origin(&self) -> bool {
+        self.log.last() == self.origin() && self.replica.note.floor == EntryId::ZERO
     }
 
     /// The last entry that is known to be committed.
@@ -248,9 +238,9 @@ impl ServerState {
 
     /// Whether this replica knows all that it once promised, and may therefore campaign.
     pub(crate) fn has_voice(&self) -> bool {
-        self.replica.standing == Standing::Sound
-            && self.log.last() >= self.replica.floor
-            && (!self.is_unled() || self.may_found())
+        self.replica.note.standing == Standing::Sound
+            && self.log.last() >= self.replica.note.floor
+            && (!self.is_at_origin() || self.may_found())
     }
 
     /// Whether this replica may vote for a candidate whose log ends with `last`, as far as its own
@@ -260,9 +250,9 @@ impl ServerState {
             let known = self.replica.known.get(&candidate);
             known.is_some_and(|it| it.counts_on_me && it.records == Some(self.me.incarnation))
         };
-        self.replica.standing == Standing::Sound
-            && last >= self.replica.floor
-            && (!self.is_unled()
+        self.replica.note.standing == Standing::Sound
+            && last >= self.replica.note.floor
+            && (!self.is_at_origin()
                 || self.may_found()
                 || is_counted_on()
                 || self.finishes_founding(last))
@@ -327,13 +317,13 @@ impl ServerState {
             return;
         }
         self.replica.asked_at.insert(to, now);
-        self.send_report(out, to, Term::ZERO, None);
+        self.send_report(out, to, None, None);
         self.request_report(out, to, self.replica.nonce);
     }
 
     /// Sends a request that a peer answers with its report and this nonce.
-    pub(crate) fn request_report(&self, out: &mut Outbox, to: NodeId, nonce: Term) {
-        let request = FetchEntry { id: EntryId::new(nonce, Index::ZERO) };
+    pub(crate) fn request_report(&self, out: &mut Outbox, to: NodeId, nonce: Nonce) {
+        let request = FetchEntry { id: nonce.to_entry() };
         self.send_termless(out, to, Epoch::ZERO, Body::FetchEntry(request));
     }
 
@@ -354,13 +344,13 @@ impl ServerState {
         }
     }
 
-    /// Sends the report of this replica. `nonce` is that of the request, or zero if there was none.
+    /// Sends the report of this replica. `nonce` is that of the request, if there was one.
     /// A leader adds its `offer` to the receiver.
     pub(crate) fn send_report(
         &self,
         out: &mut Outbox,
         to: NodeId,
-        nonce: Term,
+        nonce: Option<Nonce>,
         offer: Option<(Epoch, Offer)>,
     ) {
         let settled = self.log.membership_at(self.commit_index()).filter(|it| !it.is_empty());
@@ -376,11 +366,11 @@ impl ServerState {
             committed: self.committed(),
             last: self.log.last(),
             membership,
-            standing: self.replica.standing,
+            standing: self.replica.note.standing,
             nonce: self.replica.nonce,
             has_committed_history: self.has_committed_history(),
             accepts_history: self.accepts_history(),
-            may_found: self.is_unled() && !self.membership.is_empty(),
+            is_at_origin: self.is_at_origin() && !self.membership.is_empty(),
             objects_to_founding: self.config.founding == Some(Founding::OnRequest),
             lacks_quorum: self.lost_voters().is_some(),
             takes_you_for_foreign: self.replica.known.get(&to).is_some_and(|it| it.is_foreign),
@@ -404,10 +394,10 @@ impl ServerState {
         out: &mut Outbox,
         from: Peer,
         epoch: Epoch,
-        nonce: Term,
+        nonce: Option<Nonce>,
         report: &Report,
     ) -> bool {
-        let is_answer = nonce == self.replica.nonce;
+        let is_answer = nonce == Some(self.replica.nonce);
         let leads = report.offer.is_some() && report.term >= self.term();
         let may_take = self.may_take(report);
         let is_foreign = !may_take && (leads || !self.may_give(report));
@@ -416,15 +406,16 @@ impl ServerState {
         let was_founder = before.is_some_and(|known| known.may_found);
         let known = Known {
             incarnation: from.incarnation,
-            process: report.nonce,
+            process: Some(report.nonce),
             heard_at: self.now,
             term: report.term,
             extent: Extent::new(report.membership.history(), report.committed, report.last),
             is_current: is_answer
-                || before.is_some_and(|known| known.is_current && known.process == report.nonce),
+                || before
+                    .is_some_and(|known| known.is_current && known.process == Some(report.nonce)),
             accepts_history: report.accepts_history,
-            is_unled: report.may_found,
-            may_found: report.may_found && (is_answer || was_founder),
+            is_unled: report.is_at_origin,
+            may_found: report.is_at_origin && (is_answer || was_founder),
             objects_to_founding: report.objects_to_founding,
             records: report.membership.recorded(self.me.node),
             counts_on_me: report.membership.is_voter(self.me.node),
@@ -435,7 +426,7 @@ impl ServerState {
             lacks_quorum: report.lacks_quorum,
         };
         self.remember(from.node, known);
-        if self.is_unled() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
+        if self.is_at_origin() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
             self.ask_for_report(out, from.node);
         }
         if !may_take || self.replica.has_diverged() {
@@ -452,13 +443,13 @@ impl ServerState {
 
     /// Records a peer of version 0.1, which answers a request for a report by saying that it has no
     /// entry zero.
-    pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Term) {
-        if nonce != self.replica.nonce {
+    pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Option<Nonce>) {
+        if nonce != Some(self.replica.nonce) {
             return;
         }
         let known = Known {
             incarnation: from.incarnation,
-            process: Term::ZERO,
+            process: None,
             heard_at: self.now,
             term,
             extent: Extent::default(),
@@ -544,22 +535,6 @@ impl ServerState {
             self.has_committed_history() && snapshot.membership.history().is_some_and(is_other);
         let is_contradicted = is_ahead && self.is_contradicted_by(&snapshot.membership);
         !(is_foreign || is_contradicted || self.replica.has_diverged())
-    }
-
-    /// The note of this replica, if it has to be written.
-    pub(crate) fn take_note(&mut self) -> Option<Membership> {
-        // Version 0.1 cannot replay a log with a note.
-        let is_held_back = self.config.allows_downgrade && self.history().is_none();
-        if !core::mem::take(&mut self.replica.is_note_due) || is_held_back {
-            return None;
-        }
-        // The note takes the place of the initial membership on the disk.
-        let initial = self.log.memberships().first().filter(|first| first.id() == EntryId::ZERO);
-        let members = initial.map(|initial| initial.members.clone()).unwrap_or_default();
-        let mut note = Membership::bootstrap(members).brought_by(self.replica.floor);
-        note.history.clone_from(&self.replica.admitted_by);
-        note.standing = self.replica.standing;
-        Some(note)
     }
 
     /// Whether every member has said that it reads memberships with a history. The leader asks

@@ -35,7 +35,7 @@ pub struct Membership {
     pub(crate) history: Option<Arc<History>>,
     /// The entry of the last change, if a new leader only repeats the members.
     pub(crate) restates: Option<EntryId>,
-    /// Differs from the default only in the note of a replica (`identity.rs`).
+    /// Differs from the default only in the note of a replica (`identity/note.rs`).
     pub(crate) standing: Standing,
 }
 

@@ -19,6 +19,7 @@ use self::repair::Repair;
 use crate::compaction::Compaction;
 use crate::forward::Forwarding;
 use crate::identity::Replica;
+use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
@@ -97,7 +98,7 @@ impl ServerState {
         let (hard, covered) = (restored.hard_state, restored.covered().index);
         // The nonce has its own generator, so that a seed gives the same timeouts as in version
         // 0.1.
-        let replica = Replica::new(&restored, Rng::new(!config.seed).next_u64(), now);
+        let replica = Replica::new(&restored, Nonce::draw(&mut Rng::new(!config.seed)), now);
         let mut log = Log::new(restored, created.clone());
         let dropped = log.drop_covered_missing();
         // Epochs must differ from those before a restart.
@@ -169,7 +170,7 @@ impl ServerState {
 
     /// §5.2: at most one vote a term, first come, first served.
     pub(crate) fn vote_for(&mut self, node: NodeId) {
-        assert!(self.may_vote_for(node), "one vote a term");
+        assert!(self.is_vote_free_for(node), "one vote a term");
         self.hard.voted_for = Some(node);
     }
 
@@ -179,7 +180,7 @@ impl ServerState {
         (self.hard.term, self.hard.voted_for) = (term, voted_for);
     }
 
-    pub(crate) fn may_vote_for(&self, node: NodeId) -> bool {
+    pub(crate) fn is_vote_free_for(&self, node: NodeId) -> bool {
         self.hard.voted_for.is_none_or(|voted| voted == node)
     }
 

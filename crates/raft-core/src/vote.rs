@@ -83,8 +83,8 @@ pub(crate) fn on_request_vote(
     epoch: Epoch,
     last: EntryId,
 ) -> bool {
-    mark!("vote-already-given", !state.may_vote_for(from));
-    let free = state.may_vote_for(from) && state.may_vote(from, last);
+    mark!("vote-already-given", !state.is_vote_free_for(from));
+    let free = state.is_vote_free_for(from) && state.may_vote(from, last);
     let granted = is_voting_member(state) && free && is_up_to_date(state, last);
     let response = Body::RequestVoteResponse(RequestVoteResponse { granted });
     if granted {

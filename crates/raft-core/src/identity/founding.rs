@@ -53,7 +53,7 @@ impl Founder {
 impl ServerState {
     /// Whether this replica is an empty or restored initial member that asks before it founds.
     pub(super) fn is_founder(&self) -> bool {
-        self.is_unled() && self.config.founding.is_some() && !self.membership.is_empty()
+        self.is_at_origin() && self.config.founding.is_some() && !self.membership.is_empty()
     }
 
     /// Whether this empty replica may elect the first leader of its group.

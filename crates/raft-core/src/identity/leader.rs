@@ -60,7 +60,7 @@ impl ServerState {
             && report.membership.history().is_some()
             && self.log.last() < report.membership.last_change();
         let awaits_admission =
-            (self.is_unled() || may_return) && !(is_listed && report.lists_you == Some(true));
+            (self.is_at_origin() || may_return) && !(is_listed && report.lists_you == Some(true));
         if awaits_admission || recorded.is_some_and(|disk| disk != self.me.incarnation) {
             return false;
         }
@@ -76,15 +76,15 @@ impl ServerState {
         if self.is_empty() && floor != EntryId::ZERO {
             mark!("replica-admitted");
             let history = report.membership.history().filter(|_| report.has_committed_history);
-            self.replica.admitted_by = history.map(|history| Arc::new(history.name_only()));
+            self.replica.note.admitted_by = history.map(|history| Arc::new(history.name_only()));
             self.raise_floor(floor);
         }
-        if may_return && floor > self.log.last().max(self.replica.floor) {
+        if may_return && floor > self.log.last().max(self.replica.note.floor) {
             self.raise_floor(floor);
         }
         if has_lost {
             mark!("disk-went-back");
-            self.replica.standing = Standing::SetBack;
+            self.replica.note.standing = Standing::SetBack;
             self.raise_floor(floor);
         }
         if self.replica.is_set_back() {
@@ -92,7 +92,7 @@ impl ServerState {
             self.replica.readmitted_by = ours.map(|readmission| readmission.entry);
             if ours.is_none() {
                 self.replica.session = None;
-                self.send_report(out, leader.node, Term::ZERO, None);
+                self.send_report(out, leader.node, None, None);
                 return false;
             }
         }
@@ -102,7 +102,7 @@ impl ServerState {
         if self.replica.session.replace(session) != Some(session)
             && (recorded.is_none() || report.membership.history().is_none())
         {
-            self.send_report(out, leader.node, Term::ZERO, None);
+            self.send_report(out, leader.node, None, None);
         }
         true
     }
@@ -117,11 +117,6 @@ impl ServerState {
                 || is_comparable && !self.log.holds(acknowledged))
     }
 
-    fn raise_floor(&mut self, floor: EntryId) {
-        self.replica.floor = self.replica.floor.max(floor);
-        self.replica.is_note_due = true;
-    }
-
     /// A replica whose disk went back votes again once it has the entry that readmits it, and the
     /// other voters have committed that entry.
     pub(crate) fn end_readmission(&mut self) {
@@ -133,7 +128,7 @@ impl ServerState {
             let session = self.replica.session;
             if session.is_some_and(|it| it.term == entry.term && it.term == self.term()) {
                 mark!("readmitted-after-going-back");
-                self.replica.standing = Standing::Sound;
+                self.replica.note.standing = Standing::Sound;
                 self.raise_floor(entry);
             }
         }
@@ -143,9 +138,9 @@ impl ServerState {
     /// This replica keeps them, since it may have their only copy.
     pub(crate) fn diverge(&mut self, out: &mut Outbox, leader: NodeId) {
         mark!("committed-entries-lost");
-        self.replica.standing = Standing::Diverged;
+        self.replica.note.standing = Standing::Diverged;
         self.replica.session = None;
         self.raise_floor(self.log.last());
-        self.send_report(out, leader, Term::ZERO, None);
+        self.send_report(out, leader, None, None);
     }
 }

@@ -43,7 +43,8 @@ impl ServerState {
         let settled = self.log.membership_at(self.commit_index());
         let excluding = settled.filter(|settled| !lists_me(settled)).map(Membership::id);
         let removal = &self.replica.removal;
-        let listed_at = removal.listed_at.max(self.replica.floor).max(listing.unwrap_or_default());
+        let listed_at =
+            removal.listed_at.max(self.replica.note.floor).max(listing.unwrap_or_default());
         let unlisted_at = removal.unlisted_at.max(excluding.unwrap_or_default());
         let is_unlisted =
             unlisted_at > listed_at && !self.is_empty() && !self.replica.has_diverged();

@@ -5,13 +5,40 @@
 //! such entry. `docs/internals/WIRE_FORMAT.md` has the bytes.
 
 use alloc::sync::Arc;
+use core::num::NonZeroU64;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{CodecError, Reader, put_id, put_membership, put_varint};
 use crate::codec::{take_id, take_membership};
 use crate::membership::Standing;
+use crate::rng::Rng;
 use crate::{Body, EntryId, FetchEntryResponse, Found, History, Index, Membership, Payload, Term};
+
+/// A random number that a request for a report carries. A report that repeats it was made after it
+/// was drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Nonce(NonZeroU64);
+
+impl Nonce {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        Self(NonZeroU64::MIN | rng.next_u64())
+    }
+
+    /// The nonce in the id of entry zero, if there is one.
+    pub(crate) fn of(entry: EntryId) -> Option<Self> {
+        Self::decode(entry.term.get())
+    }
+
+    /// The id of entry zero that carries this nonce.
+    pub(super) const fn to_entry(self) -> EntryId {
+        EntryId::new(Term::new(self.0.get()), Index::ZERO)
+    }
+
+    fn decode(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(Self)
+    }
+}
 
 /// What a replica says about itself to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,12 +51,12 @@ pub(crate) struct Report {
     pub(crate) membership: Membership,
     pub(crate) standing: Standing,
     /// The random number of the sender's process.
-    pub(crate) nonce: Term,
+    pub(crate) nonce: Nonce,
     /// Whether the history of the membership is committed.
     pub(crate) has_committed_history: bool,
     pub(crate) accepts_history: bool,
-    /// Whether the sender is an empty initial member.
-    pub(crate) may_found: bool,
+    /// Whether the sender is an initial member that has nothing from a leader.
+    pub(crate) is_at_origin: bool,
     /// Whether the sender's application has not allowed a founding.
     pub(crate) objects_to_founding: bool,
     /// Whether too many of the sender's voters came back empty for the rest to be a quorum.
@@ -55,7 +82,7 @@ pub(crate) struct Offer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Readmission {
     /// The nonce of the follower's process that reported the loss.
-    pub(crate) nonce: Term,
+    pub(crate) nonce: Nonce,
     pub(crate) entry: EntryId,
 }
 
@@ -68,16 +95,17 @@ impl Report {
     }
 
     /// Encodes the report as the response to the request with this nonce.
-    pub(super) fn into_body(self, nonce: Term) -> Body {
+    pub(super) fn into_body(self, nonce: Option<Nonce>) -> Body {
         let found = Found::Entry(Payload::command(self.encode()));
-        Body::FetchEntryResponse(FetchEntryResponse { id: EntryId::new(nonce, Index::ZERO), found })
+        let id = nonce.map_or(EntryId::ZERO, Nonce::to_entry);
+        Body::FetchEntryResponse(FetchEntryResponse { id, found })
     }
 
     fn encode(&self) -> Bytes {
         let flags = [
             self.has_committed_history,
             self.accepts_history,
-            self.may_found,
+            self.is_at_origin,
             self.lacks_quorum,
             self.takes_you_for_foreign,
             self.lists_you == Some(true),
@@ -91,13 +119,13 @@ impl Report {
         out.put_u8(VERSION);
         put_varint(&mut out, flags.iter().rfold(0, |bits, flag| bits << 1 | u64::from(*flag)));
         put_varint(&mut out, self.term.get());
-        put_varint(&mut out, self.nonce.get());
+        put_varint(&mut out, self.nonce.0.get());
         put_id(&mut out, self.committed);
         put_id(&mut out, self.last);
         put_membership(&self.membership, &mut out);
         if let Some(offer) = self.offer {
             put_id(&mut out, offer.acknowledged);
-            put_varint(&mut out, offer.readmission.map_or(0, |it| it.nonce.get()));
+            put_varint(&mut out, offer.readmission.map_or(0, |it| it.nonce.0.get()));
             put_id(&mut out, offer.readmission.map_or(EntryId::ZERO, |it| it.entry));
         }
         out.freeze()
@@ -117,9 +145,10 @@ impl Report {
         if term.get() > u64::MAX / 2 {
             return Err(CodecError::Invalid("report term", term.get()));
         }
+        let nonce = Nonce::decode(reader.varint("report nonce")?);
         Ok(Self {
             term,
-            nonce: Term::new(reader.varint("report nonce")?),
+            nonce: nonce.ok_or(CodecError::Invalid("report nonce", 0))?,
             committed: take_id(&mut reader)?,
             last: take_id(&mut reader)?,
             membership: take_membership(&mut reader)?,
@@ -127,7 +156,7 @@ impl Report {
             standing: Standing::from_flags(flag(8), flag(9)),
             has_committed_history: flag(0),
             accepts_history: flag(1),
-            may_found: flag(2),
+            is_at_origin: flag(2),
             objects_to_founding: flag(10),
             lacks_quorum: flag(3),
             takes_you_for_foreign: flag(4),
@@ -138,8 +167,9 @@ impl Report {
 
 fn take_offer(reader: &mut Reader) -> Result<Offer, CodecError> {
     let acknowledged = take_id(reader)?;
-    let nonce = Term::new(reader.varint("readmission nonce")?);
+    let nonce = Nonce::decode(reader.varint("readmission nonce")?);
     let entry = take_id(reader)?;
-    let readmission = (entry != EntryId::ZERO).then_some(Readmission { nonce, entry });
+    let readmission =
+        nonce.filter(|_| entry != EntryId::ZERO).map(|nonce| Readmission { nonce, entry });
     Ok(Offer { acknowledged, readmission })
 }

@@ -275,7 +275,7 @@ impl ServerState {
         let known = || self.replica.known.iter().filter(|(_, known)| !known.is_foreign);
         let empty = if let Some(lost) = self.lost_voters() {
             lost
-        } else if self.is_unled() {
+        } else if self.is_at_origin() {
             known().find(|(_, known)| known.lacks_quorum)?;
             let peers = known().filter(|(_, known)| known.extent.last <= self.origin());
             let mut empty: Vec<_> = peers.map(|(node, _)| *node).chain([self.me.node]).collect();

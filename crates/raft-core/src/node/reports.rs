@@ -2,7 +2,7 @@
 //! term, and are accepted also from disks that the protocol refuses.
 
 use super::RaftNode;
-use crate::identity::report::Report;
+use crate::identity::report::{Nonce, Report};
 use crate::role::Role;
 use crate::role::transition::Transition;
 use crate::{Body, Epoch, Found, Index, Message, Peer, RoleCause, Term};
@@ -14,10 +14,10 @@ impl RaftNode {
         let from = message.from;
         match &message.body {
             Body::FetchEntry(request) if request.id.index == Index::ZERO => {
-                self.on_report_request(from, request.id.term);
+                self.on_report_request(from, Nonce::of(request.id));
             }
             Body::FetchEntryResponse(response) if response.id.index == Index::ZERO => {
-                let nonce = response.id.term;
+                let nonce = Nonce::of(response.id);
                 match &response.found {
                     Found::Entry(payload) => match Report::decode(payload.bytes().clone()) {
                         Ok(report) => self.on_report(from, message.epoch, nonce, &report),
@@ -34,7 +34,7 @@ impl RaftNode {
         true
     }
 
-    fn on_report_request(&mut self, requester: Peer, nonce: Term) {
+    fn on_report_request(&mut self, requester: Peer, nonce: Option<Nonce>) {
         let (state, role) = self.state.split();
         let offer = match role {
             Role::Leader(leader) => leader.on_report_request(state, &mut self.out, requester),
@@ -43,14 +43,16 @@ impl RaftNode {
         state.send_report(&mut self.out, requester.node, nonce, offer);
     }
 
-    fn on_report(&mut self, from: Peer, epoch: Epoch, nonce: Term, report: &Report) {
+    fn on_report(&mut self, from: Peer, epoch: Epoch, nonce: Option<Nonce>, report: &Report) {
         let (state, role) = self.state.split();
         let is_outdated = state.founds_with_earlier_disk_of(from);
         let follows = state.on_report(&mut self.out, from, epoch, nonce, report);
         match role {
             Role::Leader(leader) => {
                 leader.on_report(state, from, report);
-                leader.readmit(state, &mut self.out, from, nonce);
+                if let Some(nonce) = nonce {
+                    leader.readmit(state, &mut self.out, from, nonce);
+                }
             }
             Role::Candidate(_) if is_outdated => {
                 self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });

@@ -11,11 +11,10 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use super::Leader;
+use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{
-    Change, ChangeRequest, Decision, Healing, NodeId, Notice, Peer, Promotion, Term, Time,
-};
+use crate::{Change, ChangeRequest, Decision, Healing, NodeId, Notice, Peer, Promotion, Time};
 
 /// What a leader remembers for its repairs.
 #[derive(Clone, Debug, Default, Hash)]
@@ -31,7 +30,7 @@ struct Silence {
     since: Time,
     /// The nonce with which the leader asks for another disk, once the silence is long enough. Only
     /// a disk that ran after that can repeat it.
-    nonce: Option<Term>,
+    nonce: Option<Nonce>,
 }
 
 /// The interval between readmissions of one member doubles at most this often.
@@ -50,8 +49,7 @@ impl Leader {
                 before.get(&node).copied().unwrap_or(Silence { since: now, nonce: None });
             let is_recorded = state.membership.recorded(node).is_some();
             if is_recorded && now.since(silence.since) >= healing.readmit_after {
-                let nonce =
-                    *silence.nonce.get_or_insert_with(|| Term::new(state.rng.next_u64() | 1));
+                let nonce = *silence.nonce.get_or_insert_with(|| Nonce::draw(&mut state.rng));
                 state.request_report(out, node, nonce);
             }
             self.healer.silent.insert(node, silence);
@@ -81,7 +79,7 @@ impl Leader {
         state: &mut ServerState,
         out: &mut Outbox,
         from: Peer,
-        nonce: Term,
+        nonce: Nonce,
     ) {
         let Peer { node, incarnation } = from;
         let Some(healing) = state.healing() else { return };

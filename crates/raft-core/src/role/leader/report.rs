@@ -7,7 +7,7 @@ use crate::identity::report::{Offer, Readmission, Report};
 use crate::membership::Standing;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{EntryId, Epoch, NodeId, Payload, Peer, Term};
+use crate::{EntryId, Epoch, NodeId, Payload, Peer};
 
 impl Leader {
     /// Handles a request for the report. Returns the offer to the requester, if this leader
@@ -55,7 +55,7 @@ impl Leader {
             if progress.take_is_new()
                 && (state.compares_histories() || progress.readmission.is_some())
             {
-                state.send_report(out, *peer, Term::ZERO, Some(progress.to_offer(state)));
+                state.send_report(out, *peer, None, Some(progress.to_offer(state)));
             }
         }
     }

@@ -1,0 +1,51 @@
+//! `ReplicaNote`: what a replica must remember about itself.
+//!
+//! The log has no record of its own for a note. So it is stored as a `Base::Created`, in the place
+//! of the initial membership, and the id of that membership is the floor.
+
+use alloc::sync::Arc;
+
+use crate::membership::Standing;
+use crate::server_state::ServerState;
+use crate::{EntryId, History, Membership};
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct ReplicaNote {
+    /// The replica votes as if its log reached this entry, and does not campaign before it does. It
+    /// is zero for a founder.
+    pub(super) floor: EntryId,
+    pub(super) standing: Standing,
+    /// The history that admitted this replica, whose log may not reach that far yet.
+    pub(super) admitted_by: Option<Arc<History>>,
+}
+
+impl ReplicaNote {
+    pub(super) fn decode(stored: &Membership) -> Self {
+        Self { floor: stored.id(), standing: stored.standing, admitted_by: stored.history.clone() }
+    }
+
+    fn encode(&self, initial: Option<&Membership>) -> Membership {
+        let members = initial.map(|initial| initial.members.clone()).unwrap_or_default();
+        let mut stored = Membership::bootstrap(members).brought_by(self.floor);
+        (stored.history, stored.standing) = (self.admitted_by.clone(), self.standing);
+        stored
+    }
+}
+
+impl ServerState {
+    pub(super) fn raise_floor(&mut self, floor: EntryId) {
+        self.replica.note.floor = self.replica.note.floor.max(floor);
+        self.replica.is_note_due = true;
+    }
+
+    /// The note of this replica, if it has to be written.
+    pub(crate) fn take_note(&mut self) -> Option<Membership> {
+        // Version 0.1 cannot replay a log with a note.
+        let is_held_back = self.config.allows_downgrade && self.history().is_none();
+        if !core::mem::take(&mut self.replica.is_note_due) || is_held_back {
+            return None;
+        }
+        let initial = self.log.memberships().first().filter(|first| first.id() == EntryId::ZERO);
+        Some(self.replica.note.encode(initial))
+    }
+}
