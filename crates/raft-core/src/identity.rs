@@ -9,13 +9,17 @@
 //! * `removal.rs`: a replica finds out that it was removed.
 //! * `trouble.rs`: what the operator has to know.
 //! * `note.rs`: what a replica must remember about itself.
+//! * `peer_view.rs`: what it knows of its peers.
+//! * `version_0_1.rs`: peers that send no report, and groups without a history.
 
 mod founding;
 mod leader;
 mod note;
+mod peer_view;
 mod removal;
 pub(crate) mod report;
 mod trouble;
+mod version_0_1;
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -25,6 +29,7 @@ pub use self::trouble::{Extent, Trouble};
 
 use self::founding::Founder;
 use self::note::ReplicaNote;
+use self::peer_view::{Emptiness, PeerView, Relation, Source};
 use self::removal::Removal;
 use self::report::{Nonce, Offer, Report};
 use crate::membership::Standing;
@@ -32,8 +37,8 @@ use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Incarnation, Membership, Message, NodeId,
-    Peer, Restored, SnapshotMeta, Term, Time,
+    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Membership, Message, NodeId, Peer,
+    Restored, SnapshotMeta, Term, Time,
 };
 
 /// What a replica knows about itself and its peers, beyond Figure 2.
@@ -50,7 +55,7 @@ pub(crate) struct Replica {
     session: Option<FollowedLeader>,
     /// The entry whose commit readmits this replica after its disk went back.
     readmitted_by: Option<EntryId>,
-    known: NodeMap<Known>,
+    known: NodeMap<PeerView>,
     asked_at: NodeMap<Time>,
     /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
     /// a term or entries, or a leader refused the handshake.
@@ -71,52 +76,6 @@ struct FollowedLeader {
     term: Term,
     /// `None` for a leader of version 0.1, which sends no report.
     epoch: Option<Epoch>,
-}
-
-/// The last report of a peer.
-#[derive(Clone, Debug, Hash)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-struct Known {
-    incarnation: Incarnation,
-    /// The nonce of the process that reported, or `None` for a peer of version 0.1.
-    process: Option<Nonce>,
-    heard_at: Time,
-    term: Term,
-    extent: Extent,
-    /// Whether that process answered a request of this one, and has not lost its connection since.
-    is_current: bool,
-    /// Whether the peer reads memberships with a history, and wants them.
-    accepts_history: bool,
-    /// Whether the peer is an initial member that has nothing from a leader.
-    is_unled: bool,
-    /// Whether the peer is known to have had nothing from a leader after this process began.
-    may_found: bool,
-    objects_to_founding: bool,
-    /// The disk that the peer's membership records for this node.
-    records: Option<Incarnation>,
-    /// Whether the peer's membership makes this node a voter.
-    counts_on_me: bool,
-    is_foreign: bool,
-    has_diverged: bool,
-    lacks_quorum: bool,
-}
-
-impl Known {
-    const fn has_other_data(&self) -> bool {
-        self.is_foreign || self.has_diverged
-    }
-
-    /// Whether `other` was made before this report, although it arrived later.
-    fn is_newer_than(&self, other: &Self) -> bool {
-        let progress = |it: &Self| (it.term, it.extent.committed, it.extent.last);
-        let is_older = if self.process == other.process {
-            progress(other) < progress(self)
-        } else {
-            // A crash may empty a log whose entries were not written, unless they were committed.
-            self.extent.committed > EntryId::ZERO && !other.extent.has_entries()
-        };
-        self.incarnation == other.incarnation && is_older
-    }
 }
 
 /// The number of election timeouts after which a foreign or diverged peer is asked again.
@@ -183,7 +142,7 @@ impl Replica {
         self.showed_data.insert(by);
     }
 
-    fn known_of(&self, peer: Peer) -> Option<&Known> {
+    fn known_of(&self, peer: Peer) -> Option<&PeerView> {
         self.known.get(&peer.node).filter(|known| known.incarnation == peer.incarnation)
     }
 }
@@ -248,7 +207,10 @@ impl ServerState {
     pub(crate) fn may_vote(&self, candidate: NodeId, last: EntryId) -> bool {
         let is_counted_on = || {
             let known = self.replica.known.get(&candidate);
-            known.is_some_and(|it| it.counts_on_me && it.records == Some(self.me.incarnation))
+            known.is_some_and(|it| {
+                matches!(it.source, Source::Report { counts_on_me: true, .. })
+                    && it.records == Some(self.me.incarnation)
+            })
         };
         self.replica.note.standing == Standing::Sound
             && last >= self.replica.note.floor
@@ -293,7 +255,7 @@ impl ServerState {
     #[cold]
     fn recheck(&mut self, out: &mut Outbox) {
         let mut peers = self.peers();
-        peers.retain(|peer| self.replica.known.get(peer).is_some_and(Known::has_other_data));
+        peers.retain(|peer| self.replica.known.get(peer).is_some_and(PeerView::has_other_data));
         let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
         self.replica.recheck_at = (!peers.is_empty()).then_some(next);
         for peer in peers {
@@ -304,7 +266,7 @@ impl ServerState {
     fn is_of_our_history(&self, peer: Peer) -> bool {
         let is_recorded = || self.membership.recorded(peer.node) == Some(peer.incarnation);
         match self.replica.known_of(peer) {
-            Some(known) => !known.is_foreign,
+            Some(known) => !known.is_foreign(),
             None => !self.compares_histories() || is_recorded(),
         }
     }
@@ -329,7 +291,7 @@ impl ServerState {
 
     /// Whether the last report of this disk shows nothing that an operator would want to keep.
     pub(crate) fn may_readmit(&self, disk: Peer) -> bool {
-        self.replica.known_of(disk).is_some_and(|it| it.accepts_history && !it.has_other_data())
+        self.replica.known_of(disk).is_some_and(|it| it.accepts_history() && !it.has_other_data())
     }
 
     /// Asks all peers for reports after a time without a leader. The reports may show the cause.
@@ -373,7 +335,7 @@ impl ServerState {
             is_at_origin: self.is_at_origin() && !self.membership.is_empty(),
             objects_to_founding: self.config.founding == Some(Founding::OnRequest),
             lacks_quorum: self.lost_voters().is_some(),
-            takes_you_for_foreign: self.replica.known.get(&to).is_some_and(|it| it.is_foreign),
+            takes_you_for_foreign: self.replica.known.get(&to).is_some_and(PeerView::is_foreign),
             lists_you: settled.map(|settled| settled.members().contains_key(&to)),
             offer: offer.map(|(_, offer)| offer),
         };
@@ -403,27 +365,40 @@ impl ServerState {
         let is_foreign = !may_take && (leads || !self.may_give(report));
         mark!("other-history", is_foreign);
         let before = self.replica.known_of(from);
-        let was_founder = before.is_some_and(|known| known.may_found);
-        let known = Known {
+        let emptiness = if !report.is_at_origin {
+            Emptiness::None
+        } else if is_answer || before.is_some_and(PeerView::is_proven_empty) {
+            Emptiness::Confirmed
+        } else {
+            Emptiness::Claimed
+        };
+        // A replica without a history accepts every history, so it relies on the peer to report the
+        // mismatch.
+        let relation =
+            if is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()) {
+                Relation::Foreign
+            } else if report.standing == Standing::Diverged {
+                Relation::Diverged
+            } else {
+                Relation::Compatible
+            };
+        let known = PeerView {
             incarnation: from.incarnation,
-            process: Some(report.nonce),
             heard_at: self.now,
             term: report.term,
             extent: Extent::new(report.membership.history(), report.committed, report.last),
-            is_current: is_answer
-                || before
-                    .is_some_and(|known| known.is_current && known.process == Some(report.nonce)),
-            accepts_history: report.accepts_history,
-            is_unled: report.is_at_origin,
-            may_found: report.is_at_origin && (is_answer || was_founder),
-            objects_to_founding: report.objects_to_founding,
             records: report.membership.recorded(self.me.node),
-            counts_on_me: report.membership.is_voter(self.me.node),
-            // A replica without a history accepts every history, so it relies on the peer to report
-            // the mismatch.
-            is_foreign: is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()),
-            has_diverged: report.standing == Standing::Diverged,
-            lacks_quorum: report.lacks_quorum,
+            is_current: is_answer
+                || before.is_some_and(|it| it.is_current && it.process() == Some(report.nonce)),
+            emptiness,
+            relation,
+            source: Source::Report {
+                process: report.nonce,
+                accepts_history: report.accepts_history,
+                objects_to_founding: report.objects_to_founding,
+                counts_on_me: report.membership.is_voter(self.me.node),
+                lacks_quorum: report.lacks_quorum,
+            },
         };
         self.remember(from.node, known);
         if self.is_at_origin() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
@@ -441,46 +416,10 @@ impl ServerState {
         leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
     }
 
-    /// Records a peer of version 0.1, which answers a request for a report by saying that it has no
-    /// entry zero.
-    pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Option<Nonce>) {
-        if nonce != Some(self.replica.nonce) {
-            return;
-        }
-        let known = Known {
-            incarnation: from.incarnation,
-            process: None,
-            heard_at: self.now,
-            term,
-            extent: Extent::default(),
-            is_current: true,
-            accepts_history: false,
-            is_unled: term == Term::ZERO,
-            may_found: term == Term::ZERO,
-            objects_to_founding: false,
-            records: None,
-            counts_on_me: false,
-            is_foreign: false,
-            has_diverged: false,
-            lacks_quorum: false,
-        };
-        self.remember(from.node, known);
-        if term > Term::ZERO {
-            self.replica.showed_data.insert(from.node);
-        }
-        // A leader without reports may be followed only while no history is committed here, because
-        // every later leader has that history.
-        if !self.has_committed_history() && term >= self.term() {
-            self.replica.session = Some(FollowedLeader { leader: from, term, epoch: None });
-        }
-    }
-
-    fn remember(&mut self, node: NodeId, mut known: Known) {
+    fn remember(&mut self, node: NodeId, mut known: PeerView) {
         let (replica, members) = (&mut self.replica, self.membership.members());
-        if let Some(newer) = replica.known.get(&node).filter(|it| it.is_newer_than(&known)) {
-            (known.term, known.extent, known.records) = (newer.term, newer.extent, newer.records);
-            known.is_unled = newer.is_unled;
-            known.may_found &= newer.is_unled;
+        if let Some(before) = replica.known.get(&node) {
+            known.keep_newer(before);
         }
         if replica.known.len() >= KNOWN_MAX {
             replica.known.retain(|node, _| members.contains_key(node));
@@ -535,22 +474,5 @@ impl ServerState {
             self.has_committed_history() && snapshot.membership.history().is_some_and(is_other);
         let is_contradicted = is_ahead && self.is_contradicted_by(&snapshot.membership);
         !(is_foreign || is_contradicted || self.replica.has_diverged())
-    }
-
-    /// Whether every member has said that it reads memberships with a history. The leader asks
-    /// those that it does not know.
-    pub(crate) fn all_accept_history(&mut self, out: &mut Outbox) -> bool {
-        let mut all_accept = true;
-        for peer in self.peers() {
-            let recorded = self.membership.recorded(peer);
-            let known = self.replica.known.get(&peer).filter(|known| {
-                known.is_current && recorded.is_none_or(|disk| disk == known.incarnation)
-            });
-            all_accept &= known.is_some_and(|known| known.accepts_history && !known.is_foreign);
-            if known.is_none() && !self.unreachable.contains(&peer) {
-                self.ask_for_report(out, peer);
-            }
-        }
-        all_accept
     }
 }

@@ -7,14 +7,11 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::Known;
+use super::peer_view::{Emptiness, PeerView, Source};
 use crate::history::Leadership;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{
-    Body, EntryId, History, HistoryId, Index, Membership, Message, NodeId, Peer, PreVote,
-    RequestVote, Term, Time,
-};
+use crate::{EntryId, History, HistoryId, Index, Membership, NodeId, Peer, Term, Time};
 
 /// When the initial members of a group begin its log. With every rule, a member that hears of data
 /// on another one joins instead.
@@ -41,7 +38,7 @@ pub(super) struct Founder {
     ask_at: Time,
     has_decided: bool,
     /// Whether this member has adopted a term in which no earlier disk of it can vote any more.
-    has_safe_term: bool,
+    pub(super) has_safe_term: bool,
 }
 
 impl Founder {
@@ -58,7 +55,7 @@ impl ServerState {
 
     /// Whether this empty replica may elect the first leader of its group.
     pub(super) fn may_found(&self) -> bool {
-        let has_committed = |known: &Known| known.extent.committed > self.origin();
+        let has_committed = |known: &PeerView| known.extent.committed > self.origin();
         self.config.founding.is_none()
             || self.replica.founder.has_decided && !self.replica.known.values().any(has_committed)
     }
@@ -90,8 +87,9 @@ impl ServerState {
 
     /// The initial members that have not answered that they are empty and agree to found.
     pub(super) fn missing_founders(&self) -> Vec<NodeId> {
-        let is_empty = |known: &Known| {
-            known.may_found && !known.objects_to_founding || self.is_founded_with_me(known)
+        let is_empty = |known: &PeerView| {
+            let objects = matches!(known.source, Source::Report { objects_to_founding: true, .. });
+            known.is_proven_empty() && !objects || self.is_founded_with_me(known)
         };
         let mut peers = self.peers();
         peers.retain(|peer| !self.replica.known.get(peer).is_some_and(is_empty));
@@ -99,7 +97,7 @@ impl ServerState {
     }
 
     /// Whether the first leader counts on this disk, and is not known to have committed anything.
-    fn is_founded_with_me(&self, known: &Known) -> bool {
+    fn is_founded_with_me(&self, known: &PeerView) -> bool {
         known.extent.committed <= self.origin() && known.records == Some(self.me.incarnation)
     }
 
@@ -110,29 +108,6 @@ impl ServerState {
             known.filter(|(_, it)| it.extent.last > self.origin() && !self.is_founded_with_me(it));
         let best = holders.max_by_key(|(_, known)| known.extent.last).map(|(node, _)| *node);
         best.or_else(|| self.replica.showed_data.first().copied())
-    }
-
-    /// The end of the longest log, if a leader without a history began the group and has left no
-    /// trace of a commit. Such a leader records no disks, so every initial member has to answer.
-    fn unfinished_founding(&self) -> Option<EntryId> {
-        let mut longest = EntryId::ZERO;
-        for peer in self.peers() {
-            let known = self.replica.known.get(&peer).filter(|known| {
-                known.is_current
-                    && known.extent.history.is_none()
-                    && known.extent.committed == EntryId::ZERO
-                    && known.records.is_none_or(|disk| disk == self.me.incarnation)
-            })?;
-            longest = longest.max(known.extent.last);
-        }
-        (self.is_empty() && self.replica.showed_data.is_empty() && longest > EntryId::ZERO)
-            .then_some(longest)
-    }
-
-    /// Whether a candidate whose log ends with `last` has all that is left of such a founding.
-    pub(super) fn finishes_founding(&self, last: EntryId) -> bool {
-        self.replica.founder.has_safe_term
-            && self.unfinished_founding().is_some_and(|longest| last >= longest)
     }
 
     /// Decides to found, or to help finish an interrupted founding, if the reports allow it.
@@ -165,34 +140,12 @@ impl ServerState {
         newest.filter(|term| *term > Term::ZERO && *term >= self.term())
     }
 
-    /// A peer of version 0.1 sends no report, but its requests show whether it has entries.
-    pub(super) fn note_signs_of_data(&mut self, message: &Message) {
-        if !self.is_empty() {
-            return;
-        }
-        let (replica, from) = (&mut self.replica, message.from.node);
-        let (Body::PreVote(PreVote { last }) | Body::RequestVote(RequestVote { last, .. })) =
-            message.body
-        else {
-            return;
-        };
-        match replica.known.get_mut(&from) {
-            Some(known) if known.accepts_history || known.extent.has_entries() => {}
-            Some(known) if last == EntryId::ZERO && known.is_current => {
-                known.may_found = true;
-                replica.showed_data.remove(&from);
-            }
-            Some(_) | None if last != EntryId::ZERO => _ = replica.showed_data.insert(from),
-            Some(_) | None => {}
-        }
-    }
-
     /// The membership that a new leader appends in the place of a no-op, if its group has a history
     /// or gets one now.
     pub(crate) fn first_membership(&mut self) -> Option<Membership> {
         let is_first_leader = self.log.last() == EntryId::ZERO
             && self.accepts_history()
-            && self.replica.known.values().all(|known| known.accepts_history);
+            && self.replica.known.values().all(PeerView::accepts_history);
         let mut next = self.membership.clone();
         next.history = Some(match self.membership.history.clone() {
             Some(history) => Arc::new(history.continued_by(self.next_leadership())),
@@ -209,7 +162,7 @@ impl ServerState {
         for (node, member) in &mut next.members {
             let known = self.replica.known.get(node).filter(|known| match history {
                 Some(_) => known.extent.history == history,
-                None => known.is_unled || known.may_found || known.extent.is_uncommitted(),
+                None => known.emptiness != Emptiness::None || known.extent.is_uncommitted(),
             });
             let own = (*node == self.me.node).then_some(self.me.incarnation);
             member.incarnation = own.or_else(|| known.map(|known| known.incarnation));

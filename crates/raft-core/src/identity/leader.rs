@@ -17,28 +17,8 @@ impl ServerState {
     /// Whether this replica takes entries and snapshots of this replication session.
     pub(super) fn follows(&mut self, from: Peer, term: Term, epoch: Epoch, body: &Body) -> bool {
         let session = self.replica.session.filter(|it| (it.leader, it.term) == (from, term));
-        if session.is_some_and(|session| session.epoch == Some(epoch)) {
-            return true;
-        }
-        let is_earlier_version = session.is_some_and(|session| session.epoch.is_none());
-        let must_ask = self.compares_histories() || self.replica.has_returned && self.is_empty();
-        if !is_earlier_version && must_ask {
-            return false;
-        }
-        // Without a report, the commit index is all that this replica knows of the leader's log.
-        #[expect(clippy::wildcard_enum_match_arm, reason = "only these two come from a session")]
-        let committed = match body {
-            Body::AppendEntries(request) => request.leader_commit,
-            Body::InstallSnapshot(offer) => offer.snapshot.last_included.index,
-            _ => Index::ZERO,
-        };
-        let is_unasked_founder = !self.compares_histories() && !self.membership.is_empty();
-        if self.is_empty() && !is_unasked_founder && committed > Index::ZERO {
-            self.raise_floor(EntryId::new(term, committed));
-        }
-        // A leader without reports cannot readmit, so a replica whose disk went back follows it
-        // without a vote.
-        true
+        session.is_some_and(|session| session.epoch == Some(epoch))
+            || self.follows_without_report(session, term, body)
     }
 
     /// Decides about the report of a leader whose history agrees with ours. Returns whether this

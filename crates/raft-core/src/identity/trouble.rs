@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::Known;
+use super::peer_view::{PeerView, Relation, Source};
 use crate::server_state::ServerState;
 use crate::{EntryId, Founding, History, HistoryId, Index, NodeId};
 
@@ -218,18 +218,21 @@ impl ServerState {
             self.replica.known.iter().filter(|(node, known)| self.is_relevant(**node, known));
         let of_peers = known.filter_map(|(peer, known)| {
             let (peer, theirs) = (*peer, known.extent);
-            if known.is_foreign {
-                let history = self.history().map(|history| &**history);
-                let ours = Extent::new(history, self.committed(), self.log.last());
-                return Some(Trouble::TwoHistories { peer, ours, theirs });
+            match known.relation {
+                Relation::Compatible => None,
+                Relation::Diverged => Some(Trouble::LostWrites { holder: peer, last: theirs.last }),
+                Relation::Foreign => {
+                    let history = self.history().map(|history| &**history);
+                    let ours = Extent::new(history, self.committed(), self.log.last());
+                    Some(Trouble::TwoHistories { peer, ours, theirs })
+                }
             }
-            known.has_diverged.then_some(Trouble::LostWrites { holder: peer, last: theirs.last })
         });
         own.into_iter().chain(of_peers).collect()
     }
 
     /// Whether a report still describes a member, or is recent.
-    fn is_relevant(&self, node: NodeId, known: &Known) -> bool {
+    fn is_relevant(&self, node: NodeId, known: &PeerView) -> bool {
         let is_member = self.membership.members().get(&node).is_some_and(|member| {
             member.incarnation.is_none_or(|recorded| recorded == known.incarnation)
         });
@@ -260,10 +263,11 @@ impl ServerState {
         // A peer that was just restored lacks nothing until a leader has committed more.
         let is_past_origin = self.commit_index() > self.origin().index;
         let known = self.replica.known.iter();
-        let is_lost = |(node, known): &(&NodeId, &Known)| {
+        let is_lost = |(node, known): &(&NodeId, &PeerView)| {
             let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
-            let is_empty = (known.extent == Extent::default() || known.may_found && is_past_origin)
-                && known.accepts_history;
+            let is_empty = (known.extent == Extent::default()
+                || known.is_proven_empty() && is_past_origin)
+                && known.accepts_history();
             is_empty && !is_recorded && self.membership.is_voter(**node)
         };
         let lost: Vec<NodeId> = known.filter(is_lost).map(|(node, _)| *node).collect();
@@ -272,11 +276,13 @@ impl ServerState {
     }
 
     fn empty_majority(&self) -> Option<Trouble> {
-        let known = || self.replica.known.iter().filter(|(_, known)| !known.is_foreign);
+        let known = || self.replica.known.iter().filter(|(_, known)| !known.is_foreign());
         let empty = if let Some(lost) = self.lost_voters() {
             lost
         } else if self.is_at_origin() {
-            known().find(|(_, known)| known.lacks_quorum)?;
+            known().find(|(_, known)| {
+                matches!(known.source, Source::Report { lacks_quorum: true, .. })
+            })?;
             let peers = known().filter(|(_, known)| known.extent.last <= self.origin());
             let mut empty: Vec<_> = peers.map(|(node, _)| *node).chain([self.me.node]).collect();
             empty.sort_unstable();
