@@ -69,6 +69,22 @@ pub(crate) struct Replica {
     removal: Removal,
 }
 
+/// How far the past of a replica lets it take part in elections.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Admission {
+    /// It has neither a membership nor a log, so it does not know what it once promised.
+    Unadded,
+    /// It is an initial member that has nothing from a leader. Its group may exist without it.
+    Founding,
+    /// It may once have acknowledged the entries up to its floor. It votes even if its log lacks
+    /// its own promotion, because only the candidate knows whether the vote counts (thesis §4.2.2).
+    Member { floor: EntryId },
+    /// Its disk lacks entries that it acknowledged.
+    SetBack,
+    /// Its disk has committed entries that the group has lost.
+    Diverged,
+}
+
 /// A leader whose log this replica has compared with its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct FollowedLeader {
@@ -195,29 +211,25 @@ impl ServerState {
         EntryId::new(self.log.term_at(index).unwrap_or_default(), index)
     }
 
-    /// Whether this replica knows all that it once promised, and may therefore campaign.
-    pub(crate) fn has_voice(&self) -> bool {
-        self.replica.note.standing == Standing::Sound
-            && self.log.last() >= self.replica.note.floor
-            && (!self.is_at_origin() || self.may_found())
+    pub(crate) fn admission(&self) -> Admission {
+        let ReplicaNote { floor, standing, .. } = self.replica.note;
+        let is_blank = self.membership.is_empty() && self.log.last() == EntryId::ZERO;
+        match standing {
+            Standing::SetBack => Admission::SetBack,
+            Standing::Diverged => Admission::Diverged,
+            Standing::Sound if is_blank => Admission::Unadded,
+            Standing::Sound if self.is_at_origin() => Admission::Founding,
+            Standing::Sound => Admission::Member { floor },
+        }
     }
 
-    /// Whether this replica may vote for a candidate whose log ends with `last`, as far as its own
-    /// past is concerned.
-    pub(crate) fn may_vote(&self, candidate: NodeId, last: EntryId) -> bool {
-        let is_counted_on = || {
-            let known = self.replica.known.get(&candidate);
-            known.is_some_and(|it| {
-                matches!(it.source, Source::Report { counts_on_me: true, .. })
-                    && it.records == Some(self.me.incarnation)
-            })
-        };
-        self.replica.note.standing == Standing::Sound
-            && last >= self.replica.note.floor
-            && (!self.is_at_origin()
-                || self.may_found()
-                || is_counted_on()
-                || self.finishes_founding(last))
+    /// Whether this replica knows all that it once promised, and may therefore campaign.
+    pub(crate) fn knows_its_promises(&self) -> bool {
+        match self.admission() {
+            Admission::Unadded | Admission::Founding => self.is_at_origin() && self.may_found(),
+            Admission::Member { floor } => self.log.last() >= floor,
+            Admission::SetBack | Admission::Diverged => false,
+        }
     }
 
     /// Whether a message may reach the protocol. If the sender's history is not known, this replica

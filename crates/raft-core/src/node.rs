@@ -85,7 +85,7 @@ impl RaftNode {
     pub fn handle_timeout(&mut self, now: Time) {
         self.advance(now);
         self.state.server.ask_founders(&mut self.out);
-        self.review_voice();
+        self.review_admission();
         let (state, role) = self.state.split();
         state.ask_for_missing(&mut self.out);
         let next = match role {

@@ -23,8 +23,8 @@ use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
 use crate::rng::Rng;
 use crate::{
-    Base, Body, EntryId, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId,
-    Notice, Payload, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
+    Base, Body, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId, Notice,
+    Payload, Peer, Persist, Persisted, RaftConfig, Restored, Term, Time, WriteId,
 };
 
 /// Figure 2's state on all servers.
@@ -297,30 +297,17 @@ impl ServerState {
     /// another disk than the recorded one, whose promises it does not know.
     pub(crate) fn may_campaign(&self) -> bool {
         let is_unknown = self.is_other_disk(self.me) || self.membership.awaits_record(self.me.node);
-        if is_unknown || !self.has_voice() || !self.log.missing_entries().is_empty() {
+        if is_unknown || !self.knows_its_promises() || !self.log.missing_entries().is_empty() {
             return false;
         }
         self.is_voter() || self.is_voter_since_commit()
     }
 
     /// Whether the committed membership, or a later one in the log, gives this node a vote.
-    fn is_voter_since_commit(&self) -> bool {
+    pub(crate) fn is_voter_since_commit(&self) -> bool {
         let stack = self.log.memberships();
         let settled = stack.iter().rposition(|brought| brought.id().index <= self.commit_index);
         stack[settled.unwrap_or(0)..].iter().any(|membership| membership.is_voter(self.me.node))
-    }
-
-    /// The entry that the log of a candidate must reach to get this node's vote (§5.4.1).
-    ///
-    /// A learner asks only for its committed entries. It does not campaign, so its longer log would
-    /// block a candidate that needs its vote. The later entries are safe, because a majority of the
-    /// voters holds those that are committed. A node without a membership may be an initial voter.
-    pub(crate) fn entry_to_reach(&self) -> EntryId {
-        if !self.membership.is_empty() && !self.is_voter_since_commit() {
-            mark!("learner-votes-by-its-commit", self.committed() < self.log.last());
-            return self.committed();
-        }
-        self.log.last()
     }
 
     /// Whether the membership records another disk for this node.

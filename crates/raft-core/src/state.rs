@@ -46,7 +46,7 @@ impl RaftState {
     /// Whether this replica knows all that it once promised. One that is empty, catches up after
     /// its admission, or whose disk went back does not, and does not campaign.
     pub fn has_voice(&self) -> bool {
-        self.server.has_voice()
+        self.server.knows_its_promises()
     }
 
     /// The entry at which this replica was admitted, or zero for a founder. The replica votes as if

@@ -7,10 +7,45 @@
 //! * A node that hears a leader refuses without adopting the term of the candidate, so that a node
 //!   that returns from a partition cannot depose a working leader.
 
+use crate::identity::Admission;
 use crate::outbox::Outbox;
 use crate::role::Role;
 use crate::server_state::ServerState;
 use crate::{Body, EntryId, Epoch, Index, NodeId, PreVoteResponse, RequestVoteResponse};
+
+/// Why a candidate gets neither a vote nor a pre-vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Denial {
+    NoVote,
+    GroupMayExist,
+    BelowFloor,
+    LogBehind,
+}
+
+/// The vote rule, for a candidate whose log ends with `last`.
+fn check_candidate(state: &ServerState, from: NodeId, last: EntryId) -> Result<(), Denial> {
+    match state.admission() {
+        Admission::Unadded | Admission::SetBack | Admission::Diverged => Err(Denial::NoVote),
+        Admission::Founding if !state.founds_with(from, last) => Err(Denial::GroupMayExist),
+        Admission::Member { floor } if last < floor => Err(Denial::BelowFloor),
+        // §5.4.1: the paper has only this case, because its disks never forget.
+        _ if last < entry_to_reach(state) => Err(Denial::LogBehind),
+        Admission::Founding | Admission::Member { .. } => Ok(()),
+    }
+}
+
+/// The entry that the log of a candidate must reach to get this node's vote (§5.4.1).
+///
+/// A learner asks only for its committed entries. It does not campaign, so its longer log would
+/// block a candidate that needs its vote. The later entries are safe, because a majority of the
+/// voters holds those that are committed. A node without a membership may be an initial voter.
+fn entry_to_reach(state: &ServerState) -> EntryId {
+    if !state.membership.is_empty() && !state.is_voter_since_commit() {
+        mark!("learner-votes-by-its-commit", state.committed() < state.log.last());
+        return state.committed();
+    }
+    state.log.last()
+}
 
 /// Whether a leader was heard so recently that vote requests are refused (thesis §4.2.3).
 pub(crate) fn is_sticky(state: &ServerState, role: &Role) -> bool {
@@ -38,18 +73,6 @@ pub(crate) fn is_from_removed_member(
     is_response && is_removed && matches!(role, Role::Leader(_))
 }
 
-/// Whether this node may grant votes: it has a membership or a log. Only the candidate knows
-/// whether the vote counts: this log may lack the promotion of its node, and the group may need its
-/// vote (thesis §4.2.2). A blank disk that waits to be added does not know what it once promised.
-fn is_voting_member(state: &ServerState) -> bool {
-    !state.membership.is_empty() || state.log.last() != EntryId::ZERO
-}
-
-/// Whether a log that ends here is at least as up-to-date as ours (§5.4.1).
-fn is_up_to_date(state: &ServerState, last: EntryId) -> bool {
-    last >= state.entry_to_reach()
-}
-
 /// Refuses a vote or pre-vote of any term.
 pub(crate) fn refuse(state: &ServerState, out: &mut Outbox, to: NodeId, epoch: Epoch, body: &Body) {
     let response = if matches!(body, Body::PreVote(_)) {
@@ -68,10 +91,9 @@ pub(crate) fn on_pre_vote(
     epoch: Epoch,
     last: EntryId,
 ) {
-    let granted =
-        is_voting_member(state) && is_up_to_date(state, last) && state.may_vote(from, last);
-    mark!("pre-vote-outdated", is_voting_member(state) && !granted);
-    let response = Body::PreVoteResponse(PreVoteResponse { granted });
+    let verdict = check_candidate(state, from, last);
+    mark!("pre-vote-outdated", verdict == Err(Denial::LogBehind));
+    let response = Body::PreVoteResponse(PreVoteResponse { granted: verdict.is_ok() });
     state.send(out, from, epoch, response);
 }
 
@@ -84,8 +106,7 @@ pub(crate) fn on_request_vote(
     last: EntryId,
 ) -> bool {
     mark!("vote-already-given", !state.is_vote_free_for(from));
-    let free = state.is_vote_free_for(from) && state.may_vote(from, last);
-    let granted = is_voting_member(state) && free && is_up_to_date(state, last);
+    let granted = state.is_vote_free_for(from) && check_candidate(state, from, last).is_ok();
     let response = Body::RequestVoteResponse(RequestVoteResponse { granted });
     if granted {
         state.vote_for(from);

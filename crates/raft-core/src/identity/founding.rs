@@ -60,6 +60,17 @@ impl ServerState {
             || self.replica.founder.has_decided && !self.replica.known.values().any(has_committed)
     }
 
+    /// Whether this founder can tell that the candidate belongs to the founding of its group.
+    pub(crate) fn founds_with(&self, candidate: NodeId, last: EntryId) -> bool {
+        let counts_on_this_disk = |known: &PeerView| {
+            matches!(known.source, Source::Report { counts_on_me: true, .. })
+                && known.records == Some(self.me.incarnation)
+        };
+        self.may_found()
+            || self.replica.known.get(&candidate).is_some_and(counts_on_this_disk)
+            || self.finishes_founding(last)
+    }
+
     /// Whether this founder has known another disk of the peer. Then its campaign must end: the
     /// votes may be older than a group that the lost disk belonged to, and the first entry would
     /// record the new disk, which would commit it.

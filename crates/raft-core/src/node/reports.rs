@@ -27,7 +27,7 @@ impl RaftNode {
                         self.state.server.on_no_report(from, message.term, nonce);
                     }
                 }
-                self.review_voice();
+                self.review_admission();
             }
             _ => return false,
         }
@@ -73,7 +73,7 @@ impl RaftNode {
 
     /// Acts on what reports have shown: founds the group if that is allowed now, or leaves the role
     /// if this replica may no longer take part.
-    pub(super) fn review_voice(&mut self) {
+    pub(super) fn review_admission(&mut self) {
         if let Some(term) = self.state.server.decide_founding() {
             self.adopt_term(term);
             let state = &mut self.state.server;
@@ -84,7 +84,7 @@ impl RaftNode {
         let (state, role) = self.state.split();
         let must_leave = match role {
             Role::Follower(follower) => follower.leader().is_some() && state.replica.has_diverged(),
-            Role::Candidate(_) | Role::Leader(_) => !state.has_voice(),
+            Role::Candidate(_) | Role::Leader(_) => !state.knows_its_promises(),
         };
         if must_leave {
             self.transition(Transition::Follow { leader: None, cause: RoleCause::Membership });
