@@ -204,7 +204,7 @@ impl SourceCopy {
         self.must_have(id)?;
         let mut cargo = self.cargo("test");
         cargo.args(["--no-fail-fast", "--package", "raft-core", "--package", "raft-storage"]);
-        cargo.args(["--package", "raft-sim"]).env("RAFT_MUTANT", id);
+        cargo.args(["--package", "raft-sim", "--package", "raft-archive"]).env("RAFT_MUTANT", id);
         Ok(cargo)
     }
 

@@ -19,10 +19,10 @@ const fn mutant(id: &'static str, property: &'static str, bug: &'static str) -> 
 }
 
 impl Mutant {
-    /// Whether the bug is in `raft-core`. The others are in `raft-storage`.
+    /// Whether the bug is in `raft-core`. The others are in `raft-storage` and `raft-archive`.
     pub fn is_in_core(&self) -> bool {
         let is_storage =
-            self.id.starts_with(['D', 'G']) || ["E4a", "C9a", "C13b"].contains(&self.id);
+            self.id.starts_with(['B', 'D', 'G']) || ["E4a", "C9a", "C13b"].contains(&self.id);
         !is_storage || ["D1", "D17c", "D23a", "D24", "D26"].contains(&self.id)
     }
 
@@ -37,7 +37,7 @@ impl Mutant {
 }
 
 /// All known bugs, by area: elections, replication, reads and clients, forwarding, membership,
-/// storage, many groups, identity.
+/// storage, many groups, identity, healing, backups.
 pub const REGISTRY: &[Mutant] = &[
     mutant("E1", "ES", "A candidate counts votes that were given in an earlier campaign."),
     mutant("E2a", "ES", "Stepping down within a term forgets the vote given in it."),
@@ -197,4 +197,8 @@ pub const REGISTRY: &[Mutant] = &[
         .unseen("a vote has to outlast a whole founding and a wipe; `raft-sim explore` finds it"),
     mutant("I3a", "ID DUR", "A disk that went back keeps its vote."),
     mutant("I3b", "ID DUR", "A replica gives up committed entries that its leader has lost."),
+    mutant("H1", "ID", "A leader readmits a disk without waiting for the recorded one."),
+    mutant("H2", "CFG", "A spare takes the vote of a member at its first silence."),
+    mutant("B1", "EO", "A restore applies the commands twice that two files have."),
+    mutant("B2", "DUR", "Backups count as restorable although they have a gap."),
 ];

@@ -4,8 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-#[cfg(raft_mutants)]
-use raft_core::mutants::select;
 use raft_sim::mutants::{Mutant, REGISTRY};
 use raft_sim::shards::Shard;
 use raft_sim::{Config, Plan, Summary, find_failure};
@@ -45,6 +43,13 @@ struct MutantSearch {
     mutant: Mutant,
     summary: Summary,
     core_seconds: f64,
+}
+
+/// `raft-archive` does not depend on the core, so it has a switch of its own.
+#[cfg(raft_mutants)]
+fn select(id: Option<&str>) {
+    raft_core::mutants::select(id);
+    raft_archive::mutants::select(id);
 }
 
 /// A normal build does not contain the known bugs.
