@@ -186,6 +186,7 @@ impl History {
         let is_answered = |operation: &&Operation| matches!(operation.end, End::Answered(..));
         let mut decided: Vec<Operation> =
             self.operations.iter().filter(is_answered).cloned().collect();
+        let answers = decided.len();
         let asked: BTreeMap<_, _> = self.operations.iter().map(|it| (&it.request, it)).collect();
         let mut before = self.operations.iter().map(|it| it.span[1]).max().unwrap_or_default();
         for Persisted { request, revision, expires_at } in self.persisted.iter().rev() {
@@ -202,6 +203,8 @@ impl History {
             let (request, end) = (request.clone(), End::Persisted(*revision));
             decided.push(Operation { member, request, span, end });
         }
+        let (answered, unanswered) = decided.split_at_mut(answers);
+        narrow(unanswered.iter_mut().rev(), answered);
         decided.sort_by_key(|operation| operation.span);
         decided
     }
@@ -227,6 +230,22 @@ impl History {
     /// The number of events that watches have received.
     pub fn watch_events(&self) -> usize {
         self.watches.iter().flat_map(|watch| &watch.responses).map(|it| it.events.len()).sum()
+    }
+}
+
+/// Lets the requests without an answer begin in the order of the log, and after each call that saw
+/// an earlier revision. A shorter span allows no further linearization. Without this, the judge
+/// tries all orders of the dozens of requests that time out on a slow disk, and runs out of time.
+fn narrow<'a>(unanswered: impl Iterator<Item = &'a mut Operation>, answered: &[Operation]) {
+    let (mut after, moment) = (Duration::ZERO, Duration::from_nanos(1));
+    for operation in unanswered {
+        let End::Persisted(revision) = operation.end else { continue };
+        let is_earlier =
+            |it: &&Operation| matches!(it.end, End::Answered(seen @ 1.., _) if seen < revision);
+        after = answered.iter().filter(is_earlier).map(|it| it.span[0]).fold(after, Duration::max);
+        let [call, end] = operation.span;
+        after = (after + moment).clamp(call, end.saturating_sub(moment));
+        operation.span[0] = after;
     }
 }
 
@@ -258,6 +277,22 @@ mod tests {
         assert_eq!(decided.len(), 3);
         assert_eq!((&decided[0].request, &decided[0].end), (&late, &End::Persisted(2)));
         assert_eq!(decided[0].span, [2, 6].map(Duration::from_secs));
+    }
+
+    #[test]
+    fn failed_writes_begin_in_the_order_of_the_log_after_a_read_that_missed_them() {
+        let [first, second] = ["first", "second"].map(|it| Request::put("k", it));
+        let (read, failed) = (Request::Range(Keys::one("k"), 0), End::Failed("timeout".to_owned()));
+        let operations = vec![
+            operation(&second, [1, 3], failed.clone()),
+            operation(&first, [2, 3], failed),
+            operation(&read, [5, 6], End::Answered(1, Response::Done)),
+        ];
+        let persisted = [(first.clone(), 2), (second.clone(), 3)]
+            .map(|(request, revision)| Persisted { request, revision, expires_at: None });
+        let history = History { operations, persisted: persisted.into(), watches: Vec::new() };
+        let order: Vec<_> = history.decided().into_iter().map(|it| it.request).collect();
+        assert_eq!(order, [read, first, second]);
     }
 
     #[test]
