@@ -101,6 +101,11 @@ impl History {
             }
             result => (result?, false),
         };
+        // Files of two clusters can give one entry two revisions.
+        if matches!(target, Target::Revision(revision) if revision != at.revision) {
+            run.unusable.push(format!("the files contradict each other: {at} and {end}"));
+            return Err(Error::Unusable(run.unusable));
+        }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
         Ok(Replayed { at, is_newest, may_be_later, unusable: run.unusable })
     }

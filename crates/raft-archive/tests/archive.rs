@@ -231,6 +231,17 @@ fn a_damaged_last_file_is_an_error_and_not_an_older_state() {
 }
 
 #[test]
+fn files_that_give_one_entry_two_revisions_restore_no_other_revision_than_the_wanted_one() {
+    let place = Place::new();
+    for (text, revision, millis) in [("a", 1, 1), ("abc", 3, 2)] {
+        let end = raft_archive::Position { index: 10, revision, millis, check: 0 };
+        place.history.write_full(end, &mut |out| out.write_all(text.as_bytes())).unwrap();
+    }
+    let result = place.restore(Target::Revision(2));
+    assert!(result.contains("the files contradict each other"), "{result}");
+}
+
+#[test]
 fn a_file_whose_name_is_not_that_of_its_content_is_passed_over() {
     let place = Place::new();
     place.member().lead(&["a", "!", "bc", "!", "d"]);
