@@ -298,3 +298,7 @@ impl GroupHost {
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))?
     }
 }
+
+#[cfg(test)]
+#[path = "recovery/tests.rs"]
+mod tests;

@@ -1,0 +1,114 @@
+//! Plans a recovery for every survey of three nodes, before and after n1 has begun a new history.
+
+use raft_core::{Incarnation, Term};
+
+use super::*;
+use crate::host::plan::Places;
+use crate::host::survey::Survey;
+
+const OLD: HistoryId = HistoryId::new(1);
+const NEW: HistoryId = HistoryId::new(2);
+const RECORDED: Incarnation = Incarnation::new(1);
+
+/// The first entry of the new history.
+const SINCE: EntryId = entry(4, 10);
+
+const fn entry(term: u64, index: u64) -> EntryId {
+    EntryId::new(Term::new(term), Index::new(index))
+}
+
+fn nodes() -> [NodeId; 3] {
+    [1, 2, 3].map(|id| NodeId::new(id).unwrap())
+}
+
+/// Each answer that a node may give, with its disk.
+fn answers(node: NodeId) -> Vec<Option<(Incarnation, Replica)>> {
+    let member = Member { address: Bytes::new(), incarnation: Some(RECORDED) };
+    let members = BTreeMap::from(nodes().map(|node| (node, member.clone())));
+    let old = Membership::bootstrap(members.clone()).brought_by(FIRST).restored_from(OLD, FIRST);
+    let new = Membership::from_parts(SINCE, members, [nodes()[0]].into(), [].into());
+    let new = new.unwrap().restored_from(NEW, SINCE);
+    let mut answers = vec![
+        None,
+        Some((Incarnation::new(2), Replica { runs: true, ..Replica::default() })),
+        Some((RECORDED, Replica { is_unread: true, ..Replica::default() })),
+    ];
+    let logs = [(&old, entry(3, 5)), (&old, entry(2, 9)), (&old, entry(5, 10)), (&new, SINCE)];
+    for (membership, last) in logs {
+        let (membership, term) = (membership.clone(), last.term);
+        let leads = membership.is_voter(node);
+        let replica = Replica { membership, term, last, is_settled: true, ..Replica::default() };
+        let states = [
+            Replica { is_suspended: true, ..replica.clone() },
+            Replica { runs: true, ..replica.clone() },
+            Replica { runs: true, leads, ..replica },
+        ];
+        answers.extend(states.map(|replica| Some((RECORDED, replica))));
+    }
+    answers
+}
+
+/// Each step of each plan, with the replicas that it was planned from.
+fn steps() -> Vec<(BTreeMap<NodeId, Replica>, NodeId, Step)> {
+    let (answers, mut all) = (nodes().map(answers), Vec::new());
+    let count = answers[0].len();
+    for number in 0..count.pow(3) {
+        let picks = [number, number / count, number / count / count];
+        let (mut disks, mut replicas) = (BTreeMap::new(), BTreeMap::new());
+        for ((node, answers), pick) in nodes().into_iter().zip(&answers).zip(picks) {
+            if let Some((disk, replica)) = &answers[pick % count] {
+                disks.insert(node, *disk);
+                replicas.insert(node, replica.clone());
+            }
+        }
+        let survey =
+            Survey { disks, groups: [(GroupId::ZERO, Group::new(replicas.clone()))].into() };
+        let mut plan = Planner { survey: &survey, places: &Places::new() }.recover();
+        if let Some(Task::Steps(steps)) = plan.remove(&GroupId::ZERO) {
+            all.extend(steps.into_iter().map(|(node, step)| (replicas.clone(), node, step)));
+        }
+    }
+    all
+}
+
+#[test]
+fn a_replica_is_deleted_only_if_a_later_history_has_a_leader_and_begins_above_its_log() {
+    let mut checked = 0;
+    for (replicas, node, step) in steps() {
+        let Step::Discard { kept, below } = step else { continue };
+        let (leader, deleted) = (&replicas[&nodes()[0]], &replicas[&node]);
+        assert_eq!((kept, below), (NEW, SINCE.index), "{replicas:?}");
+        assert!(leader.leads && leader.history() == Some(NEW), "{replicas:?}");
+        assert!(deleted.history() != Some(NEW) && deleted.last.index < below, "{replicas:?}");
+        checked += 1;
+    }
+    assert!(checked > 0);
+}
+
+#[test]
+fn the_most_complete_log_survives_after_all_replicas_were_read_and_have_stopped() {
+    let mut checked = 0;
+    for (replicas, node, step) in steps() {
+        let Step::Survive { last, above } = step else { continue };
+        let survivor = (replicas[&node].history(), last);
+        for replica in replicas.values() {
+            assert!(!replica.runs && !replica.is_unread, "{replicas:?}");
+            assert!((replica.history(), replica.last) <= survivor, "{replicas:?}");
+            assert!(replica.term <= above.term && replica.last.index <= above.index);
+        }
+        checked += 1;
+    }
+    assert!(checked > 0);
+}
+
+#[test]
+fn a_group_whose_latest_history_has_a_quorum_is_not_stopped() {
+    let mut steps = steps();
+    steps.retain(|(.., step)| matches!(step, Step::Stop | Step::Survive { .. }));
+    assert!(!steps.is_empty());
+    for (replicas, ..) in steps {
+        let latest = replicas.values().max_by_key(|replica| replica.history()).unwrap();
+        let holds = |node| replicas.get(&node).is_some_and(|it| it.history() == latest.history());
+        assert!(!latest.membership.has_quorum(holds), "{replicas:?}");
+    }
+}
