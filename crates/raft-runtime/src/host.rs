@@ -2,6 +2,8 @@
 //! out operations on all groups of a cluster.
 
 mod create;
+#[cfg(feature = "fuzz")]
+pub(crate) mod fuzz;
 pub(crate) mod group_host;
 mod leaders;
 pub(crate) mod managed;

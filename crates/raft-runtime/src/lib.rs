@@ -99,6 +99,9 @@ pub use self::driver::executor::block_on;
 pub use self::error::{ReadError, StartError, WriteError};
 pub use self::handle::raft::{Consistency, Raft};
 pub use self::handle::session::Session;
+#[cfg(feature = "fuzz")]
+#[doc(hidden)]
+pub use self::host::fuzz::fuzz_requests;
 pub use self::host::group_host::GroupHost;
 pub use self::node::builder::Builder;
 pub use self::settings::Settings;

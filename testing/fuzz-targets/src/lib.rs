@@ -14,10 +14,12 @@
 //!
 //! `docs/evidence/TESTING.md` says how to run the fuzzer and what it has found.
 
+mod archive;
 mod codec;
 mod etcd;
 mod http2;
 mod input;
+mod report;
 mod snapshot;
 mod wal;
 mod wire;
@@ -59,5 +61,19 @@ pub const HTTP2: Target = Target { name: "http2", run: http2::run, seeds: http2:
 /// Databases and logs of etcd.
 pub const ETCD: Target = Target { name: "etcd", run: etcd::run, seeds: etcd::seeds };
 
+/// The reports of replicas.
+pub const REPORT: Target = Target { name: "report", run: report::run, seeds: report::seeds };
+
+/// The requests of one host to another, and their responses.
+pub const REQUESTS: Target = Target {
+    name: "requests",
+    run: raft_runtime::fuzz_requests,
+    seeds: || vec![("remove".to_owned(), vec![5, 3, 1, 0, 6, 1, 0, 0, 1, 3, 2])],
+};
+
+/// The files of continuous backups.
+pub const ARCHIVE: Target = Target { name: "archive", run: archive::run, seeds: archive::seeds };
+
 /// Every target.
-pub const TARGETS: [Target; 6] = [WAL, SNAPSHOT, WIRE, CODEC, HTTP2, ETCD];
+pub const TARGETS: [Target; 9] =
+    [WAL, SNAPSHOT, WIRE, CODEC, HTTP2, ETCD, REPORT, REQUESTS, ARCHIVE];

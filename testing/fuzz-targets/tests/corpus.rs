@@ -3,7 +3,9 @@
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
-use raft_fuzz::{CODEC, ETCD, HTTP2, SNAPSHOT, TARGETS, Target, WAL, WIRE};
+use raft_fuzz::{
+    ARCHIVE, CODEC, ETCD, HTTP2, REPORT, REQUESTS, SNAPSHOT, TARGETS, Target, WAL, WIRE,
+};
 
 /// The corpus is limited because git keeps every byte of it for ever.
 const CORPUS_BYTES_MAX: usize = 1 << 20;
@@ -42,6 +44,21 @@ fn a_server_survives_any_client() {
 #[test]
 fn a_database_of_etcd_is_read_to_its_end_or_refused() {
     check_all(&ETCD, 50);
+}
+
+#[test]
+fn no_report_breaks_an_invariant_of_a_node() {
+    check_all(&REPORT, 8);
+}
+
+#[test]
+fn a_request_between_hosts_is_refused_or_can_be_sent_again() {
+    check_all(&REQUESTS, 8);
+}
+
+#[test]
+fn any_files_of_a_backup_restore_the_wanted_point_or_are_refused() {
+    check_all(&ARCHIVE, 8);
 }
 
 /// The corpus stays small: every clone of the repository carries it.
