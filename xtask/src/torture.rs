@@ -66,7 +66,8 @@ fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn
 
     if workloads.contains("costly") && value_of("--raftd", arguments).is_none() {
         let mut command = cargo();
-        command.args(["build", "--release", "--locked", "--bin", "raftd", "--target-dir"]);
+        command.args(["build", "--release", "--locked", "--package", "raftd", "--bin", "raftd"]);
+        command.args(["--all-features", "--target-dir"]);
         succeed(command.arg(&target).current_dir(root))?;
         fs::copy(target.join("release/raftd"), programs.join("raftd-optimized"))?;
     }
