@@ -389,4 +389,21 @@ impl Tls {
         }
         Ok(ends)
     }
+
+    /// Whether both trust a CA with the same key, so that a certificate for one port opens the
+    /// other too.
+    ///
+    /// # Errors
+    ///
+    /// [`KeyringError`], if a file cannot be read.
+    pub fn shares_ca_with(&self, other: &Self) -> Result<bool, KeyringError> {
+        let keys = |tls: &Self| -> Result<BTreeSet<Vec<u8>>, KeyringError> {
+            let Trust::SignedBy(path) = &tls.trust else { return Ok(BTreeSet::new()) };
+            let file = Files::read(&Self::believing(tls.trust.clone()))?.authorities;
+            let certificates = items::<CertificateDer<'_>>(path, &file, "certificate")?;
+            let anchors = certificates.iter().flat_map(webpki::anchor_from_trusted_cert);
+            Ok(anchors.map(|anchor| anchor.subject_public_key_info.to_vec()).collect())
+        };
+        Ok(!keys(self)?.is_disjoint(&keys(other)?))
+    }
 }

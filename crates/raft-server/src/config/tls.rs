@@ -6,7 +6,9 @@
 
 use std::path::Path;
 
-use raft_runtime::{CertificateName, Protection, Tls, TlsIdentity, TlsVersion, Trust};
+use raft_runtime::{
+    CertificateName, KeyringError, Protection, Tls, TlsIdentity, TlsVersion, Trust,
+};
 
 use super::flag_table::flag;
 use super::go_flags::Parsed;
@@ -43,6 +45,29 @@ impl Ports {
             Tls::limit_cipher_suites(self.cipher_suites.clone());
         }
         self.self_signed.iter().try_for_each(SelfSigned::make)
+    }
+
+    /// Whether the peer port accepts the certificates of clients. The files are read each time,
+    /// because they may be replaced while the member runs.
+    pub(crate) fn takes_clients_for_peers(&self) -> Result<bool, KeyringError> {
+        match (&self.peers, &self.clients) {
+            (Protection::Tls(peers) | Protection::TlsOrPlaintext(peers), Some(clients))
+                if peers.allowed_names.is_empty() =>
+            {
+                peers.shares_ca_with(clients)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// The warning of that. An unreadable file is reported when its port is opened.
+    pub(crate) fn shared_ca_warning(&self) -> Option<String> {
+        self.takes_clients_for_peers().unwrap_or_default().then(|| {
+            "clients and peers share a CA, so a client can act as a member and read all keys; give \
+             --peer-trusted-ca-file a CA of its own, or set --peer-cert-allowed-cn to a name that \
+             no client has"
+                .to_owned()
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! With `--initial-cluster-state=auto`, a member asks the cluster to add it, over the peer port.
 //!
 //! * It proves that it belongs by `--join-secret` if the cluster has one, and otherwise by the peer
-//!   certificate with which it has connected.
+//!   certificate with which it has connected, unless clients have such certificates too.
 //! * It is refused if it was removed. The announcement of a member outlasts its removal, and the
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` deletes the announcement.
@@ -279,7 +279,11 @@ impl Member {
                 return Ok("the join secret");
             }
             Some(_) => "it lacks the --join-secret of the cluster",
-            None if is_verified => return Ok("a peer certificate"),
+            None if is_verified => match config.ports.takes_clients_for_peers() {
+                Ok(false) => return Ok("a peer certificate"),
+                Ok(true) => "clients and peers share a CA, and the cluster has no --join-secret",
+                Err(_) => "the member that was asked cannot read its CA files",
+            },
             None => "the cluster has neither --join-secret nor --peer-trusted-ca-file",
         };
         let pb::Member { name, peer_urls, .. } = &request.member;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::request_op::Request;
 use raft_api::membership::ShowRequest;
-use raft_server::tls::found;
+use raft_server::tls::{AUTHORITY, found, node};
 use raft_tests::{Cluster, Load, Settings, ended, eventually, http, raftctl};
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -190,14 +190,28 @@ async fn a_member_joins_while_a_listed_one_is_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_certificate_proves_that_a_member_belongs_and_plaintext_does_not() {
-    let dir = tempfile::tempdir().unwrap();
-    found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+async fn a_peer_certificate_proves_that_a_member_belongs_unless_clients_share_its_ca() {
+    let (clients, peers) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    for dir in [&clients, &peers] {
+        found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+    }
+    let own = node(peers.path());
+    let own = [
+        format!("--trusted-ca-file={}", clients.path().join(AUTHORITY).display()),
+        format!("--peer-cert-file={}", own.certificate.display()),
+        format!("--peer-key-file={}", own.key.display()),
+        format!("--peer-trusted-ca-file={}", peers.path().join(AUTHORITY).display()),
+    ];
+    let own = own.each_ref().map(String::as_str);
     let settings = Settings { spares: 1, ..Settings::default() };
-    let certified = Settings { certificates: Some(dir.path().to_owned()), ..settings.clone() };
-    let (mut plain, mut certified) = tokio::join!(cluster(settings, &[]), cluster(certified, &[]));
+    let tls = Settings { certificates: Some(clients.path().to_owned()), ..settings.clone() };
+    let (mut plain, mut shared, mut certified) =
+        tokio::join!(cluster(settings, &[]), cluster(tls.clone(), &own[..1]), cluster(tls, &own));
     plain.launch(3);
     plain.log(3).wait_for(0, "neither --join-secret nor --peer-trusted-ca-file").await;
+    shared.launch(3);
+    shared.log(3).wait_for(0, "cannot join the cluster yet: clients and peers share a CA").await;
+    shared.log(0).wait_for(0, "a client can act as a member").await;
 
     // This member lists itself, as after a change of SRV records.
     certified.set_flags(3, &[]);

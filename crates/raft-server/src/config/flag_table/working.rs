@@ -164,7 +164,7 @@ pub static WORKING: &[Row] = &[
         "join-secret",
         "",
         "4f1c9a7be2d05836a1b4",
-        "Secret with which new members add themselves; without it, a peer certificate is enough.",
+        "Secret with which new members add themselves; without it, a CA for peers alone does.",
     ),
     works(
         Group::Healing,
