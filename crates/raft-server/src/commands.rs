@@ -7,6 +7,7 @@ pub mod demo;
 pub mod dev;
 pub mod huge_pages;
 pub mod local_cluster;
+mod owner;
 pub mod recover;
 pub mod restore;
 pub mod serve;

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 
 use raft_runtime::{Keyring, Protection, Tls};
 
-use crate::commands::data_dir;
-use crate::commands::serve::ServeError;
+use crate::commands::serve::{ServeError, check_directory};
 use crate::config::Config;
 use crate::config::self_signed::SelfSigned;
 use crate::error_chain::chain;
@@ -30,8 +29,10 @@ impl Findings {
         let is_print = |word: &String| matches!(&**word, "--print" | "-print" | "--print=true");
         let (print, arguments): (Vec<_>, Vec<_>) = arguments.iter().cloned().partition(is_print);
         let (violations, values) = match Config::examine(&arguments, environment, &mut warnings) {
-            Ok((config, _)) if print.is_empty() => (unusable(&config), Vec::new()),
-            Ok((config, values)) => (unusable(&config), values),
+            Ok((config, values)) => {
+                warnings.extend(config.ports.shared_ca_warning());
+                (unusable(&config), if print.is_empty() { Vec::new() } else { values })
+            }
             Err(error) => (error.violations, Vec::new()),
         };
         Self { warnings, violations, values }
@@ -74,14 +75,7 @@ fn unusable(config: &Config) -> Vec<String> {
     }
     let backups = config.backups.as_ref().and_then(|backups| backups.open().err());
     found.extend(backups.map(|error| chain(&ServeError::Backups(error))));
-    if data_dir::is_etcds(&config.data_dir) {
-        let path = config.data_dir.display().to_string();
-        found.push(ServeError::EtcdDirectory { path }.to_string());
-    }
-    if data_dir::is_mixed(&config.data_dir) {
-        let path = config.data_dir.display().to_string();
-        found.push(ServeError::MixedDirectory { path }.to_string());
-    }
+    found.extend(check_directory(config).err().map(|error| chain(&error)));
     found
 }
 

@@ -21,6 +21,21 @@ pub(crate) fn is_mixed(directory: &Path) -> bool {
     has_data_of_etcd(directory) && directory.join("SUPER").exists()
 }
 
+/// Another data directory directly above or inside this one. The operator has probably meant that
+/// one, as after a restore into the wrong level.
+pub(crate) fn nested_with(directory: &Path) -> Option<PathBuf> {
+    let directory = std::path::absolute(directory).ok()?;
+    let mut inside = list(&directory).unwrap_or_default();
+    // File systems keep their snapshots under names such as `.zfs`.
+    inside.retain(|path| !path.file_name().unwrap_or_default().to_string_lossy().starts_with('.'));
+    let mut near = directory.parent().map(Path::to_path_buf).into_iter().chain(inside);
+    near.find(|other| match fs::metadata(other.join("SUPER")) {
+        Ok(found) => found.is_file(),
+        // The user of the service cannot look into a directory that root has restored.
+        Err(error) => error.kind() == io::ErrorKind::PermissionDenied && !is_of_system(other),
+    })
+}
+
 fn has_data_of_etcd(directory: &Path) -> bool {
     ["snap", "wal"].iter().any(|name| directory.join(GUARD).join(name).is_dir())
 }
@@ -168,7 +183,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 }
 
 /// The names that a member creates in its data directory.
-const OURS: [&str; 12] = [
+pub(super) const OURS: [&str; 12] = [
     "LOCK",
     "SUPER",
     "SUPER.new",

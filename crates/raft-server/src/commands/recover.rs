@@ -29,6 +29,7 @@ use self::compare::{Answer, Comparison, Evidence, compare};
 use self::survey::{LogFacts, Report};
 use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
 use crate::clock;
+use crate::commands::owner::{Owner, missing};
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
 use crate::error_chain::chain;
@@ -48,10 +49,10 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
 
   1. Stop raftd on all members.
   2. On each survivor:
-       raftd recover survey --data-dir /var/lib/raftd > n1.report
+       raftd recover survey --data-dir /var/lib/raftd/n1 > n1.report
      This changes nothing. The report is JSON with a checksum; copy it to the other survivors.
   3. On one of them:
-       raftd recover --data-dir /var/lib/raftd --survivors n2.report,n3.report
+       raftd recover --data-dir /var/lib/raftd/n1 --survivors n2.report,n3.report
      This shows the plan and the possible loss, and names a better survivor if there is one.
   4. Repeat it with --unsafe-forget-lost-members to write the new data directory.
   5. Start raftd with the new directory and its usual flags:
@@ -361,6 +362,26 @@ fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
 ///
 /// [`RecoverError`]; a refusal by the comparison is not an error, but printed, with status 2.
 pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> {
+    let owner = Owner::of(&options.data_dir.join("SUPER"));
+    let result = compare_and_act(options, owner);
+    // Even a comparison that changes no data may add a segment to the log.
+    if matches!(options.task, Task::Recover { .. }) {
+        give(owner, &options.data_dir, &[]);
+    }
+    result
+}
+
+/// Lets the user of the service open a directory in which root has written.
+fn give(owner: Option<Owner>, directory: &Path, made: &[&Path]) {
+    if let Some(Err(note)) = owner.map(|owner| owner.give(directory, made)) {
+        _ = writeln!(io::stderr(), "raftd recover: warning: {note}");
+    }
+}
+
+fn compare_and_act(
+    options: &RecoverOptions,
+    owner: Option<Owner>,
+) -> Result<CommandOutput, RecoverError> {
     let RecoverOptions { data_dir, protection, task } = options;
     let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
         return survey(data_dir);
@@ -390,7 +411,10 @@ pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> 
         let to = to.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
         let now = clock::unix_seconds();
         let plan = Plan { from: &from, to: &to, term: found.term, now, compared };
-        Some(act(&mut source, &plan)?)
+        let made = missing(&to);
+        let done = act(&mut source, &plan)?;
+        give(owner, &to, &made);
+        Some(done)
     } else {
         check_free(to)?;
         None

@@ -25,6 +25,7 @@ use self::etcd::TakenOver;
 pub use self::point::Point;
 use crate::commands::data_dir::{keep_etcd_out, link_log};
 use crate::commands::huge_pages::Loading;
+use crate::commands::owner::{Owner, missing};
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
@@ -236,7 +237,7 @@ const NEEDED: [(&str, &str); 5] = [
     ("initial-cluster", "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380"),
     ("initial-cluster-token", "restored-1"),
     ("initial-advertise-peer-urls", "http://10.0.0.1:2380"),
-    ("data-dir", "/var/lib/raftd"),
+    ("data-dir", "/var/lib/raftd/n1"),
 ];
 
 /// Restores a backup and prints the result. Returns the exit status.
@@ -438,6 +439,25 @@ impl Restored {
 ///
 /// [`RestoreError`]. Only an error of writing leaves files in the data directory.
 pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
+    let Config { data_dir, wal_dir, .. } = &*options.config;
+    let place = std::path::absolute(data_dir).unwrap_or_default();
+    let mut made = missing(&place);
+    let owner = place.ancestors().nth(made.len()).and_then(Owner::of);
+    made.extend(wal_dir.iter().flat_map(|log| missing(log).into_iter().chain([log.as_path()])));
+    let mut restored = write_directory(options)?;
+    restored.notes.extend(match owner.map(|owner| (owner.user, owner.give(data_dir, &made))) {
+        Some((user, Ok(()))) => {
+            Some(format!("the files belong to user {user}, as their place does"))
+        }
+        Some((_, Err(note))) => Some(note),
+        None => place.parent().and_then(Owner::of).map(|Owner { user, .. }| {
+            format!("the files belong to root; for user {user}, run chown -R {user} on them")
+        }),
+    });
+    Ok(restored)
+}
+
+fn write_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let config = &options.config;
     check_empty(&config.data_dir)?;
     if let Some(log) = &config.wal_dir {

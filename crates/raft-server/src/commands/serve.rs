@@ -4,6 +4,7 @@
 //! the client ports. `ready to serve client requests` is logged when a request would be answered.
 
 mod process;
+mod storage;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -11,20 +12,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    Corruption, EntryId, FileOptions, FileStorage, Founding, GroupId, Halted, Host, Identity,
-    Keyring, KeyringError, Limits, Member as RaftMember, NodeId, Raft, RaftConfig, RecoveryReport,
-    Restored, SnapshotPolicy, StartError, Storage as _, StorageError, SyncMode,
+    EntryId, FileStorage, Founding, Halted, Host, Identity, Keyring, KeyringError, Limits,
+    Member as RaftMember, NodeId, Raft, RaftConfig, Restored, SnapshotPolicy, StartError,
+    Storage as _, StorageError,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
 pub use self::process::run;
+pub(crate) use self::storage::check_directory;
+use self::storage::{may_bootstrap, open_storage};
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
-use crate::commands::data_dir;
 use crate::commands::huge_pages::Loading;
-use crate::commands::recover::write::{FENCE, Fence, fence_of};
+use crate::commands::recover::write::{FENCE, Fence};
 use crate::config::self_signed::CertificateError;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::frontend::accept::{ClientListener, accept};
@@ -113,6 +115,29 @@ pub enum ServeError {
         /// The fence, which names the new directory.
         fence: Fence,
     },
+    /// The directory may have been replaced by a recovery.
+    #[error(
+        "cannot read {path}/{FENCE}, with which raftd recover marks a directory that it has \
+         replaced; read that file as root, and start this member in the directory that it names"
+    )]
+    UnreadableFence {
+        /// The directory.
+        path: String,
+        /// The error of the operating system.
+        source: std::io::Error,
+    },
+    /// An empty directory lies directly inside or above another data directory.
+    #[error(
+        "data directory {path} has no data, and {other} may be the one that is meant, so this \
+         member bootstraps no cluster: if the data is there, set --data-dir={other}; otherwise \
+         start the other members, or move that directory elsewhere"
+    )]
+    NestedDirectory {
+        /// The directory.
+        path: String,
+        /// The one above or inside it.
+        other: PathBuf,
+    },
     /// A certificate could not be generated.
     #[error("cannot generate a certificate")]
     Certificate(#[source] CertificateError),
@@ -166,6 +191,8 @@ impl ServeError {
             | Self::MixedDirectory { .. }
             | Self::LogDirectory { .. }
             | Self::Recovered { .. }
+            | Self::UnreadableFence { .. }
+            | Self::NestedDirectory { .. }
             | Self::Certificate(_)
             | Self::Keyring(_)
             | Self::Backups(_)
@@ -212,7 +239,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// [`ServeError`] with a remedy; nothing on disk is lost.
 pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
-    for warning in &config.warnings {
+    for warning in config.warnings.iter().chain(&config.ports.shared_ca_warning()) {
         tracing::warn!("{warning}");
     }
     let files_max = raise_limit();
@@ -229,12 +256,15 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
         () = &mut stop => return Ok(()),
     };
     let identity = identity.map_err(ServeError::Join)?;
-    let looks_for_backups =
-        restored.last == EntryId::ZERO && config.healing.is_some() && backups.is_some();
+    let is_empty = restored.last == EntryId::ZERO;
     drop(restored);
+    let only_joins = is_empty && !may_bootstrap(&config, identity).await?;
+    let looks_for_backups =
+        is_empty && !only_joins && config.healing.is_some() && backups.is_some();
+    let is_held = only_joins || looks_for_backups;
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
-    let raft = if looks_for_backups { raft.with_founding(Founding::OnRequest) } else { raft };
+    let raft = if is_held { raft.with_founding(Founding::OnRequest) } else { raft };
     let loading = Loading::begin();
     let (member, host) = start_node(config, storage, (identity, raft), backups)?;
     tokio::spawn(loading.until_replayed(member.raft.clone()));
@@ -294,54 +324,6 @@ async fn identify(
     match disk {
         Some(disk) => Ok(MemberIdentity::of_disk(config, disk, restored)),
         None => MemberIdentity::of_empty_disk(config).await,
-    }
-}
-
-/// Opens the data directory, if it is one for this member.
-fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
-    let path = config.data_dir.display().to_string();
-    // If the fence is unreadable, opening the directory below fails too, and reports the error.
-    if let Ok(Some(fence)) = fence_of(&config.data_dir) {
-        return Err(ServeError::Recovered { path, fence });
-    }
-    if data_dir::is_etcds(&config.data_dir) {
-        return Err(ServeError::EtcdDirectory { path });
-    }
-    if data_dir::is_mixed(&config.data_dir) {
-        return Err(ServeError::MixedDirectory { path });
-    }
-    if let Some(log) = &config.wal_dir {
-        let linked = data_dir::link_log(&config.data_dir, log);
-        linked.map_err(|source| ServeError::LogDirectory { path: log.clone(), source })?;
-    }
-    let failed = |error| ServeError::Storage { path: path.clone(), source: Box::new(error) };
-    let mut storage =
-        FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)?;
-    data_dir::keep_etcd_out_or_warn(&config.data_dir);
-    data_dir::keep_private(&config.data_dir);
-    let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
-    log_recovery(storage.recovery(), &restored);
-    Ok((storage, restored))
-}
-
-/// Logs what an operator should know of the data directory.
-fn log_recovery(report: &RecoveryReport, restored: &Restored) {
-    if !report.foreign.is_empty() {
-        let files: Vec<_> = report.foreign.iter().map(|file| file.display().to_string()).collect();
-        tracing::info!(files = files.join(", "), "ignoring files that are not part of the log");
-    }
-    for damage in &report.lost {
-        tracing::error!("the log is damaged and everything after the damage is lost: {damage}");
-    }
-    // The damaged place stays in its file after a copy has been added to the log.
-    let is_missing = |damage: &&Corruption| {
-        let indexes = restored.holes.iter().map(|entry| entry.id.index);
-        indexes.into_iter().any(|index| damage.lost.iter().any(|(_, lost)| lost.contains(&index)))
-    };
-    for damage in report.missing.iter().filter(is_missing) {
-        tracing::error!(
-            "damaged entries in the log; copies are fetched from the other members: {damage}"
-        );
     }
 }
 
@@ -411,16 +393,6 @@ async fn listen(
         listeners.push((listener, port));
     }
     Ok(listeners)
-}
-
-fn file_options(config: &Config) -> FileOptions {
-    let options = FileOptions::default();
-    let options = if config.accept_data_loss { options.accepting_data_loss() } else { options };
-    match config.sync_mode {
-        SyncMode::Full => options,
-        SyncMode::Normal => options.with_late_sync_power_loss_needs_readmission(),
-        SyncMode::None => options.without_sync_data_may_be_lost(),
-    }
 }
 
 fn log_start(config: &Config, identity: MemberIdentity) {

@@ -171,6 +171,11 @@ pub(super) fn other_addresses(config: &Config) -> Vec<(String, String)> {
     others.flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.authority()))).collect()
 }
 
+/// Whether another member of `--initial-cluster` answers.
+pub(crate) async fn has_running_peer(config: &Config) -> bool {
+    !probe_all(&other_addresses(config), &config.ports.peers, PROBE_TIME_MAX).await.0.is_empty()
+}
+
 fn cluster(config: &Config) -> ClusterId {
     ClusterId::new(u128::from(config.cluster_id()))
 }

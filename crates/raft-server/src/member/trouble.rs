@@ -127,6 +127,11 @@ impl Member {
                 self.names(missing)
             );
         }
+        if missing.is_empty() && self.continuous_backups.is_none() {
+            return "this member is empty, and bootstraps no cluster inside or above another data \
+                    directory: the start of its log names that one"
+                .to_owned();
+        }
         if missing.is_empty() {
             return "this member is empty, and looks for backups before it founds a cluster"
                 .to_owned();

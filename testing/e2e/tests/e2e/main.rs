@@ -17,6 +17,7 @@ mod costly;
 mod crashes;
 mod dev;
 #[cfg(target_os = "linux")]
+mod directories;
 mod disks;
 mod dist;
 mod every_way_in;

@@ -1,0 +1,94 @@
+//! Opens the data directory of a member, unless a start there would hide or revive other data.
+
+use raft_runtime::{
+    Corruption, FileOptions, FileStorage, GroupId, RecoveryReport, Restored, Storage as _, SyncMode,
+};
+
+use super::ServeError;
+use crate::commands::data_dir;
+use crate::commands::recover::write::fence_of;
+use crate::config::Config;
+use crate::member::join::{MemberIdentity, has_running_peer};
+
+/// Opens the data directory, if it is one for this member.
+pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
+    let path = config.data_dir.display().to_string();
+    check_directory(config)?;
+    if let Some(log) = &config.wal_dir {
+        let linked = data_dir::link_log(&config.data_dir, log);
+        linked.map_err(|source| ServeError::LogDirectory { path: log.clone(), source })?;
+    }
+    let failed = |error| ServeError::Storage { path: path.clone(), source: Box::new(error) };
+    let mut storage =
+        FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)?;
+    data_dir::keep_etcd_out_or_warn(&config.data_dir);
+    data_dir::keep_private(&config.data_dir);
+    let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
+    log_recovery(storage.recovery(), &restored);
+    Ok((storage, restored))
+}
+
+/// Checks the data directory without opening or changing it.
+pub(crate) fn check_directory(config: &Config) -> Result<(), ServeError> {
+    let path = config.data_dir.display().to_string();
+    match fence_of(&config.data_dir) {
+        Ok(Some(fence)) => return Err(ServeError::Recovered { path, fence }),
+        Ok(None) => {}
+        // The storage cannot open such a directory either, and reports the cause.
+        Err(_) if config.data_dir.join("SUPER").try_exists().is_err() => return Ok(()),
+        Err(source) => return Err(ServeError::UnreadableFence { path, source }),
+    }
+    if data_dir::is_etcds(&config.data_dir) {
+        return Err(ServeError::EtcdDirectory { path });
+    }
+    if data_dir::is_mixed(&config.data_dir) {
+        return Err(ServeError::MixedDirectory { path });
+    }
+    Ok(())
+}
+
+/// Whether an empty member may bootstrap its cluster. One level away from other data it may only
+/// join, and it stops if there is no member to join.
+pub(super) async fn may_bootstrap(
+    config: &Config,
+    identity: MemberIdentity,
+) -> Result<bool, ServeError> {
+    let Some(other) = data_dir::nested_with(&config.data_dir) else { return Ok(true) };
+    let error = ServeError::NestedDirectory { path: config.data_dir.display().to_string(), other };
+    if identity.is_founder && !has_running_peer(config).await {
+        return Err(error);
+    }
+    tracing::warn!("{error}");
+    Ok(false)
+}
+
+/// Logs what an operator should know of the data directory.
+fn log_recovery(report: &RecoveryReport, restored: &Restored) {
+    if !report.foreign.is_empty() {
+        let files: Vec<_> = report.foreign.iter().map(|file| file.display().to_string()).collect();
+        tracing::info!(files = files.join(", "), "ignoring files that are not part of the log");
+    }
+    for damage in &report.lost {
+        tracing::error!("the log is damaged and everything after the damage is lost: {damage}");
+    }
+    // The damaged place stays in its file after a copy has been added to the log.
+    let is_missing = |damage: &&Corruption| {
+        let indexes = restored.holes.iter().map(|entry| entry.id.index);
+        indexes.into_iter().any(|index| damage.lost.iter().any(|(_, lost)| lost.contains(&index)))
+    };
+    for damage in report.missing.iter().filter(is_missing) {
+        tracing::error!(
+            "damaged entries in the log; copies are fetched from the other members: {damage}"
+        );
+    }
+}
+
+fn file_options(config: &Config) -> FileOptions {
+    let options = FileOptions::default();
+    let options = if config.accept_data_loss { options.accepting_data_loss() } else { options };
+    match config.sync_mode {
+        SyncMode::Full => options,
+        SyncMode::Normal => options.with_late_sync_power_loss_needs_readmission(),
+        SyncMode::None => options.without_sync_data_may_be_lost(),
+    }
+}

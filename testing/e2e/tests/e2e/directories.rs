@@ -1,0 +1,96 @@
+//! Data directories at the wrong level, and those that root writes for the user of a service.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use raft_tests::{Cluster, Settings, raftctl, run, skip};
+use tokio::process::Command;
+
+use crate::recovery::recover_member;
+
+const SERVICE: u32 = 65532;
+
+/// A stopped cluster, with its `backup` in the directory of the cluster.
+async fn stopped(members: usize) -> Cluster {
+    let mut cluster = Cluster::start(Settings { members, ..Settings::default() }).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    let mut save = Command::new(raftctl());
+    save.args(["--endpoints", &cluster.urls()[0], "snapshot", "save"]);
+    assert!(save.arg(cluster.dir().join("backup")).output().await.unwrap().status.success());
+    cluster.kill_all().await;
+    cluster
+}
+
+/// Runs `raftd` with the flags of the member in this directory. Returns its status and its errors.
+async fn run_in(cluster: &Cluster, command: &[String], directory: &Path) -> (Option<i32>, String) {
+    let flag = [format!("--data-dir={}", directory.display())];
+    let output = run(&[command, &cluster.arguments(0), &flag].concat(), &[]).await;
+    (output.status.code(), String::from_utf8(output.stderr).unwrap())
+}
+
+/// A path and all below it, without links.
+fn tree(path: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(path).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let below = entries.filter(|path| !path.is_symlink()).flat_map(|path| tree(&path));
+    below.chain([path.to_owned()]).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cluster_is_bootstrapped_directly_inside_or_above_a_data_directory() {
+    let cluster = stopped(1).await;
+    let data = cluster.data_dir(0);
+    for wrong in [&data.join("n1"), data.parent().unwrap()] {
+        let (status, errors) = run_in(&cluster, &[], wrong).await;
+        assert_eq!(status, Some(1), "{errors}");
+        assert!(errors.contains(&format!("set --data-dir={};", data.display())), "{errors}");
+    }
+}
+
+/// Where the data directory is a mount point, its files can only move into it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_above_its_old_data_is_readmitted() {
+    let flags = vec!["--initial-cluster-state=auto".to_owned()];
+    let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    cluster.kill(2).await;
+    let (data, old) = (cluster.data_dir(2), cluster.dir().join("old"));
+    fs::rename(&data, &old).unwrap();
+    fs::create_dir(&data).unwrap();
+    fs::rename(old, data.join("old")).unwrap();
+    cluster.restart(2).await;
+    assert_eq!(cluster.client(2).read("k").await.unwrap().as_deref(), Some("v"));
+}
+
+/// Root can read every file, so the fence here is a directory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fence_that_cannot_be_read_stops_the_start() {
+    let cluster = stopped(1).await;
+    fs::create_dir(cluster.data_dir(0).join("RECOVERED")).unwrap();
+    let (status, errors) = run_in(&cluster, &[], &cluster.data_dir(0)).await;
+    assert_eq!(status, Some(1), "{errors}");
+    assert!(errors.contains("with which raftd recover marks"), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_root_restores_or_recovers_belongs_to_the_user_of_the_service() {
+    let (mut cluster, outside) = (stopped(2).await, tempfile::tempdir().unwrap());
+    if tree(cluster.dir()).iter().any(|path| lchown(path, Some(SERVICE), None).is_err()) {
+        return skip("only root can give files to another user");
+    }
+    let (old, restored) = (cluster.data_dir(0), cluster.dir().join("restored"));
+    symlink(outside.path(), old.join("fixtures")).unwrap();
+    let (backup, log) = (cluster.dir().join("backup"), restored.join("log"));
+    let restore = [
+        "restore".to_owned(),
+        backup.display().to_string(),
+        format!("--wal-dir={}", log.display()),
+    ];
+    let (status, errors) = run_in(&cluster, &restore, &restored.join("data")).await;
+    assert_eq!(status, Some(0), "{errors}");
+    let recovered = recover_member(&mut cluster, 0, &[]).await;
+    for path in [old, restored, recovered].iter().flat_map(|path| tree(path)) {
+        assert_eq!(path.metadata().unwrap().uid(), SERVICE, "{}", path.display());
+    }
+    assert_eq!(outside.path().metadata().unwrap().uid(), 0, "a link was followed");
+}
