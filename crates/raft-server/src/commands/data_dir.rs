@@ -28,6 +28,9 @@ pub(crate) fn nested_with(directory: &Path) -> Option<PathBuf> {
     let mut inside = list(&directory).unwrap_or_default();
     // File systems keep their snapshots under names such as `.zfs`.
     inside.retain(|path| !path.file_name().unwrap_or_default().to_string_lossy().starts_with('.'));
+    if let Some(of_etcd) = inside.iter().find(|other| has_data_of_etcd(other)) {
+        return Some(of_etcd.clone());
+    }
     let mut near = directory.parent().map(Path::to_path_buf).into_iter().chain(inside);
     near.find(|other| match fs::metadata(other.join("SUPER")) {
         Ok(found) => found.is_file(),
@@ -281,6 +284,13 @@ mod tests {
         fs::write(old.join("wal/1.wal"), "").unwrap();
         link_log(&old, &root.path().join("other")).unwrap_err();
         assert!(old.join("wal/1.wal").exists());
+    }
+
+    #[test]
+    fn data_of_etcd_one_level_below_is_seen() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("default/member/snap")).unwrap();
+        assert_eq!(nested_with(root.path()), Some(root.path().join("default")));
     }
 
     #[test]

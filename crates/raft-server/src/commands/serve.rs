@@ -128,9 +128,9 @@ pub enum ServeError {
     },
     /// An empty directory lies directly inside or above another data directory.
     #[error(
-        "data directory {path} has no data, and {other} may be the one that is meant, so this \
-         member bootstraps no cluster: if the data is there, set --data-dir={other}; otherwise \
-         start the other members, or move that directory elsewhere"
+        "data directory {path} has no data, and {other}, which has some or is unreadable, \
+         may be the one that is meant; this member bootstraps no cluster until it starts again \
+         with --data-dir={other}, or with that directory moved elsewhere"
     )]
     NestedDirectory {
         /// The directory.

@@ -127,13 +127,9 @@ impl Member {
                 self.names(missing)
             );
         }
-        if missing.is_empty() && self.continuous_backups.is_none() {
-            return "this member is empty, and bootstraps no cluster inside or above another data \
-                    directory: the start of its log names that one"
-                .to_owned();
-        }
         if missing.is_empty() {
-            return "this member is empty, and looks for backups before it founds a cluster"
+            return "this member is empty, and looks for backups before it founds a cluster, or \
+                    has seen another data directory, which the start of its log names"
                 .to_owned();
         }
         let without = match self.config.initial_cluster_state {
