@@ -239,9 +239,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// [`ServeError`] with a remedy; nothing on disk is lost.
 pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
-    for warning in config.warnings.iter().chain(&config.ports.shared_ca_warning()) {
-        tracing::warn!("{warning}");
-    }
+    log_warnings(&config);
     let files_max = raise_limit();
     let mut stop = std::pin::pin!(stop);
     let (storage, restored) = open_storage(&config)?;
@@ -259,8 +257,8 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
     let is_empty = restored.last == EntryId::ZERO;
     drop(restored);
     let only_joins = is_empty && !may_bootstrap(&config, identity).await?;
-    let looks_for_backups =
-        is_empty && !only_joins && config.healing.is_some() && backups.is_some();
+    let may_have_backups = config.healing.is_some() && backups.is_some();
+    let looks_for_backups = is_empty && !only_joins && may_have_backups;
     let is_held = only_joins || looks_for_backups;
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
@@ -393,6 +391,12 @@ async fn listen(
         listeners.push((listener, port));
     }
     Ok(listeners)
+}
+
+fn log_warnings(config: &Config) {
+    for warning in config.warnings.iter().chain(&config.ports.shared_ca_warning()) {
+        tracing::warn!("{warning}");
+    }
 }
 
 fn log_start(config: &Config, identity: MemberIdentity) {
