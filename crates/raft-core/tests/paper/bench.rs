@@ -153,7 +153,7 @@ impl Bench {
 
     /// Node 1 in this term, with this vote given and a log of these terms.
     pub(crate) fn voted(nodes: u64, (term, vote): (u64, Option<u64>), terms: &[u64]) -> Self {
-        let created = members(&Vec::from_iter(1..=nodes), &[], &[]);
+        let created = members(&(1..=nodes).collect::<Vec<_>>(), &[], &[]);
         let (term, voted_for, commit) = (Term::new(term), vote.map(n), Index::ZERO);
         let hard = HardState { term, voted_for, commit };
         Self::on_disk(Self::config(1, nodes), Disk::with_state(created, hard, entries(0, terms)))
