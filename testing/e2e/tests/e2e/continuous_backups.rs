@@ -263,6 +263,8 @@ async fn a_large_store_is_backed_up_and_older_backups_are_pruned() {
     let place = Place::of(&bucket);
     let mut cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
     let client = cluster.client(0);
+    // The member needs an older backup that it can prune.
+    place.wait_for(1).await;
     for number in 0..18 {
         client.write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
     }

@@ -43,7 +43,7 @@ async fn no_cluster_is_bootstrapped_directly_inside_or_above_a_data_directory() 
     for wrong in [&data.join("n1"), data.parent().unwrap()] {
         let (status, errors) = run_in(&cluster, &[], wrong).await;
         assert_eq!(status, Some(1), "{errors}");
-        assert!(errors.contains(&format!("set --data-dir={};", data.display())), "{errors}");
+        assert!(errors.contains(&format!("with --data-dir={},", data.display())), "{errors}");
     }
 }
 
