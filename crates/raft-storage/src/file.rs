@@ -6,6 +6,7 @@
 //! * Entries stay on the disk; memory holds eight bytes per batch and group, and the terms.
 
 mod checkpoint;
+mod disown;
 mod free;
 mod group;
 mod index;
@@ -202,6 +203,7 @@ impl FileStorage {
         let file = match disk.open(&path, OpenMode::ReadWrite) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                disown::finish(disk.as_ref(), &self.root)?;
                 self.report.foreign = check_blank(disk.as_ref(), &wal, path)?;
                 return Ok(());
             }

@@ -10,7 +10,7 @@ use raft_storage::disk::{Disk as _, OpenMode};
 
 use super::checker::{Allowed, Checker, kill, lose_all_pending, moments, open, profile};
 use super::enumerate::{Effort, each_outcome};
-use super::workload::{GROUPS, Workload, identity, named, read_state};
+use super::workload::{GROUPS, Workload, append, identity, named, read_state};
 
 /// A blank disk.
 fn blank(workload: &Workload) -> SimDisk {
@@ -202,4 +202,49 @@ fn removing_a_group_that_has_no_data_changes_nothing_on_the_disk() {
     let before = disk.digest();
     storage.remove_group(raft_core::GroupId::new(77)).unwrap();
     assert_eq!(disk.digest(), before);
+}
+
+#[test]
+fn a_disk_opens_whenever_the_power_fails_while_it_loses_its_identity() {
+    let workload = named("log");
+    let disk = blank(&workload);
+    // Each start begins a segment of its own.
+    for term in 1..=3 {
+        let mut storage = open(&disk, &workload, 1).unwrap();
+        storage.initialize(identity()).unwrap();
+        storage.persist(&[append(0, (term, 0), &[]).persist()]).unwrap();
+    }
+    let (storage, began) = (open(&disk, &workload, 1).unwrap(), disk.job_end());
+    disk.begin_job(began);
+    assert!(storage.disown().unwrap());
+    for at in moments(&disk, &[began, disk.job_end()]) {
+        each_outcome(&disk, at, Crash::Power, Effort { ways: 50, sample: 20 }, |after| {
+            let found = open(after, &workload, 2).unwrap().identity();
+            assert!(found.is_none() || at < disk.job_end());
+        });
+    }
+}
+
+#[test]
+fn a_disk_with_an_entry_keeps_its_identity() {
+    let workload = named("log");
+    let disk = blank(&workload);
+    let mut storage = open(&disk, &workload, 1).unwrap();
+    storage.initialize(identity()).unwrap();
+    storage.persist(&[append(0, (1, 0), &[(1, 10)]).persist()]).unwrap();
+    assert!(!storage.disown().unwrap());
+    assert_eq!(open(&disk, &workload, 1).unwrap().identity(), Some(identity()));
+}
+
+#[test]
+fn one_failed_read_does_not_hide_the_last_good_copy_of_super() {
+    let workload = named("log");
+    let disk = blank(&workload);
+    open(&disk, &workload, 1).unwrap().initialize(identity()).unwrap();
+    let (path, _) = disk.files().into_iter().find(|(path, _)| path.ends_with("SUPER")).unwrap();
+    for copy in 1..4 {
+        assert!(disk.damage_at(DamageKind::BitRot, &path, copy * 4096));
+    }
+    disk.fail(CallFault::Read, 0);
+    assert_eq!(open(&disk, &workload, 2).unwrap().identity(), Some(identity()));
 }

@@ -177,8 +177,9 @@ impl Super {
         let (mut later_version, mut unreadable) = (None, None);
         let mut copy = vec![0; CONTENT_BYTES + 4];
         for number in 0..COPIES {
-            // An unreadable copy counts as torn: there are others.
-            if let Err(error) = read_exact(file, &mut copy, number * STRIDE) {
+            // An unreadable copy counts as torn. The others may be older, so it gets a second try.
+            let mut read = || read_exact(file, &mut copy, number * STRIDE);
+            if let Err(error) = read().or_else(|_| read()) {
                 (unreadable, is_everywhere) = (Some(io(error)), false);
                 continue;
             }
