@@ -166,6 +166,9 @@ fn record_refusal(local: &LocalNode, hello: &Hello, from: impl fmt::Display, ref
         debug!("{me}: answered a probe from {from}");
         return;
     }
+    if let Some(note) = local.others.on_caller.as_ref().filter(|_| !hello.address.is_empty()) {
+        note(hello.address.clone());
+    }
     local.warnings.warn(format_args!("{me} refused {dialer} at {from}: {refusal}"));
 }
 

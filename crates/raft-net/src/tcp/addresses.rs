@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft_core::NodeId;
 
-use super::LocalNode;
+use super::{LocalNode, TcpTransport};
 
 /// The addresses that the application provides besides those in the peer list.
 #[derive(Clone, Default)]
@@ -14,6 +14,19 @@ pub(super) struct OtherAddresses {
     pub(super) fallbacks: Vec<String>,
     /// Addresses that belong to one node.
     pub(super) of_node: Option<Arc<dyn Fn(NodeId) -> Vec<String> + Send + Sync>>,
+    /// Gets the address of each node that calls for another cluster or another node.
+    pub(super) on_caller: Option<Arc<dyn Fn(String) + Send + Sync>>,
+}
+
+impl TcpTransport {
+    /// Passes on the advertised address of each node that calls for another cluster or another
+    /// node. An empty node learns from such calls that its ids are outdated.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_refused_callers(mut self, note: impl Fn(String) + Send + Sync + 'static) -> Self {
+        self.others.on_caller = Some(Arc::new(note));
+        self
+    }
 }
 
 impl fmt::Debug for OtherAddresses {
