@@ -115,6 +115,8 @@ mod role;
 mod server_state;
 mod session;
 mod snapshot;
+#[doc(hidden)]
+pub mod start;
 mod state;
 mod state_machine;
 mod status;

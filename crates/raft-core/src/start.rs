@@ -1,0 +1,184 @@
+//! What a member of `raftd` does while its disk has no entry: which ids it runs under, and whether
+//! it bootstraps, joins or waits. The server and the simulator both run these rules.
+//!
+//! The flags give ids that may be outdated, and nodes with different ids exchange no reports. So
+//! the member surveys the addresses of its flags, and those of all who call it, again and again.
+//!
+//! * A peer with data decides the ids. An empty peer proves nothing.
+//! * Silence counts only once the member can be reached.
+//! * `identity/founding.rs` has the last word on a bootstrap.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::{ClusterId, NodeId};
+
+/// The ids under which a member runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ids {
+    /// The cluster, or [`NO_CLUSTER`].
+    pub cluster: ClusterId,
+    /// The member.
+    pub node: NodeId,
+    /// Whether it is an initial member. Otherwise it waits to be added.
+    pub is_founder: bool,
+}
+
+/// The cluster id of a member that is not listed and has not found its cluster yet.
+pub const NO_CLUSTER: ClusterId = ClusterId::new(0);
+
+/// A member that never reaches its own address, as behind some routers, waits for this many of the
+/// longest election timeouts. With the default of 2 s, that outlasts the usual caches of DNS.
+const UNREACHED_TIMEOUTS: u32 = 60;
+
+/// What the flags of a member say.
+#[derive(Clone, Copy, Debug)]
+pub struct Flags {
+    /// The ids that follow from the list of initial members.
+    pub ids: Ids,
+    /// Whether the member may ask a cluster to add it.
+    pub is_auto: bool,
+    /// The longest election timeout.
+    pub timeout: Duration,
+}
+
+/// The answer of a peer.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    /// The cluster id that the peer runs under.
+    pub cluster: ClusterId,
+    /// Whether the peer has an entry, or does not say.
+    pub has_data: bool,
+    /// Whether the flags list the peer. Otherwise it has called.
+    pub is_listed: bool,
+    /// The id that the peer's cluster has for this member.
+    pub our_id: Option<NodeId>,
+}
+
+/// The result of one round of questions.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The peers that answered.
+    pub answers: Vec<Answer>,
+    /// Whether a peer has called that may have data and does not answer.
+    pub has_silent_caller: bool,
+    /// Whether the advertised address of the member leads to it.
+    pub reaches_itself: bool,
+}
+
+/// What a member does until its next survey.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It lets its node found the cluster, if the initial members agree.
+    Bootstrap,
+    /// It asks the members of this cluster to add it.
+    Ask(ClusterId),
+    /// It waits for a leader, or for peers to show up.
+    Wait,
+    /// It waits for its address to lead to it.
+    WaitForAddress,
+    /// It waits because its peers have data of several clusters.
+    Refuse,
+}
+
+/// The decisions of one process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Start {
+    reached_at: Option<Duration>,
+}
+
+impl Start {
+    /// Returns the ids and the next step of a member without an entry. If its `disk` has other ids,
+    /// the member begins again with a blank one. `now` is the age of the process.
+    pub fn decide(
+        &mut self,
+        now: Duration,
+        flags: Flags,
+        disk: Option<Ids>,
+        survey: &Survey,
+    ) -> (Ids, Step) {
+        // Only a peer with data gives a member such ids, so the cluster is known to exist.
+        let joined = disk.filter(|ids| !ids.is_founder && ids.cluster != NO_CLUSTER);
+        let listed = Some(flags.ids).filter(|ids| ids.is_founder);
+        let present = joined.or(listed).unwrap_or(Ids { cluster: NO_CLUSTER, ..flags.ids });
+        let holders = holders(flags, present, survey);
+        let Some(cluster) = holders.first().map(|holder| holder.cluster) else {
+            return (present, self.step_without_holder(now, flags, present, survey));
+        };
+        self.reached_at = None;
+        if holders.iter().any(|holder| holder.cluster != cluster) {
+            return (disk.unwrap_or(present), Step::Refuse);
+        }
+        // A peer that is behind may have another id for this address than the others.
+        let known: BTreeSet<NodeId> = holders.iter().filter_map(|holder| holder.our_id).collect();
+        let node = known.get(&present.node).or_else(|| known.first()).copied();
+        if (cluster, node.unwrap_or(present.node)) == (present.cluster, present.node)
+            && present.is_founder
+            && holders.iter().all(|holder| holder.is_listed)
+        {
+            // The node asks these peers itself, and may have to help them finish their founding.
+            return (present, Step::Bootstrap);
+        }
+        let unknown = if flags.is_auto { Step::Ask(cluster) } else { Step::Wait };
+        let joining = |node| match disk {
+            Some(ids) if (ids.cluster, ids.node) == (cluster, node) => ids,
+            Some(_) | None => Ids { cluster, node, is_founder: false },
+        };
+        match node {
+            Some(node) => (joining(node), Step::Wait),
+            None if are_related(cluster, present.cluster) => (joining(present.node), unknown),
+            None => (disk.unwrap_or(present), unknown),
+        }
+    }
+
+    fn step_without_holder(
+        &mut self,
+        now: Duration,
+        flags: Flags,
+        ids: Ids,
+        survey: &Survey,
+    ) -> Step {
+        if !ids.is_founder || flags.is_auto && survey.has_silent_caller {
+            return Step::Wait;
+        }
+        if survey.reaches_itself
+            || survey.answers.iter().any(|answer| answer.is_listed)
+            || now >= UNREACHED_TIMEOUTS * flags.timeout
+        {
+            self.reached_at.get_or_insert(now);
+        }
+        // The cluster may have grown, so its later members get time to call.
+        match self.reached_at {
+            None if flags.is_auto => Step::WaitForAddress,
+            Some(at) if flags.is_auto && now < at + 2 * flags.timeout => Step::Wait,
+            Some(_) | None => Step::Bootstrap,
+        }
+    }
+}
+
+/// The peers whose data may be that of this member's cluster.
+fn holders(flags: Flags, present: Ids, survey: &Survey) -> Vec<Answer> {
+    let is_related = |answer: &Answer| are_related(answer.cluster, present.cluster);
+    let mut holders = survey.answers.clone();
+    // Without `auto`, the operator may begin a new cluster beside another one, as with etcd.
+    holders.retain(|it| it.has_data && (flags.is_auto || is_related(it) || it.our_id.is_some()));
+    let mut prefer = |is_better: &dyn Fn(&Answer) -> bool| {
+        if holders.iter().any(is_better) {
+            holders.retain(is_better);
+        }
+    };
+    prefer(&is_related);
+    prefer(&|answer| answer.is_listed);
+    // A member that was left out of a restore or a recovery still has the id of the flags.
+    prefer(&|answer| is_related(answer) && answer.cluster.get() >> 64 != 0);
+    holders
+}
+
+/// Whether two ids are equal for clients. A restore or a recovery changes only the upper half.
+const fn are_related(one: ClusterId, other: ClusterId) -> bool {
+    one.get() << 64 == other.get() << 64
+}
+
+#[cfg(test)]
+mod tests;
