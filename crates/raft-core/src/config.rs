@@ -36,6 +36,9 @@ pub struct RaftConfig {
     /// Whether a leader repairs the group: see [`with_healing`](Self::with_healing). Default off.
     pub healing: Option<Healing>,
     pub(crate) allows_downgrade: bool,
+    /// Whether the only voter of a group waits for the longest election timeout after a restart,
+    /// because its disk may be a copy from before the group grew. [`Healing`] implies it.
+    pub may_have_grown: bool,
     pub(crate) unix_seconds_at_zero: Option<u64>,
     /// The cluster; nodes of different clusters refuse each other.
     pub cluster: ClusterId,
@@ -164,6 +167,7 @@ impl RaftConfig {
             founding: None,
             healing: None,
             allows_downgrade: false,
+            may_have_grown: false,
             unix_seconds_at_zero: None,
             cluster: ClusterId::default(),
             heartbeat_interval: Duration::from_millis(50),

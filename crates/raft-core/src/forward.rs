@@ -40,8 +40,8 @@ struct Waiting {
     bytes: u64,
 }
 
-/// Maximum number of processes of one node that are remembered within a term. Messages of a node
-/// that restarts more often are ignored until the next term.
+/// Maximum number of processes of one node that are remembered within a term. If a node restarts
+/// more often, its leader begins a new term.
 const PROCESSES_MAX: usize = 64;
 
 impl Forwarding {
@@ -141,11 +141,15 @@ impl Forwarding {
         }
     }
 
+    /// Whether the process that has sent this message cannot be remembered in this term.
+    pub(crate) fn is_full_for(&self, from: NodeId, propose: &Propose) -> bool {
+        !self.received.contains_key(&(from, propose.boot))
+            && self.received.range((from, 0)..=(from, u64::MAX)).count() >= PROCESSES_MAX
+    }
+
     /// Whether a received message is new within this term; remembers it.
     pub(crate) fn is_new(&mut self, from: NodeId, propose: &Propose) -> bool {
-        let processes = self.received.range((from, 0)..=(from, u64::MAX)).count();
-        let known = self.received.contains_key(&(from, propose.boot));
-        if !known && processes >= PROCESSES_MAX {
+        if self.is_full_for(from, propose) {
             return false;
         }
         let last = self.received.entry((from, propose.boot)).or_insert(0);

@@ -7,7 +7,8 @@ use core::time::Duration;
 use crate::{Incarnation, NodeId};
 
 /// When a leader readmits a member with another disk, and exchanges a dead voter for a spare. Set
-/// the same on all nodes. No member is ever removed.
+/// the same on all nodes; a leader that has none follows those of another member.
+/// No member is ever removed.
 ///
 /// ```
 /// use raft_core::{Founding, Healing, RaftConfig};
@@ -30,8 +31,8 @@ pub struct Healing {
     /// Learners are promoted automatically only up to this number of voters. The others wait as
     /// *spares*. Default: no limit.
     pub voters_max: Option<usize>,
-    /// How long a voter has to be out of contact before a spare takes its vote. The voter is then a
-    /// spare itself. Default 15 s.
+    /// How long a voter has to be unhealthy before a spare takes its vote: out of contact, or
+    /// later than an election timeout with its writes. It is then a spare itself. Default 15 s.
     pub exchange_after: Duration,
 }
 
@@ -89,13 +90,20 @@ pub enum Decision {
         node: NodeId,
         /// The spare, which becomes a voter.
         spare: NodeId,
-        /// How long the voter was out of contact.
+        /// How long the voter was unhealthy.
         silence: Duration,
     },
     /// A learner becomes a voter.
     Promote {
         /// The learner.
         node: NodeId,
+    },
+    /// A dead voter becomes a spare, which makes the quorum of an even number of voters smaller.
+    Demote {
+        /// The voter.
+        node: NodeId,
+        /// How long it was unhealthy.
+        silence: Duration,
     },
 }
 
@@ -111,8 +119,14 @@ impl fmt::Display for Decision {
             ),
             Self::Exchange { node, spare, silence } => write!(
                 f,
-                "giving the vote of {node} to the spare {spare}: {node} has been silent for {} s, \
-                 and is a spare when it returns",
+                "giving the vote of {node} to the spare {spare}: {node} has been silent or behind \
+                 for {} s, and is a spare when it returns",
+                silence.as_secs()
+            ),
+            Self::Demote { node, silence } => write!(
+                f,
+                "taking the vote of {node} until it returns: it has been silent or behind for \
+                 {} s, and the quorum is smaller without it",
                 silence.as_secs()
             ),
             Self::Promote { node } => write!(f, "promoting {node}: it has caught up with the log"),

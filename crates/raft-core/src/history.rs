@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use crate::{EntryId, HistoryId, Index};
+use crate::{EntryId, HistoryId, Index, Term};
 
 /// The identity of a log. Every membership carries it, so it is in the log and in each snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -66,11 +66,14 @@ impl History {
     /// Whether this history and `other` cannot be one log, given that `other` would have to hold
     /// the entry `committed`.
     pub(crate) fn contradicts(&self, other: &Self, committed: EntryId) -> bool {
-        let is_used_twice = |ours: &Leadership| {
-            let same_term = |theirs: &&Leadership| theirs.first.term == ours.first.term;
-            other.leaderships.iter().find(same_term).is_some_and(|theirs| theirs != ours)
-        };
-        self.leaderships.iter().any(is_used_twice) || other.lacks(committed)
+        self.leaderships.iter().any(|ours| self.differs_in(other, ours.first.term))
+            || other.lacks(committed)
+    }
+
+    /// Whether the two histories have different leaders in this term.
+    pub(crate) fn differs_in(&self, other: &Self, term: Term) -> bool {
+        let leader = |of: &Self| of.leaderships.iter().copied().find(|it| it.first.term == term);
+        leader(self).zip(leader(other)).is_some_and(|(ours, theirs)| ours != theirs)
     }
 
     /// Whether the log of this history certainly has another entry in the place of this one.
@@ -87,7 +90,6 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Term;
 
     fn id(index: u64, term: u64) -> EntryId {
         EntryId::new(Term::new(term), Index::new(index))

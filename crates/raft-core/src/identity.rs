@@ -6,6 +6,8 @@
 //!
 //! * `founding.rs`: an empty initial member asks before it begins a log.
 //! * `leader.rs`: a follower compares its log with that of a leader before it takes entries.
+//! * `witnesses.rs`: what the commits of its peers demand of a replica.
+//! * `reach.rs`: which voters a replica can count on.
 //! * `removal.rs`: a replica finds out that it was removed.
 //! * `trouble.rs`: what the operator has to know.
 //! * `note.rs`: what a replica must remember about itself.
@@ -16,13 +18,16 @@ mod founding;
 mod leader;
 mod note;
 mod peer_view;
+mod reach;
 mod removal;
 pub(crate) mod report;
 mod trouble;
 mod version_0_1;
+mod witnesses;
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 pub use self::founding::Founding;
 pub use self::trouble::{Extent, Trouble};
@@ -37,8 +42,8 @@ use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Body, EntryId, Epoch, FetchEntry, History, HistoryId, Membership, Message, NodeId, Peer,
-    Restored, SnapshotMeta, Term, Time,
+    Body, EntryId, Epoch, FetchEntry, Healing, History, HistoryId, Membership, Message, NodeId,
+    Peer, Restored, SnapshotMeta, Term, Time,
 };
 
 /// What a replica knows about itself and its peers, beyond Figure 2.
@@ -76,8 +81,9 @@ pub(crate) enum Admission {
     Unadded,
     /// It is an initial member that has nothing from a leader. Its group may exist without it.
     Founding,
-    /// It may once have acknowledged the entries up to its floor. It votes even if its log lacks
-    /// its own promotion, because only the candidate knows whether the vote counts (thesis §4.2.2).
+    /// It may once have acknowledged the entries up to `floor`, or a peer knows them to be
+    /// committed. It votes even if its log lacks its own promotion, because only the candidate
+    /// knows whether the vote counts (thesis §4.2.2).
     Member { floor: EntryId },
     /// Its disk lacks entries that it acknowledged.
     SetBack,
@@ -219,7 +225,7 @@ impl ServerState {
             Standing::Diverged => Admission::Diverged,
             Standing::Sound if is_blank => Admission::Unadded,
             Standing::Sound if self.is_at_origin() => Admission::Founding,
-            Standing::Sound => Admission::Member { floor },
+            Standing::Sound => Admission::Member { floor: floor.max(self.witnessed_commit()) },
         }
     }
 
@@ -306,6 +312,11 @@ impl ServerState {
         self.replica.known_of(disk).is_some_and(|it| it.accepts_history() && !it.has_other_data())
     }
 
+    /// The settings of healing that a peer has reported.
+    pub(crate) fn healing_of(&self, peer: NodeId) -> Option<Healing> {
+        self.replica.known.get(&peer)?.healing
+    }
+
     /// Asks all peers for reports after a time without a leader. The reports may show the cause.
     pub(crate) fn inquire(&mut self, out: &mut Outbox) {
         let timeout = self.config.election_timeout_max;
@@ -350,6 +361,12 @@ impl ServerState {
             takes_you_for_foreign: self.replica.known.get(&to).is_some_and(PeerView::is_foreign),
             lists_you: settled.map(|settled| settled.members().contains_key(&to)),
             offer: offer.map(|(_, offer)| offer),
+            out_of_reach: match (offer, nonce) {
+                (Some(_), _) => self.unhealthy.clone(),
+                (None, Some(_)) => self.unanswering(),
+                (None, None) => Vec::new(),
+            },
+            healing: self.config.healing,
         };
         let epoch = offer.map_or(Epoch::ZERO, |(epoch, _)| epoch);
         self.send_termless(out, to, epoch, report.into_body(nonce));
@@ -376,6 +393,41 @@ impl ServerState {
         let may_take = self.may_take(report);
         let is_foreign = !may_take && (leads || !self.may_give(report));
         mark!("other-history", is_foreign);
+        // A replica without a history accepts every history, so it relies on the peer to report the
+        // mismatch.
+        let relation =
+            if is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()) {
+                Relation::Foreign
+            } else if report.standing == Standing::Diverged {
+                Relation::Diverged
+            } else if self.has_forked_from(report, leads) {
+                Relation::Forked
+            } else {
+                Relation::Compatible
+            };
+        self.remember(from.node, self.view_of(from, report, relation, is_answer));
+        if self.is_at_origin() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
+            self.ask_for_report(out, from.node);
+        }
+        if !may_take || self.replica.has_diverged() {
+            return false;
+        }
+        let is_contradicted = self.is_contradicted_by(&report.membership);
+        if !is_contradicted {
+            self.note_listing(report);
+        } else if relation == Relation::Forked && self.must_yield_to(report, leads) {
+            self.diverge(out, from.node);
+        }
+        leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
+    }
+
+    fn view_of(
+        &self,
+        from: Peer,
+        report: &Report,
+        relation: Relation,
+        is_answer: bool,
+    ) -> PeerView {
         let before = self.replica.known_of(from);
         let emptiness = if !report.is_at_origin {
             Emptiness::None
@@ -384,17 +436,7 @@ impl ServerState {
         } else {
             Emptiness::Claimed
         };
-        // A replica without a history accepts every history, so it relies on the peer to report the
-        // mismatch.
-        let relation =
-            if is_foreign || report.takes_you_for_foreign && !report.is_of(self.history()) {
-                Relation::Foreign
-            } else if report.standing == Standing::Diverged {
-                Relation::Diverged
-            } else {
-                Relation::Compatible
-            };
-        let known = PeerView {
+        PeerView {
             incarnation: from.incarnation,
             heard_at: self.now,
             term: report.term,
@@ -411,21 +453,10 @@ impl ServerState {
                 counts_on_me: report.membership.is_voter(self.me.node),
                 lacks_quorum: report.lacks_quorum,
             },
-        };
-        self.remember(from.node, known);
-        if self.is_at_origin() && self.replica.known_of(from).is_some_and(|it| !it.is_current) {
-            self.ask_for_report(out, from.node);
+            answered_at: is_answer.then_some(self.now),
+            out_of_reach: report.out_of_reach.clone(),
+            healing: report.healing,
         }
-        if !may_take || self.replica.has_diverged() {
-            return false;
-        }
-        let is_contradicted = self.is_contradicted_by(&report.membership);
-        if !is_contradicted {
-            self.note_listing(report);
-        } else if leads || self.is_overtaken_by(report) {
-            self.diverge(out, from.node);
-        }
-        leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
     }
 
     fn remember(&mut self, node: NodeId, mut known: PeerView) {
@@ -466,15 +497,6 @@ impl ServerState {
             }
             (Some(_) | None, Some(_) | None) => false,
         }
-    }
-
-    /// Whether the reporter has committed entries of a later term in the place of ours. A leader
-    /// makes no offer to a replica that was replaced while it was down, so that one learns of the
-    /// loss here.
-    fn is_overtaken_by(&self, report: &Report) -> bool {
-        let ours = self.committed();
-        report.committed.term > ours.term
-            && report.membership.history().is_some_and(|theirs| theirs.lacks(ours))
     }
 
     /// Whether a fetched snapshot continues the log of this replica. The check is needed because

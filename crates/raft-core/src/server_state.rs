@@ -50,6 +50,8 @@ pub(crate) struct ServerState {
     pub(crate) supported: Vec<NodeId>,
     /// Peers whose connection broke, and from which nothing came since.
     pub(crate) unreachable: BTreeSet<NodeId>,
+    /// The voters that the last leader has found unhealthy (`role/leader/health.rs`).
+    pub(crate) unhealthy: Vec<NodeId>,
     /// The round time of the current leader, from its messages.
     pub(crate) broadcast_time: Duration,
     pub(crate) host: HostHints,
@@ -117,6 +119,7 @@ impl ServerState {
             heard_leader: None,
             supported: Vec::new(),
             unreachable: BTreeSet::new(),
+            unhealthy: Vec::new(),
             broadcast_time: Duration::ZERO,
             host: HostHints {
                 has_disk_space: true,

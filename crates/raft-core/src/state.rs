@@ -55,6 +55,17 @@ impl RaftState {
         self.server.replica.floor()
     }
 
+    /// The voters that the leader has found silent, or late with their writes. With an idle
+    /// heartbeat interval, only the leader keeps this current.
+    pub fn unhealthy_voters(&self) -> &[NodeId] {
+        &self.server.unhealthy
+    }
+
+    /// Whether this node is about to get a vote. A spare is not.
+    pub fn awaits_vote(&self) -> bool {
+        self.server.awaits_vote(self.leader())
+    }
+
     /// The role with its state.
     pub fn role(&self) -> &Role {
         &self.role

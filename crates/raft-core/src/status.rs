@@ -81,7 +81,8 @@ pub enum RoleCause {
     LeaderHeard,
     /// A candidate voted for another node.
     VoteGiven,
-    /// A leader had no contact to a quorum for an election timeout (thesis §6.2).
+    /// A leader had no contact to a quorum for an election timeout (thesis §6.2), or a node that
+    /// does not campaign had none to its leader.
     QuorumLost,
     /// A disk write was pending for too long.
     DiskStalled,

@@ -76,6 +76,7 @@ impl ServerState {
                 return false;
             }
         }
+        self.unhealthy.clone_from(&report.out_of_reach);
         let session = FollowedLeader { leader, term: report.term, epoch: Some(epoch) };
         // The leader needs this report to learn of a disk that it has not recorded, or that this
         // node reads histories.

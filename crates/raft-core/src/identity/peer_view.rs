@@ -1,8 +1,10 @@
 //! `PeerView`: what a replica knows of a peer from its last report.
 
+use alloc::vec::Vec;
+
 use super::Extent;
 use super::report::Nonce;
-use crate::{EntryId, Incarnation, Term, Time};
+use crate::{EntryId, Healing, Incarnation, NodeId, Term, Time};
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct PeerView {
@@ -17,6 +19,10 @@ pub(super) struct PeerView {
     pub(super) emptiness: Emptiness,
     pub(super) relation: Relation,
     pub(super) source: Source,
+    /// Set if the report is an answer to a request of this process.
+    pub(super) answered_at: Option<Time>,
+    pub(super) out_of_reach: Vec<NodeId>,
+    pub(super) healing: Option<Healing>,
 }
 
 /// The evidence that a peer is an initial member that has nothing from a leader.
@@ -38,6 +44,8 @@ pub(super) enum Relation {
     Compatible,
     /// They continue different histories.
     Foreign,
+    /// They continue one history in two ways, and neither has stopped.
+    Forked,
     /// The peer keeps committed entries that the group has lost.
     Diverged,
 }
@@ -65,7 +73,7 @@ impl PeerView {
     }
 
     pub(super) fn is_foreign(&self) -> bool {
-        self.relation == Relation::Foreign
+        matches!(self.relation, Relation::Foreign | Relation::Forked)
     }
 
     pub(super) fn has_other_data(&self) -> bool {

@@ -5,7 +5,9 @@
 //! such entry. `docs/internals/WIRE_FORMAT.md` has the bytes.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::num::NonZeroU64;
+use core::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -13,7 +15,10 @@ use crate::codec::{CodecError, Reader, put_id, put_membership, put_varint};
 use crate::codec::{take_id, take_membership};
 use crate::membership::Standing;
 use crate::rng::Rng;
-use crate::{Body, EntryId, FetchEntryResponse, Found, History, Index, Membership, Payload, Term};
+use crate::{
+    Body, EntryId, FetchEntryResponse, Found, Healing, History, Index, Membership, NodeId, Payload,
+    Term,
+};
 
 /// A random number that a request for a report carries. A report that repeats it was made after it
 /// was drawn.
@@ -66,6 +71,11 @@ pub(crate) struct Report {
     pub(crate) lists_you: Option<bool>,
     /// Present only in a leader's report to a node that it replicates to.
     pub(crate) offer: Option<Offer>,
+    /// The voters that the sender cannot count on: with an offer those that are unhealthy, and
+    /// in another answer those that have not answered it lately. Version 0.2 names none.
+    pub(crate) out_of_reach: Vec<NodeId>,
+    /// The settings of the sender, which a leader without its own follows.
+    pub(crate) healing: Option<Healing>,
 }
 
 /// What a leader knows of the follower that it reports to.
@@ -114,6 +124,8 @@ impl Report {
             self.standing == Standing::SetBack,
             self.standing == Standing::Diverged,
             self.objects_to_founding,
+            !self.out_of_reach.is_empty(),
+            self.healing.is_some(),
         ];
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
@@ -127,6 +139,16 @@ impl Report {
             put_id(&mut out, offer.acknowledged);
             put_varint(&mut out, offer.readmission.map_or(0, |it| it.nonce.0.get()));
             put_id(&mut out, offer.readmission.map_or(EntryId::ZERO, |it| it.entry));
+        }
+        if !self.out_of_reach.is_empty() {
+            put_varint(&mut out, self.out_of_reach.len() as u64);
+            self.out_of_reach.iter().for_each(|node| put_varint(&mut out, node.get()));
+        }
+        if let Some(healing) = self.healing {
+            for time in [healing.readmit_after, healing.readmit_interval, healing.exchange_after] {
+                put_varint(&mut out, u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+            }
+            put_varint(&mut out, healing.voters_max.unwrap_or(0) as u64);
         }
         out.freeze()
     }
@@ -153,6 +175,8 @@ impl Report {
             last: take_id(&mut reader)?,
             membership: take_membership(&mut reader)?,
             offer: flag(7).then(|| take_offer(&mut reader)).transpose()?,
+            out_of_reach: if flag(11) { take_nodes(&mut reader)? } else { Vec::new() },
+            healing: flag(12).then(|| take_healing(&mut reader)).transpose()?,
             standing: Standing::from_flags(flag(8), flag(9)),
             has_committed_history: flag(0),
             accepts_history: flag(1),
@@ -172,4 +196,21 @@ fn take_offer(reader: &mut Reader) -> Result<Offer, CodecError> {
     let readmission =
         nonce.filter(|_| entry != EntryId::ZERO).map(|nonce| Readmission { nonce, entry });
     Ok(Offer { acknowledged, readmission })
+}
+
+fn take_nodes(reader: &mut Reader) -> Result<Vec<NodeId>, CodecError> {
+    let count = reader.count("report nodes", 1)?;
+    let mut node =
+        || NodeId::new(reader.varint("report node")?).ok_or(CodecError::Invalid("report node", 0));
+    (0..count).map(|_| node()).collect()
+}
+
+fn take_healing(reader: &mut Reader) -> Result<Healing, CodecError> {
+    let mut time = || reader.varint("time of healing").map(Duration::from_nanos);
+    Ok(Healing {
+        readmit_after: time()?,
+        readmit_interval: time()?,
+        exchange_after: time()?,
+        voters_max: usize::try_from(reader.varint("limit of voters")?).ok().filter(|max| *max > 0),
+    })
 }

@@ -22,9 +22,9 @@ pub enum Trouble {
         /// A member that has data.
         holder: NodeId,
     },
-    /// Too many voters came back with empty disks for the rest to be a quorum.
+    /// Too many voters came back with empty or replaced disks for the rest to be a quorum.
     MajorityEmpty {
-        /// The members that are known to be empty.
+        /// The members that are known to have such a disk.
         empty: Vec<NodeId>,
         /// The member with the most complete log, of those that answer.
         survivor: NodeId,
@@ -57,6 +57,19 @@ pub enum Trouble {
     },
     /// The group does not list this replica any more.
     Removed,
+    /// This replica lacks committed entries, and no leader brings them.
+    Behind {
+        /// The peer that has them.
+        holder: NodeId,
+        /// The last entry that it knows to be committed.
+        committed: EntryId,
+    },
+    /// This replica is the only voter, and a node that it should work with has data of another
+    /// cluster. Only a host can find that out.
+    OtherCluster {
+        /// The node.
+        peer: NodeId,
+    },
 }
 
 /// Which log a replica has, and how much of it.
@@ -114,17 +127,21 @@ impl Trouble {
         "set_back",
         "lost_writes",
         "removed",
+        "behind",
+        "other_cluster",
     ];
 
     /// The replica that the trouble names, which is this one for `None`.
     pub const fn node(&self) -> Option<NodeId> {
         match self {
             Self::TwoHistories { peer: node, .. }
+            | Self::OtherCluster { peer: node }
             | Self::SetBack { node }
             | Self::LostWrites { holder: node, .. } => Some(*node),
             Self::WaitingForFounders { .. }
             | Self::NotAdmitted { .. }
             | Self::MajorityEmpty { .. }
+            | Self::Behind { .. }
             | Self::Removed => None,
         }
     }
@@ -139,6 +156,8 @@ impl Trouble {
             Self::SetBack { .. } => 4,
             Self::LostWrites { .. } => 5,
             Self::Removed => 6,
+            Self::Behind { .. } => 7,
+            Self::OtherCluster { .. } => 8,
         }]
     }
 }
@@ -163,9 +182,9 @@ impl fmt::Display for Trouble {
             ),
             Self::MajorityEmpty { empty, survivor, last } => write!(
                 f,
-                "{} came back with empty disks, and the others are no quorum: keep the disk \
-                 of {survivor}, which has the entries up to {last}, and bring the lost disks back \
-                 or call force_new_cluster there",
+                "{} came back with empty disks, or with ones that were replaced, and the others \
+                 are no quorum: keep the disk of {survivor}, which has the entries up to {last}, \
+                 and bring the lost disks back or call force_new_cluster there",
                 listed(empty)
             ),
             Self::TwoHistories { peer, ours, theirs } => write!(
@@ -184,6 +203,17 @@ impl fmt::Display for Trouble {
                 "a disk went back to an older state, and the group lacks entries that may have \
                  been acknowledged: {holder} keeps its entries up to {last} and takes no part; \
                  keep its disk until you have chosen the log that continues"
+            ),
+            Self::Behind { holder, committed } => write!(
+                f,
+                "{holder} has committed entries up to {committed}, which this node lacks, and no \
+                 leader brings them: start or connect the other voters; if their disks went back, \
+                 call force_new_cluster on {holder}, or stop it to go on without those entries"
+            ),
+            Self::OtherCluster { peer } => write!(
+                f,
+                "this node runs alone, and {peer} has data of another cluster: choose one of \
+                 them, and add the other nodes to it with empty disks"
             ),
             Self::Removed => f.write_str("this node was removed from its group"),
         }
@@ -212,7 +242,7 @@ impl ServerState {
         } else if has_leader {
             None
         } else {
-            self.empty_majority().or_else(|| self.founding_trouble())
+            self.empty_majority().or_else(|| self.founding_trouble()).or_else(|| self.behind())
         };
         let known =
             self.replica.known.iter().filter(|(node, known)| self.is_relevant(**node, known));
@@ -220,8 +250,9 @@ impl ServerState {
             let (peer, theirs) = (*peer, known.extent);
             match known.relation {
                 Relation::Compatible => None,
+                Relation::Forked if self.replica.has_diverged() => None,
                 Relation::Diverged => Some(Trouble::LostWrites { holder: peer, last: theirs.last }),
-                Relation::Foreign => {
+                Relation::Foreign | Relation::Forked => {
                     let history = self.history().map(|history| &**history);
                     let ours = Extent::new(history, self.committed(), self.log.last());
                     Some(Trouble::TwoHistories { peer, ours, theirs })
@@ -251,11 +282,29 @@ impl ServerState {
             return Some(Trouble::NotAdmitted { holder });
         }
         let missing = self.missing_founders();
+        // With healing, founders wait for later members first, which is no trouble.
+        let all_answer = missing.iter().all(|peer| self.replica.known.contains_key(peer));
+        if self.config.healing.is_some()
+            && all_answer
+            && waited < 4 * self.config.election_timeout_max
+        {
+            return None;
+        }
         let is_held = self.config.founding == Some(Founding::OnRequest);
         (is_held || !missing.is_empty()).then_some(Trouble::WaitingForFounders { missing })
     }
 
-    /// The voters that came back empty, if the others are no quorum without them.
+    /// Names the peer whose commit keeps this replica from campaigning, once an election would
+    /// usually be over.
+    fn behind(&self) -> Option<Trouble> {
+        let since = self.heard_leader.unwrap_or(self.replica.founder.started_at);
+        let (committed, holder) = self.witness()?;
+        (committed > self.log.last()
+            && self.now.since(since) > 3 * self.config.election_timeout_max)
+            .then_some(Trouble::Behind { holder, committed })
+    }
+
+    /// The voters that came back with other disks, if the others are no quorum without them.
     pub(super) fn lost_voters(&self) -> Option<Vec<NodeId>> {
         if self.commit_index() == Index::ZERO || self.membership.is_empty() {
             return None;
@@ -268,7 +317,12 @@ impl ServerState {
             let is_empty = (known.extent == Extent::default()
                 || known.is_proven_empty() && is_past_origin)
                 && known.accepts_history();
-            is_empty && !is_recorded && self.membership.is_voter(**node)
+            // A peer that is ahead may have been readmitted by an entry that this log lacks.
+            let is_replaced = self.membership.recorded(**node).is_some()
+                && known.extent.has_entries()
+                && known.extent.last < self.membership.last_change()
+                && !known.is_foreign();
+            (is_empty || is_replaced) && !is_recorded && self.membership.is_voter(**node)
         };
         let lost: Vec<NodeId> = known.filter(is_lost).map(|(node, _)| *node).collect();
         (!lost.is_empty() && !self.membership.has_quorum(|node| !lost.contains(&node)))

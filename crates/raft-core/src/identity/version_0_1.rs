@@ -1,6 +1,8 @@
 //! Peers of version 0.1 send no report, and their groups have no history. These rules take the
 //! place of the usual ones until every member has been upgraded.
 
+use alloc::vec::Vec;
+
 use super::peer_view::{Emptiness, PeerView, Relation, Source};
 use super::report::Nonce;
 use super::{Extent, FollowedLeader};
@@ -25,6 +27,9 @@ impl ServerState {
             emptiness: if term == Term::ZERO { Emptiness::Confirmed } else { Emptiness::None },
             relation: Relation::Compatible,
             source: Source::Version01,
+            answered_at: Some(self.now),
+            out_of_reach: Vec::new(),
+            healing: None,
         };
         self.remember(from.node, known);
         if term > Term::ZERO {

@@ -162,6 +162,12 @@ impl RaftNode {
         self.state.server.forwarding.forget(ticket);
     }
 
+    /// Adds the commit index to the next write. A host calls this before it stops, so that the node
+    /// can tell later if its group has lost the last entries.
+    pub fn persist_commit_index(&mut self) {
+        self.state.server.write_commit_hint();
+    }
+
     /// Requests a snapshot of everything that is applied;
     /// [`Notice::SnapshotTaken`](crate::Notice::SnapshotTaken) reports its completion. `false` if
     /// the newest one covers all of it, or one is being taken already.

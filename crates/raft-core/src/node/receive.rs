@@ -7,9 +7,10 @@ use crate::role::candidate::Vote;
 use crate::role::transition::{Ballot, Transition};
 use crate::server_state::ServerState;
 use crate::{
-    AppendEntriesResponse, AppendResult, Body, EntryId, Epoch, Index, Message, NodeId, Notice,
-    Payload, Peer, PreVote, PreVoteResponse, Propose, ProposeResponse, ReadIndexResponse,
-    RefusalReason, RefusedProposal, RequestVote, RequestVoteResponse, RoleCause, Violation, vote,
+    AppendEntriesResponse, AppendResult, Body, ElectionCause, EntryId, Epoch, Index, Message,
+    NodeId, Notice, Payload, Peer, PreVote, PreVoteResponse, Propose, ProposeResponse,
+    ReadIndexResponse, RefusalReason, RefusedProposal, RequestVote, RequestVoteResponse, RoleCause,
+    Violation, vote,
 };
 
 impl RaftNode {
@@ -183,6 +184,13 @@ impl RaftNode {
             }
             (Role::Follower(follower), Body::ReadIndexResponse(response)) => {
                 follower.on_read_index_response(out, epoch, response);
+            }
+            // The sender refuses its proposals once the new term commits, and callers try again.
+            (Role::Leader(_), Body::Propose(propose))
+                if state.forwarding.is_full_for(from, &propose) && state.may_campaign() =>
+            {
+                let cause = RoleCause::Election(ElectionCause::Transfer);
+                return Transition::Campaign(Ballot::Transfer, cause);
             }
             (role, Body::Propose(propose)) => on_propose(role, state, out, from, propose),
             (_, Body::ProposeResponse(response)) => on_propose_response(state, out, response),

@@ -5,9 +5,27 @@ use super::RaftNode;
 use crate::identity::report::{Nonce, Report};
 use crate::role::Role;
 use crate::role::transition::Transition;
-use crate::{Body, Epoch, Found, Index, Message, Peer, RoleCause, Term};
+use crate::{Body, Epoch, Found, Index, Message, NodeId, Peer, RoleCause, Term, Time, vote};
 
 impl RaftNode {
+    /// Reports that this node can send to a peer again. It tells the peer what it knows to be
+    /// committed, before that one can elect a leader with a disk that went back.
+    pub fn handle_connected(&mut self, now: Time, peer: NodeId) {
+        self.advance(now);
+        let (state, role) = self.state.split();
+        // A host of many groups would flood the connection with needless reports.
+        let is_needed = !vote::is_sticky(state, role) || state.config.idle_interval().is_none();
+        if !is_needed || state.committed_history().is_none() || !state.peers().contains(&peer) {
+            return;
+        }
+        match role {
+            Role::Leader(leader) => leader.report_again(peer),
+            Role::Follower(_) | Role::Candidate(_) => {
+                state.send_report(&mut self.out, peer, None, None)
+            }
+        }
+    }
+
     /// Handles a report or a request for one. Returns `false` for every other message.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the protocol handles all others")]
     pub(super) fn exchange_reports(&mut self, message: &Message) -> bool {
@@ -38,6 +56,10 @@ impl RaftNode {
         let (state, role) = self.state.split();
         let offer = match role {
             Role::Leader(leader) => leader.on_report_request(state, &mut self.out, requester),
+            Role::Follower(follower) if follower.leader() == Some(requester.node) => {
+                state.test_reach(&mut self.out, requester.node);
+                None
+            }
             Role::Follower(_) | Role::Candidate(_) => None,
         };
         state.send_report(&mut self.out, requester.node, nonce, offer);

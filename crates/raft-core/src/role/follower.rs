@@ -16,9 +16,9 @@ use crate::role::transition::{Ballot, Transition};
 use crate::server_state::ServerState;
 use crate::{
     AppendEntries, AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason,
-    ElectionCause, Epoch, Fetch, Index, InstallSnapshot, InstallSnapshotResponse, NodeId, Notice,
-    Payload, ProposeError, ReadError, ReadIndex, ReadIndexResponse, ReadMode, RefusedProposal,
-    RoleCause, Round, Ticket, Time, Violation,
+    ElectionCause, EntryId, Epoch, Fetch, Index, InstallSnapshot, InstallSnapshotResponse, NodeId,
+    Notice, Payload, ProposeError, ReadError, ReadIndex, ReadIndexResponse, ReadMode,
+    RefusedProposal, RoleCause, Round, Ticket, Time, Violation,
 };
 
 /// The state of a follower.
@@ -77,7 +77,13 @@ impl Follower {
         let deadline = state.election_deadline();
         let is_alone =
             state.is_lone_voter() && (state.config.lease_reads.is_none() || state.has_led_alone());
-        Self::new(None, if is_alone { state.now } else { deadline })
+        // The disk may be from before the group grew, so later members get time to call.
+        let config = &state.config;
+        let may_have_grown = config.healing.is_some() || config.may_have_grown;
+        let waits =
+            may_have_grown && state.membership.id() != EntryId::ZERO && state.compares_histories();
+        let alone_at = if waits { state.now.after(config.election_timeout_max) } else { state.now };
+        Self::new(None, if is_alone { alone_at } else { deadline })
     }
 
     /// The leader of this term, if heard.
@@ -472,7 +478,8 @@ impl Follower {
         if !state.may_campaign() || state.is_disk_stalled() {
             // A learner does not campaign (thesis §4.2.1), nor does a node whose disk is stalled.
             self.reset_election_timer(state);
-            return Transition::Stay;
+            let forget_leader = Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
+            return if self.leader.is_some() { forget_leader } else { Transition::Stay };
         }
         if state.waits_for_others() {
             self.reset_election_timer(state);

@@ -11,6 +11,7 @@
 
 mod change;
 mod heal;
+mod health;
 mod idle;
 mod notice;
 mod progress;

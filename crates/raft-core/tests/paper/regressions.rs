@@ -263,3 +263,15 @@ fn entries_loaded_before_an_installation_are_not_applied_after_it() {
     node.raft.handle_loaded(node.now, load.into_loaded(loaded));
     assert_eq!(node.apply(), Some((vec![at(10, 1)], vec![])));
 }
+
+#[test]
+fn a_leader_that_cannot_remember_another_process_of_a_follower_begins_a_new_term() {
+    let mut bench = Bench::leading(3);
+    let term = bench.term();
+    for boot in 0..=64 {
+        assert_eq!((bench.role(), bench.term()), (RoleName::Leader, term));
+        let propose = raft_core::Propose { boot, serial: 1, payloads: Vec::new() };
+        bench.hears(2, term, Body::Propose(propose));
+    }
+    assert_eq!((bench.term(), bench.vote()), (term + 1, Some(1)));
+}

@@ -5,7 +5,7 @@
 //! * Once the faults have ended, every member that runs with another disk is readmitted, and no
 //!   dead voter keeps its vote beside a spare that works.
 
-use raft_core::{Decision, Membership, NodeId, Promotion};
+use raft_core::{Decision, Membership, NodeId, ProgressStatus, Promotion};
 
 use super::Simulation;
 use super::liveness::promoted;
@@ -24,8 +24,8 @@ impl Simulation {
             Decision::Readmit { node, incarnation, silence } => {
                 silence >= healing.readmit_after && self.group.oracle.has_had(node, incarnation)
             }
-            Decision::Exchange { silence, .. } => {
-                silence >= healing.exchange_after && healing.voters_max.is_some()
+            Decision::Exchange { silence, .. } | Decision::Demote { silence, .. } => {
+                silence >= healing.exchange_after
             }
             Decision::Promote { .. } | _ => true,
         };
@@ -52,10 +52,15 @@ impl Simulation {
         for process in self.machines.iter().filter_map(|machine| machine.process()) {
             let status = process.raft.status();
             let present = &status.membership;
-            let silent = status.progress.iter().filter(|(_, progress)| !progress.in_contact);
-            for (voter, _) in silent.filter(|_| self.has_all_voters(present)) {
+            let is_doubtful = |it: &&(NodeId, ProgressStatus)| {
+                self.parameters.healing.is_some()
+                    && (!it.1.in_contact || it.1.match_index < status.last.index)
+            };
+            for (voter, _) in status.progress.iter().filter(is_doubtful) {
                 let plan = Promotion::Replaces(*voter);
-                let spares = present.promotions().keys();
+                // A voter that replaces itself only loses its vote.
+                let is_even = present.voters().len().is_multiple_of(2);
+                let spares = present.promotions().keys().chain(is_even.then_some(voter));
                 possible.extend(spares.filter_map(|spare| promoted(present, [(spare, &plan)])));
             }
         }
@@ -83,7 +88,7 @@ impl Simulation {
         };
         let (spare, _) = group.promotions().iter().find(works)?;
         let dead = group.voters().iter().find(|voter| self.machines[machine_of(**voter)].is_out);
-        let dead = dead.filter(|_| self.has_all_voters(group))?;
+        let dead = dead?;
         Some(format!("{dead} is dead, and the spare {spare} does not get its vote in {group}"))
     }
 }

@@ -222,6 +222,7 @@ impl Leader {
         for progress in self.progress.values_mut() {
             progress.update_catch_up_round(state);
         }
+        self.check_health(state);
         self.watch_members(state, out);
         let waits = self.changes.retry_at.is_some_and(|at| state.now < at);
         if !self.may_change(state)
@@ -230,8 +231,9 @@ impl Leader {
         {
             return;
         }
-        self.promote(state, out);
-        self.exchange_dead_voter(state, out);
+        if self.take_vote_of_dead(state, out).is_none() {
+            self.promote(state, out);
+        }
     }
 
     /// Whether the leader may begin a change of its own.
@@ -299,7 +301,7 @@ impl Leader {
 
     /// Promotes the learners that keep up, as far as the limit of voters allows.
     fn promote(&mut self, state: &mut ServerState, out: &mut Outbox) {
-        let mut votes_left = 0..state.votes_left();
+        let mut votes_left = 0..self.votes_to_give(state);
         let is_ready = |node: &NodeId| match state.membership.promotion(*node) {
             Promotion::Manual => false,
             Promotion::Automatic => self.keeps_up(*node) && votes_left.next().is_some(),
@@ -322,7 +324,7 @@ impl Leader {
             return;
         };
         mark!("learner-promoted");
-        if state.config.healing.is_some() {
+        if state.healing_settings().is_some() {
             let promoted = target.voters().difference(state.membership.voters());
             promoted.for_each(|node| out.decide(Decision::Promote { node: *node }));
         }

@@ -3,18 +3,21 @@
 //!
 //! * It asks a member that has been silent for its report. If another disk of this history answers,
 //!   and the other voters are a quorum, it readmits that disk: one at a time, at a limited rate.
-//! * It gives the vote of a member that stays silent to a spare that keeps up.
+//! * It gives the vote of a member that stays unhealthy to a spare that keeps up. Without a spare
+//!   it takes the vote if the number of voters is even, because the quorum is smaller then.
 //! * It removes no member, and counts all times anew, because an earlier leader may have been the
 //!   one that was cut off.
 
 use alloc::collections::BTreeMap;
-use core::time::Duration;
 
 use super::Leader;
+use super::progress::Progress;
 use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{Change, ChangeRequest, Decision, Healing, NodeId, Notice, Peer, Promotion, Time};
+use crate::{
+    Change, ChangeRequest, Decision, EntryId, Healing, NodeId, Notice, Peer, Promotion, Time,
+};
 
 /// What a leader remembers for its repairs.
 #[derive(Clone, Debug, Default, Hash)]
@@ -90,7 +93,7 @@ impl Leader {
         }
         let must_wait = !state.may_readmit(from)
             || !state.membership.has_quorum(|voter| self.is_in_contact(state, voter))
-            || self.is_another_catching_up(state)
+            || self.is_another_catching_up(state, healing)
             || self.has_readmitted_lately(state, healing, node);
         mark!("readmission-waits", must_wait);
         let request = ChangeRequest::new([Change::Readmit { node, incarnation }]);
@@ -110,12 +113,14 @@ impl Leader {
         self.change(state, out, &next, None);
     }
 
-    /// Whether a readmitted member is still fetching the log.
-    fn is_another_catching_up(&self, state: &ServerState) -> bool {
+    /// Whether a readmitted member is still fetching the log, and does not count as dead.
+    fn is_another_catching_up(&self, state: &ServerState, healing: Healing) -> bool {
         state.membership.promotions().keys().any(|learner| {
             state.membership.recorded(*learner).is_some()
                 && !self.healer.silent.contains_key(learner)
-                && !self.keeps_up(*learner)
+                && self
+                    .unhealthy_for(state, *learner)
+                    .is_some_and(|time| time < healing.exchange_after)
         })
     }
 
@@ -126,27 +131,52 @@ impl Leader {
         })
     }
 
-    /// Gives the vote of a member that has been silent for too long to a spare.
-    pub(super) fn exchange_dead_voter(&mut self, state: &mut ServerState, out: &mut Outbox) {
-        let Some(healing) = state.healing().filter(|_| state.votes_left() == 0) else { return };
-        let silences =
-            self.healer.silent.iter().map(|(node, it)| (state.now.since(it.since), *node));
-        let is_dead = |(silence, node): &(Duration, NodeId)| {
-            *silence >= healing.exchange_after && state.membership.is_voter(*node)
-        };
-        let Some((silence, node)) = silences.filter(is_dead).max() else { return };
+    /// Takes the vote of a member that has been unhealthy for too long, if the group then survives
+    /// more failures. Returns the entry of the change.
+    pub(super) fn take_vote_of_dead(
+        &mut self,
+        state: &mut ServerState,
+        out: &mut Outbox,
+    ) -> Option<EntryId> {
+        let (healing, voters) = (state.healing()?, state.membership.voters());
+        let times =
+            voters.iter().filter_map(|node| Some((self.unhealthy_for(state, *node)?, *node)));
+        let (silence, node) =
+            times.max().filter(|(silence, _)| *silence >= healing.exchange_after)?;
         let is_spare = |learner: &NodeId| {
             state.membership.promotion(*learner) == Promotion::Automatic && self.keeps_up(*learner)
         };
-        let Some(spare) = state.membership.learners().find(is_spare) else { return };
-        let request =
-            ChangeRequest::new([Change::Demote { node }, Change::Promote { node: spare }]);
-        let Ok(mut target) = self.target_membership(state, &request) else { return };
+        let spare = state.membership.learners().find(is_spare);
+        let decision = match spare {
+            Some(spare) => Decision::Exchange { node, spare, silence },
+            None if voters.len() > 2 && voters.len().is_multiple_of(2) => {
+                Decision::Demote { node, silence }
+            }
+            None => return None,
+        };
+        let promotion = spare.map(|node| Change::Promote { node });
+        let request = ChangeRequest::new([Change::Demote { node }].into_iter().chain(promotion));
+        let mut target = self.target_membership(state, &request).ok()?;
         target.promotions.insert(node, Promotion::Automatic);
-        mark!("voter-exchanged");
-        out.decide(Decision::Exchange { node, spare, silence });
+        mark!("voter-exchanged", spare.is_some());
+        out.decide(decision);
         let next = state.membership.toward(target);
-        self.change(state, out, &next, None);
+        Some(self.change(state, out, &next, None))
+    }
+
+    /// How many learners may be promoted now. While a voter is in doubt, a learner may be its
+    /// replacement, so the quorum must not grow.
+    pub(super) fn votes_to_give(&self, state: &ServerState) -> usize {
+        let (voters, left) =
+            (state.membership.voters(), state.votes_left(state.healing_settings()));
+        let is_in_doubt = |node: &NodeId| {
+            self.unhealthy_for(state, *node).is_some()
+                || self.progress.get(node).is_some_and(Progress::is_unreachable)
+        };
+        if state.healing().is_some() && voters.iter().any(is_in_doubt) {
+            return left.min(usize::from(voters.len().is_multiple_of(2)));
+        }
+        left
     }
 }
 
@@ -154,18 +184,41 @@ impl ServerState {
     /// The settings of healing, if the group has a history. Without one a leader cannot tell an
     /// empty disk from one with the data of another group.
     fn healing(&self) -> Option<Healing> {
-        self.config.healing.filter(|_| self.membership.history().is_some())
+        self.healing_settings().filter(|_| self.membership.history().is_some())
+    }
+
+    /// The settings of this node, or else of another member, so that every leader heals.
+    pub(super) fn healing_settings(&self) -> Option<Healing> {
+        let mut members = self.membership.members().keys();
+        self.config.healing.or_else(|| members.find_map(|node| self.healing_of(*node)))
+    }
+
+    /// Whether this node is about to vote, and the group cannot do without another voter yet.
+    pub(crate) fn awaits_vote(&self, leader: Option<NodeId>) -> bool {
+        let (me, membership) = (self.me.node, &self.membership);
+        if membership.voters().contains(&me) {
+            return membership.is_joint() && !membership.outgoing().contains(&me)
+                || membership.awaits_record(me);
+        }
+        let healing = leader.and_then(|it| self.healing_of(it)).or_else(|| self.healing_settings());
+        membership.promotions().get(&me).is_some_and(|plan| self.is_due(*plan, healing))
+    }
+
+    fn is_due(&self, plan: Promotion, healing: Option<Healing>) -> bool {
+        plan != Promotion::Automatic || self.votes_left(healing) > 0
     }
 
     /// How many more learners may become voters automatically.
-    pub(super) fn votes_left(&self) -> usize {
-        let max = self.config.healing.and_then(|healing| healing.voters_max);
+    fn votes_left(&self, healing: Option<Healing>) -> usize {
+        let max = healing.and_then(|healing| healing.voters_max);
         max.map_or(usize::MAX, |max| max.saturating_sub(self.membership.voters().len()))
     }
 
     /// Whether a learner waits for its promotion, and is not merely a spare.
     pub(super) fn has_promotions(&self) -> bool {
-        let is_due = |plan: &Promotion| *plan != Promotion::Automatic || self.votes_left() > 0;
-        self.membership.promotions().values().any(is_due)
+        self.membership
+            .promotions()
+            .values()
+            .any(|plan| self.is_due(*plan, self.healing_settings()))
     }
 }

@@ -13,6 +13,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use super::health::Health;
 use crate::identity::report::Readmission;
 use crate::log::Cached;
 use crate::server_state::ServerState;
@@ -64,7 +65,8 @@ pub(crate) struct Progress {
     /// The last entry of the snapshot that was offered, while one is being installed.
     offered: Index,
     /// Whether the follower has not been sent the leader's report yet.
-    is_new: bool,
+    pub(super) is_new: bool,
+    pub(super) health: Health,
     /// Set if the disk of the follower went back.
     pub(super) readmission: Option<Readmission>,
 }
@@ -147,6 +149,7 @@ impl Progress {
             round_offered: Round::ZERO,
             offered: Index::ZERO,
             is_new: true,
+            health: Health::default(),
             readmission: None,
         }
     }
@@ -537,11 +540,6 @@ impl Progress {
         };
         self.accepted = self.accepted.min(rejected.prev()).max(self.match_index);
         self.probe_from(from.index.max(self.match_index).next());
-    }
-
-    /// Whether the session is new; `true` only once.
-    pub(super) fn take_is_new(&mut self) -> bool {
-        core::mem::take(&mut self.is_new)
     }
 
     /// Sends the entries in flight again. The follower dropped them, because it had not compared

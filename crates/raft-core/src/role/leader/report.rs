@@ -49,10 +49,17 @@ impl Leader {
         self.wake(state);
     }
 
+    /// Sends a follower the report with the next messages.
+    pub(crate) fn report_again(&mut self, follower: NodeId) {
+        if let Some(progress) = self.progress.get_mut(&follower) {
+            progress.is_new = true;
+        }
+    }
+
     /// Begins new replication sessions with the report, so that followers need not ask for it.
     pub(super) fn send_reports(&mut self, state: &ServerState, out: &mut Outbox) {
         for (peer, progress) in self.progress.iter_mut() {
-            if progress.take_is_new()
+            if core::mem::take(&mut progress.is_new)
                 && (state.compares_histories() || progress.readmission.is_some())
             {
                 state.send_report(out, *peer, None, Some(progress.to_offer(state)));

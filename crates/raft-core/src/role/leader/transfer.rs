@@ -114,7 +114,7 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership to a preferred node once that node answers and has kept up for a while.
+    /// Transfers leadership to a preferred node that has kept up for a while, and could win.
     pub(super) fn transfer_to_preferred(&mut self, state: &ServerState, out: &mut Outbox) {
         let preferred = &state.config.preferred_leaders;
         let me = state.me.node.get();
@@ -131,8 +131,8 @@ impl Leader {
             });
             is_steady && state.membership.voters().contains(node)
         };
-        let better = preferred[..rank].iter().filter_map(|node| NodeId::new(*node)).find(fits);
-        if let Some(to) = better {
+        let better = preferred[..rank].iter().filter_map(|node| NodeId::new(*node));
+        if let Some(to) = better.filter(fits).find(|node| state.could_win(out, *node)) {
             mark!("preferred-leader");
             // It is refused only during another transfer, which was ruled out above.
             let _ = self.on_transfer(state, out, Some(to));
