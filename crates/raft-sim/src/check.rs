@@ -94,6 +94,7 @@ pub struct Plan<M> {
     events: u64,
     groups: Option<usize>,
     splitting: Option<Splitting>,
+    past_ppm: u64,
 }
 
 impl<M> fmt::Debug for Plan<M> {
@@ -134,6 +135,7 @@ impl<M: StateMachine> Plan<M> {
             events: EVENTS,
             groups: None,
             splitting: None,
+            past_ppm: 0,
         }
     }
 
@@ -229,6 +231,15 @@ impl<M: StateMachine> Plan<M> {
         self
     }
 
+    /// Gives this share of the runs, in a million, a past and incidents in the place of a storm.
+    /// They have one group with the settings of `raftd`, whatever else the plan says.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pasts(mut self, ppm: u64) -> Self {
+        self.past_ppm = ppm;
+        self
+    }
+
     pub(crate) fn setup(&self) -> Setup {
         Setup {
             state_machines: Arc::new(Arc::new(self.checks.clone())),
@@ -238,6 +249,7 @@ impl<M: StateMachine> Plan<M> {
             events: self.events,
             groups: self.groups,
             splitting: self.splitting.clone(),
+            past_ppm: self.past_ppm,
         }
     }
 }

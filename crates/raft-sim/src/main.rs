@@ -75,6 +75,10 @@ struct PlanArgs {
     /// Splits the groups up to twice. There is one at first, unless --groups says otherwise.
     #[arg(long, conflicts_with = "regions")]
     splits: bool,
+    /// Only clusters with a past, which meet one incident at a time. Without other flags, one seed
+    /// in five is such a run.
+    #[arg(long, conflicts_with_all = ["nodes", "regions", "groups", "splits"])]
+    pasts: bool,
     /// Number of events with faults, before a core of nodes is healed and has to come to rest.
     #[arg(long, default_value_t = EVENTS, value_parser = clap::value_parser!(u64).range(1..))]
     events: u64,
@@ -90,7 +94,8 @@ impl PlanArgs {
         match self.nodes {
             _ if self.regions => plan.regions(),
             Some(nodes) => plan.nodes(nodes),
-            None => plan,
+            None if self.splits || self.groups.is_some() => plan,
+            None => plan.pasts(if self.pasts { 1_000_000 } else { 200_000 }),
         }
     }
 
@@ -101,7 +106,8 @@ impl PlanArgs {
         let regions = self.regions.then(|| " --regions".to_owned());
         let groups = self.groups.map(|groups| format!(" --groups {groups}"));
         let splits = self.splits.then(|| " --splits".to_owned());
-        nodes.into_iter().chain(groups).chain(splits).chain(regions).chain(events).collect()
+        let pasts = self.pasts.then(|| " --pasts".to_owned());
+        [nodes, groups, splits, regions, pasts, events].into_iter().flatten().collect()
     }
 }
 

@@ -31,6 +31,11 @@ impl Mutant {
         self.id.starts_with("G10")
     }
 
+    /// Whether runs with a past find the bug much sooner than storms.
+    pub fn needs_pasts(&self) -> bool {
+        ["J1", "J2", "J3", "J4", "H2", "H3", "H4", "H5"].contains(&self.id)
+    }
+
     const fn unseen(self, why: &'static str) -> Self {
         Self { unseen: Some(why), ..self }
     }
@@ -197,8 +202,15 @@ pub const REGISTRY: &[Mutant] = &[
         .unseen("a vote has to outlast a whole founding and a wipe; `raft-sim explore` finds it"),
     mutant("I3a", "ID DUR", "A disk that went back keeps its vote."),
     mutant("I3b", "ID DUR", "A replica gives up committed entries that its leader has lost."),
+    mutant("J1", "ID DUR", "An empty member founds a cluster although one with data calls it."),
+    mutant("J2", "LIVE", "A copy from before the group grew stops the intact quorum."),
+    mutant("J3", "DUR", "Older disks elect a leader beside a member that knows of later commits."),
+    mutant("J4", "LIVE", "An empty member keeps the cluster id of its first start."),
     mutant("H1", "ID", "A leader readmits a disk without waiting for the recorded one."),
     mutant("H2", "CFG", "A spare takes the vote of a member at its first silence."),
+    mutant("H3", "LIVE", "A replacement gets a vote beside that of the dead machine."),
+    mutant("H4", "LIVE", "A voter whose disk hangs counts as healthy."),
+    mutant("H5", "LIVE", "A leader hands over to a preferred member that reaches no quorum."),
     mutant("B1", "EO", "A restore applies the commands twice that two files have."),
     mutant("B2", "DUR", "Backups count as restorable although they have a gap."),
 ];

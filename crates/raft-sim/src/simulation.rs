@@ -20,6 +20,7 @@ mod liveness;
 pub(crate) mod machine;
 pub(crate) mod network;
 mod operator;
+pub(crate) mod pasts;
 mod process;
 mod queue;
 pub(crate) mod regions;
@@ -66,6 +67,8 @@ pub(crate) struct Setup {
     /// The number of groups; `None`: the seed decides.
     pub(crate) groups: Option<usize>,
     pub(crate) splitting: Option<Splitting>,
+    /// The chance, in a million, of a run with a past (`pasts.rs`).
+    pub(crate) past_ppm: u64,
 }
 
 /// The state of one run.
@@ -94,6 +97,7 @@ pub(crate) struct Simulation {
     pub(crate) departures: u64,
     /// What a script holds back, and its transcript; `None` if choices are random.
     pub(crate) script: Option<Control>,
+    stage: pasts::Stage,
     hash: [u64; 2],
     /// Whether the run ends early, because something happened after which version 0.1 promises
     /// nothing.
@@ -135,10 +139,13 @@ impl Simulation {
             (parameters.upgrades, parameters.records_disks) = (false, true);
             parameters.groups = setup.groups.unwrap_or(1) + NEW_GROUPS;
         }
+        let has_past = setup.past_ppm > 0 && choices.chance(Site::Core, setup.past_ppm);
+        let parameters = if has_past { parameters.with_past(&choices) } else { parameters };
         let parameters =
             if setup.fixed.is_regional { parameters.without_disturbance() } else { parameters };
         let nodes = usize::try_from(parameters.machines).expect("a simulation has few nodes");
-        let adapts = choices.chance(Site::Members, 250_000) && !setup.fixed.is_regional;
+        let adapts =
+            choices.chance(Site::Members, 250_000) && !setup.fixed.is_regional && !has_past;
         let adaptive_ns = adapts.then(|| 2 * parameters.election_max_ns());
         let mut simulation = Self::powered_off(choices, setup, parameters, adaptive_ns);
         for machine in 0..nodes {
@@ -211,6 +218,7 @@ impl Simulation {
             crashes: 0,
             departures: 0,
             script: None,
+            stage: pasts::Stage::default(),
             hash: [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
             is_over: false,
             step_max: u64::MAX,
@@ -238,7 +246,7 @@ impl Simulation {
 
     /// Runs to the end.
     pub(crate) fn run(&mut self) -> Outcome {
-        let mut failure = self.restore_at_the_start().err();
+        let mut failure = self.restore_at_the_start().and_then(|()| self.begin_past()).err();
         while failure.is_none() && !self.is_finished() && self.step < self.step_max {
             failure = self.next().err().filter(|_| !self.is_over);
         }
@@ -288,7 +296,7 @@ impl Simulation {
         if self.group.liveness.is_none() && self.step >= self.storm_events() {
             if self.setup.fixed.is_regional {
                 self.end_regions()?;
-            } else {
+            } else if self.parameters.past.is_none() {
                 self.begin_liveness();
             }
         }
@@ -321,6 +329,7 @@ impl Simulation {
             Event::Unreachable { machine, life, peer } => {
                 self.try_each_group(|simulation| simulation.unreachable(machine, life, peer))
             }
+            Event::Connected { machine, life, peer } => self.connected(machine, life, peer),
             Event::Client { client, at } => {
                 self.on_client_due(client, at);
                 Ok(())
@@ -349,6 +358,7 @@ impl Simulation {
             Event::DrawFault => self.draw_fault(),
             Event::Habit => self.act_carelessly(),
             Event::Operate => self.operate(),
+            Event::Survey => self.continue_past(),
             Event::Split => self.continue_split(),
             Event::Forget { machine, life, ticket } => {
                 self.forget((machine, life), ticket);
@@ -498,10 +508,12 @@ impl Simulation {
         let (machine, number) = (machine_of(packet.to), packet.number);
         let passed = self.network.arrived(packet);
         let message = network::open(packet);
+        let refusal = passed.then(|| self.refuse_handshake(packet)).flatten();
         let why = match (&message, passed, self.machines[machine].process()) {
             (_, false, _) => Some("cut"),
             (None, ..) => Some("corrupted"),
             (_, _, None) => Some("no process"),
+            _ if refusal.is_some() => refusal,
             (_, _, Some(process)) if !process.raft.admits(packet.from) => Some(NOT_ADMITTED),
             (Some(_), true, Some(_)) => None,
         };

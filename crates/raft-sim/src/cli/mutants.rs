@@ -117,6 +117,7 @@ impl Mutants {
         let limit = Duration::from_secs(self.seconds) / cores;
         let began = now();
         let plan = self.plan(mutant.needs_splits());
+        let plan = if mutant.needs_pasts() { plan.pasts(1_000_000) } else { plan };
         let summary = find_failure(&config, &plan, &|_| began.elapsed() < limit);
         let core_seconds = began.elapsed().as_secs_f64() * f64::from(cores);
         let found = match summary.failures.first() {

@@ -347,7 +347,7 @@ impl Simulation {
     }
 
     /// Notifies the peers of a killed process that their connections broke, in most cases.
-    fn peers_may_notice(&mut self, machine: usize) {
+    pub(crate) fn peers_may_notice(&mut self, machine: usize) {
         if self.choices.chance(Site::Nemesis, 700_000) {
             let peer = self.machines[machine].id;
             for other in 0..self.machines.len() {

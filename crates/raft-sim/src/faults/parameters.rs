@@ -19,6 +19,7 @@ use crate::coverage::{Fault, Habit};
 use crate::disk::DiskProfile;
 use crate::oracle::Oracle;
 use crate::simulation::network::NetworkProfile;
+use crate::simulation::pasts::Past;
 
 /// The properties of a simulated cluster, chosen by its seed.
 #[derive(Clone, Debug)]
@@ -101,6 +102,8 @@ pub(crate) struct Parameters {
     pub(crate) habits: Vec<Habit>,
     /// Whether and when leaders repair their groups.
     pub(crate) healing: Option<Healing>,
+    /// Set if the run has incidents in the place of a storm.
+    pub(crate) past: Option<Past>,
 }
 
 impl Deref for Parameters {
@@ -202,7 +205,17 @@ impl Parameters {
         let habits = draw_habits(c, fixed, founding.is_some() && !upgrades);
         let healing =
             founding.and_then(|_| draw_healing(c, &swarm)).filter(|_| !fixed.without_operator);
-        Self { swarm, election_spread, records_disks, groups, founding, upgrades, habits, healing }
+        Self {
+            swarm,
+            election_spread,
+            records_disks,
+            groups,
+            founding,
+            upgrades,
+            habits,
+            healing,
+            past: None,
+        }
     }
 
     /// Whether every node checks for disks that forget, from its first start on.
@@ -286,6 +299,7 @@ impl Parameters {
         rows.push(("rule of founding".to_owned(), format!("{:?}", self.founding)));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));
         rows.push(("healing".to_owned(), format!("{:?}", self.healing)));
+        rows.push(("past".to_owned(), format!("{:?}", self.past)));
         let habits: Vec<&str> = self.habits.iter().map(|habit| habit.name()).collect();
         rows.push(("habits of the operator".to_owned(), habits.join(", ")));
         rows

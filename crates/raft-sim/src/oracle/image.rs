@@ -26,7 +26,7 @@ pub(crate) struct Image {
     /// The disk that made these promises.
     pub(crate) incarnation: Option<Incarnation>,
     /// For each entry, a hash of the log up to it.
-    pub(super) hashes: Vec<u64>,
+    pub(crate) hashes: Vec<u64>,
     pub(super) has_commands: bool,
     /// The floor in the note of the replica; zero without one.
     pub(crate) floor: EntryId,

@@ -118,6 +118,8 @@ impl Simulation {
             | Event::Habit
             | Event::Operate
             | Event::Split
+            | Event::Survey
+            | Event::Connected { .. }
             | Event::Forget { .. }
             | Event::Exchange(_)
             | Event::Repair(_)

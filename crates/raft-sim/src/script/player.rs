@@ -70,6 +70,7 @@ impl Simulation {
             events: 0,
             groups: Some(1),
             splitting: None,
+            past_ppm: 0,
         };
         let parameters = settings.parameters.clone();
         let mut simulation = Self::powered_off(Choices::replay(&[]), setup, parameters, None);

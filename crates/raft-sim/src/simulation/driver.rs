@@ -408,6 +408,7 @@ impl Simulation {
                 if role == RoleName::Leader {
                     self.check_no_other_lease(machine, term)?;
                     self.check_stable_leader(node)?;
+                    self.check_witnesses(machine)?;
                 }
                 self.inject_armed(machine)
             }

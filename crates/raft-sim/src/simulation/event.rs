@@ -18,6 +18,7 @@ pub(crate) enum Event {
     Start { machine: usize, life: u64 },
     Resume { machine: usize },
     Unreachable { machine: usize, life: u64, peer: NodeId },
+    Connected { machine: usize, life: u64, peer: NodeId },
     Client { client: usize, at: u64 },
     Request { client: usize, ticket: Ticket, machine: usize },
     GiveUp { client: usize, operation: usize },
@@ -29,6 +30,7 @@ pub(crate) enum Event {
     Habit,
     Operate,
     Split,
+    Survey,
     Forget { machine: usize, life: u64, ticket: Ticket },
     Exchange(Exchange),
     Repair(Repair),
@@ -50,6 +52,7 @@ impl Event {
             | Self::Ready { machine, .. }
             | Self::Stopped { machine, .. }
             | Self::Unreachable { machine, .. }
+            | Self::Connected { machine, .. }
             | Self::Request { machine, .. } => Some(*machine),
             Self::Start { .. }
             | Self::Resume { .. }
@@ -60,6 +63,7 @@ impl Event {
             | Self::Habit
             | Self::Operate
             | Self::Split
+            | Self::Survey
             | Self::Forget { .. }
             | Self::Exchange(_)
             | Self::Repair(_)

@@ -13,7 +13,6 @@ use raft_storage::{Storage as _, bootstrap_group};
 use super::Simulation;
 use super::event::{Event, Repair};
 use super::network::{Burst, Packet, machine_of};
-use super::process::CLUSTER;
 use crate::choice::Site;
 use crate::coverage::Habit;
 use crate::disk::{Crash, SimDisk};
@@ -224,7 +223,8 @@ impl Simulation {
         let membership = self.parameters.first_members();
         let mut storage = self.open_storage(machine).map_err(|error| failed(error.to_string()))?;
         let peer = Peer { node, incarnation: self.new_incarnation(machine) };
-        let initialized = storage.initialize(Identity { cluster: CLUSTER, peer });
+        let cluster = self.machines[machine].installation.cluster();
+        let initialized = storage.initialize(Identity { cluster, peer });
         initialized.map_err(|error| failed(error.to_string()))?;
         let snapshots = storage.snapshots().map_err(|error| failed(error.to_string()))?;
         self.try_each_group(|simulation| {

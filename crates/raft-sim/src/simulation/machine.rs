@@ -16,6 +16,7 @@ use raft_storage::{
 use super::clock::NodeClock;
 use super::event::{ChunkRequest, Event};
 use super::habits::DiskCopy;
+use super::pasts::Installation;
 use crate::disk::{Crash, SimDisk};
 use crate::oracle::{Conduct, WriteSummary};
 
@@ -55,6 +56,7 @@ pub(crate) struct Machine {
     pub(crate) is_hindered: bool,
     /// The newest copy of its disk.
     pub(crate) copy: Option<DiskCopy>,
+    pub(crate) installation: Installation,
     /// Its part of each group.
     pub(crate) replicas: Vec<Replica>,
     /// The group in focus, whose replica the machine dereferences to.
@@ -269,6 +271,7 @@ impl Machine {
             is_upgraded: false,
             is_hindered: false,
             copy: None,
+            installation: Installation::default(),
             replicas: (0..groups).map(replica).collect(),
             focus: 0,
         }

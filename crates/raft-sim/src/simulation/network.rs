@@ -265,6 +265,10 @@ impl Network {
         !std::mem::replace(&mut self.link(from, to).is_cut, true)
     }
 
+    pub(crate) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.links[machine_of(from) * self.nodes + machine_of(to)].is_cut
+    }
+
     /// Sets the constant additional delay of a link.
     pub(crate) fn lengthen(&mut self, from: NodeId, to: NodeId, nanos: u64) {
         self.link(from, to).length_ns = nanos;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::{
-    ClusterId, Founding, Incarnation, NodeId, RaftConfig, RaftNode, Restored, SnapshotMeta, Time,
+    ClusterId, EntryId, Founding, Incarnation, NodeId, RaftConfig, RaftNode, Restored,
+    SnapshotMeta, Time,
 };
 use raft_storage::disk::Environment;
 use raft_storage::{
@@ -23,7 +24,7 @@ use crate::disk::Crash;
 use crate::oracle::{Check, Conduct, Failure};
 use crate::trace::{ProcessState, What};
 
-/// The cluster id of every simulation.
+/// The cluster id of a simulation without a past.
 pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1u128);
 
 /// Where every machine keeps its log.
@@ -69,6 +70,7 @@ impl Simulation {
             return Ok(());
         }
         let disk = target.disk.clone();
+        self.identify(machine);
         disk.begin_job(self.now);
         self.machines[machine].life += 1;
         self.machines[machine].effects_left = None;
@@ -98,7 +100,7 @@ impl Simulation {
         let mut storage = self.open_storage(machine).map_err(IdentifyError::Storage)?;
         let incarnation = self.new_incarnation(machine);
         let node = self.machines[machine].id;
-        identify(&mut storage, CLUSTER, node, incarnation)?;
+        identify(&mut storage, self.machines[machine].installation.cluster(), node, incarnation)?;
         let restored = (0..self.group_count()).map(|position| storage.restore(group_id(position)));
         let restored: Vec<Restored> =
             restored.collect::<Result<_, _>>().map_err(IdentifyError::Storage)?;
@@ -222,6 +224,7 @@ impl Simulation {
             simulation.start_replica(machine, restored, applier)
         })?;
         self.record_process(machine, ProcessState::Up, "takes part");
+        self.connect(machine);
         // Messages that were sent to the previous process may reach this one.
         let knows_late =
             self.parameters.faults.contains(&Fault::Late) && self.group.liveness.is_none();
@@ -234,6 +237,32 @@ impl Simulation {
         self.try_each_group(|simulation| match simulation.machines[machine].process() {
             Some(process) => simulation.touched_at(machine, process.touched_at),
             None => simulation.touched(machine),
+        })
+    }
+
+    /// Schedules the notices that a new process and the others have connected. A peer that the
+    /// process does not dial needs longer, because it waits between its attempts.
+    fn connect(&mut self, new: usize) {
+        let dialled =
+            self.machines[new].process().map(|it| it.raft.peer_list()).unwrap_or_default();
+        let others = if self.script.is_some() { 0 } else { self.machines.len() };
+        for other in (0..others).filter(|other| *other != new) {
+            let is_dialled = dialled.contains_key(&self.machines[other].id);
+            let delay_max = if is_dialled { 5 * MILLIS } else { self.parameters.election_ns };
+            for (machine, peer) in [(new, other), (other, new)] {
+                let (life, peer) = (self.machines[machine].life, self.machines[peer].id);
+                let at = self.now + self.choices.choose(Site::Delay, delay_max);
+                self.push(at, Event::Connected { machine, life, peer });
+            }
+        }
+    }
+
+    pub(super) fn connected(&mut self, machine: usize, life: u64, peer: NodeId) -> Check {
+        if self.machines[machine].life != life {
+            return Ok(());
+        }
+        self.try_each_group(|it| {
+            it.with_raft(machine, |raft, now| raft.handle_connected(now, peer))
         })
     }
 
@@ -256,6 +285,8 @@ impl Simulation {
             self.group.oracle.check_restored_state(node, covered, digest)?;
         }
         let config = self.config(machine, joins);
+        let is_empty = restored.last == EntryId::ZERO;
+        let config = if is_empty { self.hold_founding(machine, config) } else { config };
         let now = self.machines[machine].clock.at(self.now);
         let raft = RaftNode::new(config, incarnation, restored, now).map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} does not start: {error}"))

@@ -1,0 +1,9 @@
+//! Clusters with a past, whose members start as those of `raftd` do.
+
+use raft_sim::shards::Shard;
+use raft_sim::{Config, check};
+
+#[test]
+fn clusters_with_a_past_heal_after_each_incident() {
+    check(&Config { seeds: 6, ..Config::default() }, &Shard::plan(false).pasts(1_000_000));
+}
