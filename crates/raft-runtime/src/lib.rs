@@ -84,6 +84,8 @@ mod telemetry;
 mod typed;
 
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use raft_core::start;
 #[doc(inline)]
 pub use raft_core::{Founding, GroupId, NodeId, Outcome, RaftConfig, StateMachine};
 #[doc(inline)]

@@ -3,7 +3,8 @@
 //! * One thread owns the storage. Storage that never blocks, such as memory, has no thread: the
 //!   main loop does its jobs.
 //! * A node with one group and little to do writes on its host thread (`disk_thread/loan.rs`).
-//! * Each group has one write at a time. All writes that wait are written together, with one sync.
+//! * Each group has one write at a time, and one more when it stops. All writes that wait are
+//!   written together, with one sync.
 //! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
 //!   ones: a follower that catches up does not slow the leader's clients.
 //! * Promises are sent directly from this thread, without waking the main loop.
@@ -288,7 +289,7 @@ fn snapshot_of(persist: &Persist) -> Option<SnapshotId> {
 /// Takes all writes that can be done now.
 fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
     // A write waits for an earlier load of its group, unless it can overtake it.
-    let mut loading = BTreeSet::new();
+    let (mut loading, mut waiting) = (BTreeSet::new(), BTreeSet::new());
     let mut is_held = false;
     let due = jobs.extract_if(.., |job| match job {
         Job::Load(submitter, _) => {
@@ -296,7 +297,10 @@ fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
             false
         }
         Job::Write(submitter, persist) => {
-            !is_held && (submitter.appends(persist) || !loading.contains(&submitter.group))
+            if !submitter.appends(persist) && loading.contains(&submitter.group) {
+                waiting.insert(submitter.group);
+            }
+            !is_held && !waiting.contains(&submitter.group)
         }
         // Its caller waits for it, so no write in the queue depends on it.
         Job::Use(_) => false,

@@ -360,6 +360,7 @@ impl GroupLoop {
             TransportEvent::PeerUp(peer) => {
                 self.shared.event_log.record(Event::PeerConnected { peer: peer.node });
                 self.shared.set_refusal(peer.node, None);
+                self.node.handle_connected(now, peer.node);
             }
             TransportEvent::PeerDown(node) => {
                 self.shared.event_log.record(Event::PeerLost { peer: node });
@@ -488,10 +489,7 @@ impl GroupLoop {
             self.shared.event_log.record(Event::Decided(decision));
         }
         let notices = self.node.take_notices();
-        let is_change = |notice: &Notice| {
-            matches!(notice, Notice::RoleChanged { .. } | Notice::MembershipCommitted { .. })
-        };
-        let changed = notices.iter().any(is_change);
+        let changed = notices.iter().any(publish::is_change);
         let mut ended = Vec::new();
         for notice in notices {
             if let Some(what) = event_log::event_for_notice(&notice) {

@@ -225,6 +225,23 @@ impl Raft {
         self.node.inputs.push(Input::AvoidLeading(avoids));
     }
 
+    /// The voters that the leader has found silent, or late with their writes. With an idle
+    /// heartbeat interval, only the leader keeps this current.
+    pub fn unhealthy_voters(&self) -> Vec<NodeId> {
+        self.node.shared.health.unhealthy.lock().clone()
+    }
+
+    /// Whether this node is about to get a vote. Until it has one, stop no other voter.
+    pub fn awaits_vote(&self) -> bool {
+        self.node.shared.health.awaits_vote.load(std::sync::atomic::Ordering::Acquire)
+    }
+
+    /// Replaces the troubles that the application adds to those of the node.
+    #[doc(hidden)]
+    pub fn report_troubles(&self, troubles: Vec<raft_core::Trouble>) {
+        *self.node.shared.health.reported.lock() = troubles;
+    }
+
     /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.
     pub fn allow_founding(&self) {
         self.node.inputs.push(Input::AllowFounding);

@@ -28,7 +28,7 @@ use crate::lock::Mutex;
 use crate::metrics::Metrics;
 use crate::node::builder::GroupSettings;
 use crate::shared::admission::Admission;
-use crate::shared::group_state::Shared;
+use crate::shared::group_state::{Health, Shared};
 use crate::shared::input_queue::InputQueue;
 use crate::shared::pending::Tickets;
 use crate::telemetry::event_log::{EventLog, HostEvents};
@@ -231,6 +231,12 @@ pub(crate) fn close_group(
     } else {
         tracing::error!(%node, group = %id, reason, "the node stopped");
     }
+    if end.outcome.is_ok() {
+        group.node.persist_commit_index();
+        if let Some(persist) = group.node.take_persist() {
+            group.disk.write(persist, false);
+        }
+    }
     let left = group.inputs.close();
     group.registry.remove(id);
     stop(&group);
@@ -268,6 +274,7 @@ fn share(
         late_heartbeats: AtomicU64::new(0),
         refusal: Mutex::default(),
         troubles: Mutex::new(node.troubles()),
+        health: Health::default(),
     };
     (Arc::new(shared), status)
 }

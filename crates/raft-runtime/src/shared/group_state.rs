@@ -1,6 +1,6 @@
 //! The state that the threads of a group publish to its handles.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
@@ -36,6 +36,16 @@ pub(crate) struct Shared {
     /// message of that peer.
     pub(crate) refusal: Mutex<Option<(NodeId, String)>>,
     pub(crate) troubles: Mutex<Vec<Trouble>>,
+    pub(crate) health: Health,
+}
+
+/// What probes and metrics need beyond the status.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) awaits_vote: AtomicBool,
+    pub(crate) unhealthy: Mutex<Vec<NodeId>>,
+    /// The troubles that the application has found.
+    pub(crate) reported: Mutex<Vec<Trouble>>,
 }
 
 impl Shared {
@@ -53,7 +63,8 @@ impl Shared {
     }
 
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        self.troubles.lock().clone()
+        let own = self.troubles.lock().clone();
+        [own, self.health.reported.lock().clone()].concat()
     }
 
     /// Publishes the troubles of the node, and returns the earlier ones.

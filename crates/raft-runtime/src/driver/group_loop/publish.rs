@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{NodeId, Peer, RefusalReason, RoleName, Trouble};
+use raft_core::{NodeId, Notice, Peer, RefusalReason, RoleName, Trouble};
 
 use super::GroupLoop;
 use crate::driver::registry::Warning;
@@ -18,6 +18,16 @@ const LOADED_STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes of the newest entries that a node keeps in memory while it does not lead. A follower sends
 /// no entries, and loads older ones from its disk if it becomes leader.
 const FOLLOWER_LOG_CACHE: u64 = 4 << 20;
+
+/// Whether the full status has to be published at once.
+pub(super) const fn is_change(notice: &Notice) -> bool {
+    matches!(
+        notice,
+        Notice::RoleChanged { .. }
+            | Notice::MembershipChanged { .. }
+            | Notice::MembershipCommitted { .. }
+    )
+}
 
 impl GroupLoop {
     /// Publishes term, leader and commit index. The full status is published only after a change of
@@ -37,6 +47,9 @@ impl GroupLoop {
                 if leader == self.node.id().get() { u64::MAX } else { FOLLOWER_LOG_CACHE };
             self.node.limit_log_cache(self.registry.log_cache_bytes_max().min(own_max));
             self.publish_troubles();
+            let state = self.node.state();
+            self.shared.health.awaits_vote.store(state.awaits_vote(), Ordering::Release);
+            state.unhealthy_voters().clone_into(&mut self.shared.health.unhealthy.lock());
             self.status.send_if_modified(|status| {
                 self.node.update_status(status);
                 // `Shared` always holds one receiver, from which subscribers are cloned, so the
