@@ -6,6 +6,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod backups;
+pub(crate) mod clones;
 mod cluster_flag;
 pub(crate) mod corruption_check;
 pub(crate) mod discovery;
@@ -17,11 +18,14 @@ pub(crate) mod lease_ticker;
 mod list;
 pub(crate) mod marker;
 pub(crate) mod mirror;
+pub(crate) mod outsiders;
 pub mod peer_client;
 pub(crate) mod readiness;
 mod reconfigure;
 pub(crate) mod self_join;
+pub(crate) mod start;
 pub mod state_machine;
+pub(crate) mod survey;
 pub(crate) mod transport;
 pub mod trouble;
 pub(crate) mod writes;
@@ -103,6 +107,7 @@ pub struct Member {
     pub(crate) continuous_backups: Option<Arc<Backups>>,
     /// What this member has decided by itself.
     pub(crate) decisions: Decisions,
+    pub(crate) process: Arc<survey::Process>,
     /// Set when the member stops: streaming answers then end.
     pub stopping: watch::Sender<bool>,
 }

@@ -29,6 +29,11 @@ pub trait Health: Send + Sync + 'static {
     /// Whether this member is a learner.
     fn is_learner(&self) -> bool;
 
+    /// Whether this member is about to get a vote.
+    fn awaits_vote(&self) -> bool {
+        false
+    }
+
     /// Alarms that are raised on any member.
     fn alarms(&self) -> BTreeSet<Alarm>;
 
@@ -132,6 +137,10 @@ impl Health for Api {
 
     fn is_learner(&self) -> bool {
         self.0.raft.metrics().status().role == raft_runtime::RoleName::Learner
+    }
+
+    fn awaits_vote(&self) -> bool {
+        self.0.raft.awaits_vote()
     }
 
     fn alarms(&self) -> BTreeSet<Alarm> {

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt 
 use std::path::{Path, PathBuf};
 
 use crate::commands::recover::write::{AUDIT, FENCE};
+use crate::member::clones::NAME;
 use crate::member::marker::{CAUGHT_UP, CORRUPT};
 
 /// Whether a member of etcd keeps its data here, and none of raftd does: an empty store beside it
@@ -186,7 +187,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 }
 
 /// The names that a member creates in its data directory.
-pub(super) const OURS: [&str; 12] = [
+pub(super) const OURS: [&str; 13] = [
     "LOCK",
     "SUPER",
     "SUPER.new",
@@ -195,6 +196,7 @@ pub(super) const OURS: [&str; 12] = [
     "quarantine",
     "fixtures",
     GUARD,
+    NAME,
     CAUGHT_UP,
     CORRUPT,
     FENCE,

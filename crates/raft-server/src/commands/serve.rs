@@ -3,46 +3,49 @@
 //! The order of the start is: the disk, the ids of member and cluster, the node and its peers, then
 //! the client ports. `ready to serve client requests` is logged when a request would be answered.
 
+mod error;
+mod identity;
 mod process;
 mod storage;
 
 use std::future::Future;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    EntryId, FileStorage, Founding, Halted, Host, Identity, Keyring, KeyringError, Limits,
-    Member as RaftMember, NodeId, Raft, RaftConfig, Restored, SnapshotPolicy, StartError,
-    Storage as _, StorageError,
+    FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId, Raft,
+    RaftConfig, SnapshotPolicy, StartError, Storage as _,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
+pub use self::error::{REMOVED_STATUS, ServeError};
+use self::identity::{Identified, identify, watch_disk};
 pub use self::process::run;
 pub(crate) use self::storage::check_directory;
-use self::storage::{may_bootstrap, open_storage};
+use self::storage::may_bootstrap;
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::huge_pages::Loading;
-use crate::commands::recover::write::{FENCE, Fence};
-use crate::config::self_signed::CertificateError;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::frontend::accept::{ClientListener, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
 use crate::member::backups::{Backups, back_up, look_before_founding};
+use crate::member::clones::store_name;
 use crate::member::corruption_check::compare_data;
-use crate::member::discovery::discover;
 use crate::member::freshness::{CatchUp, follow_cluster};
-use crate::member::join::{self, MemberIdentity};
+use crate::member::join::MemberIdentity;
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
+use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
-use crate::member::self_join::{Doorkeeper, ask_until_led, other_id};
+use crate::member::self_join::{Doorkeeper, ask_until_led};
+use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
+use crate::member::survey::Process;
 use crate::member::writes::OVERLAP_VERSION;
 use crate::member::{Member, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
@@ -56,179 +59,6 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusals;
 use crate::telemetry::systemd::notify;
 
-/// Why a member could not start or had to stop.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ServeError {
-    /// An output of the log cannot be opened.
-    #[error("cannot open --log-outputs")]
-    Log(#[source] std::io::Error),
-    /// The data directory cannot be used.
-    #[error("data directory {path}{}", damage_advice(.source))]
-    Storage {
-        /// The directory.
-        path: String,
-        /// What is wrong with it.
-        source: Box<StorageError>,
-    },
-    /// The directory is that of a member of etcd.
-    #[error(
-        "data directory {path} has data of etcd in {path}/member; nothing was changed: create \
-         another directory from it with 'raftd restore --from-etcd-data-dir {path}', or from a \
-         snapshot of etcd, as docs/server/FROM_ETCD.md describes, and start raftd there"
-    )]
-    EtcdDirectory {
-        /// The directory.
-        path: String,
-    },
-    /// The directory has data of both raftd and etcd.
-    #[error(
-        "data directory {path} has data of both raftd and etcd: etcd was started in it, as by \
-         kubeadm upgrade, and each may have writes that the other lacks; nothing was changed: to \
-         go on with the data of raftd, stop etcd and move {path}/member out of the directory; \
-         docs/server/FROM_ETCD.md shows how to read the data of etcd"
-    )]
-    MixedDirectory {
-        /// The directory.
-        path: String,
-    },
-    /// The directory in `--wal-dir` cannot be used.
-    #[error("--wal-dir {path} cannot be used")]
-    LogDirectory {
-        /// The directory.
-        path: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
-    /// The directory was replaced by a recovery.
-    #[error(
-        "data directory {path} was replaced by raftd recover: its copy is {}, in cluster {}; start \
-         this member with --data-dir={}, run raftd recover again if that directory does not exist, \
-         or remove {path}/{FENCE} to return to the old cluster",
-        .fence.into.display(),
-        .fence.cluster,
-        .fence.into.display()
-    )]
-    Recovered {
-        /// The directory.
-        path: String,
-        /// The fence, which names the new directory.
-        fence: Fence,
-    },
-    /// The directory may have been replaced by a recovery.
-    #[error(
-        "cannot read {path}/{FENCE}, with which raftd recover marks a directory that it has \
-         replaced; read that file as root, and start this member in the directory that it names"
-    )]
-    UnreadableFence {
-        /// The directory.
-        path: String,
-        /// The error of the operating system.
-        source: std::io::Error,
-    },
-    /// An empty directory lies directly inside or above another data directory.
-    #[error(
-        "data directory {path} has no data, and {other}, which has some or is unreadable, \
-         may be the one that is meant; this member bootstraps no cluster until it starts again \
-         with --data-dir={other}, or with that directory moved elsewhere"
-    )]
-    NestedDirectory {
-        /// The directory.
-        path: String,
-        /// The one above or inside it.
-        other: PathBuf,
-    },
-    /// A certificate could not be generated.
-    #[error("cannot generate a certificate")]
-    Certificate(#[source] CertificateError),
-    /// Certificates or keys for clients cannot be used.
-    #[error("cannot load the certificates for clients")]
-    Keyring(#[source] KeyringError),
-    /// The settings of the store for backups are invalid.
-    #[error("cannot use --backup-url")]
-    Backups(#[source] std::io::Error),
-    /// The node could not start.
-    #[error("cannot start{}", start_advice(.0))]
-    Start(#[source] Box<StartError>),
-    /// A client port could not be opened.
-    #[error("cannot listen for clients at {address}")]
-    Listen {
-        /// The address.
-        address: String,
-        /// The error of the operating system.
-        source: std::io::Error,
-    },
-    /// The cluster to join was not found.
-    #[error("cannot join the cluster")]
-    Join(#[source] join::JoinError),
-    /// The node stopped.
-    #[error("this member stopped")]
-    Halted(#[source] Halted),
-    /// A background task failed, which is a bug.
-    #[error("this member stopped because of a bug")]
-    Task(#[source] JoinError),
-    /// This member has taken the id of another one.
-    #[error(
-        "this empty member has taken the id of one that has moved away from its peer URL; move its \
-         data directory away and start it again, and it gets the id {0:x}"
-    )]
-    WrongId(u64),
-    /// This member was removed from its cluster.
-    #[error(
-        "this member was removed from the cluster; to add it again, move its data directory away, \
-         run raftctl member add, and start it with --initial-cluster-state=existing"
-    )]
-    Removed,
-}
-
-impl ServeError {
-    /// The exit status of the program.
-    pub fn exit_status(&self) -> u8 {
-        match self {
-            Self::Log(_)
-            | Self::Storage { .. }
-            | Self::EtcdDirectory { .. }
-            | Self::MixedDirectory { .. }
-            | Self::LogDirectory { .. }
-            | Self::Recovered { .. }
-            | Self::UnreadableFence { .. }
-            | Self::NestedDirectory { .. }
-            | Self::Certificate(_)
-            | Self::Keyring(_)
-            | Self::Backups(_)
-            | Self::Start(_)
-            | Self::Listen { .. }
-            | Self::Join(_)
-            | Self::WrongId(_)
-            | Self::Task(_)
-            | Self::Halted(_) => 1,
-            Self::Removed => REMOVED_STATUS,
-        }
-    }
-}
-
-/// The exit status of a member that was removed: starting it again would not help.
-pub const REMOVED_STATUS: u8 = 3;
-
-/// The end of the message about a data directory, if the directory is damaged.
-fn damage_advice(error: &StorageError) -> &'static str {
-    if !error.is_damage() {
-        return "";
-    }
-    " is damaged and was not changed (if the other members are a majority, move it away, start \
-     this member with an empty one and run raftctl member readmit; otherwise restore a backup; a \
-     single-member cluster can start without the data after the damage, with --accept-data-loss)"
-}
-
-/// The end of the message about a failed start, if the disk is that of another member.
-fn start_advice(error: &StartError) -> &'static str {
-    if !matches!(error, StartError::ForeignDisk { .. }) {
-        return "";
-    }
-    " on the data directory of another member of the cluster; if the members have exchanged their \
-     peer URLs, add --initial-cluster-state=existing"
-}
-
 /// Time limit for calls in progress when the member stops.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -237,64 +67,74 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// [`ServeError`] with a remedy; nothing on disk is lost.
-pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
+pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
     log_warnings(&config);
+    let (mut stop, mut starter) = (std::pin::pin!(stop), Starter::new());
+    while run_node(config.clone(), &mut starter, &mut stop).await? == End::StartAgain {}
+    Ok(())
+}
+
+/// Why a node has ended without an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Stopped,
+    /// It has no entry, and has learned more about its cluster.
+    StartAgain,
+}
+
+async fn run_node(
+    mut config: Config,
+    starter: &mut Starter,
+    mut stop: impl Future<Output = ()> + Unpin,
+) -> Result<End, ServeError> {
     let files_max = raise_limit();
-    let mut stop = std::pin::pin!(stop);
-    let (storage, restored) = open_storage(&config)?;
+    let opened = storage::open_storage(&config)?;
     config.ports.prepare().map_err(ServeError::Certificate)?;
     let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
     let keyring = keyring.map_err(ServeError::Keyring)?;
     let backups = config.backups.as_ref().map(Backups::open).transpose();
     let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
-    let identity = tokio::select! {
+    let Identified { storage, identity, is_empty } = tokio::select! {
         biased;
-        found = identify(&mut config, storage.identity(), &restored) => found,
-        () = &mut stop => return Ok(()),
+        found = identify(&mut config, starter, opened) => found?,
+        () = &mut stop => return Ok(End::Stopped),
     };
-    let identity = identity.map_err(ServeError::Join)?;
-    let is_empty = restored.last == EntryId::ZERO;
-    drop(restored);
     let only_joins = is_empty && !may_bootstrap(&config, identity).await?;
-    let may_have_backups = config.healing.is_some() && backups.is_some();
-    let looks_for_backups = is_empty && !only_joins && may_have_backups;
-    let is_held = only_joins || looks_for_backups;
+    let is_held = only_joins || is_empty && config.healing.is_some();
+    let unseen = backups.clone().filter(|_| is_held && !only_joins);
+    let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
     let raft = if is_held { raft.with_founding(Founding::OnRequest) } else { raft };
     let loading = Loading::begin();
-    let (member, host) = start_node(config, storage, (identity, raft), backups)?;
+    let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
+    store_name(&member.config);
     tokio::spawn(loading.until_replayed(member.raft.clone()));
-    let refusals = Arc::new(Refusals::new(Arc::clone(&member.metrics)));
-    let listeners = listen(&member.config, keyring.as_ref(), &refusals).await?;
-    let threads = WorkerPool::start()
-        .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
-    let connections_max = connections_for_clients(files_max);
-    let client_listener = ClientListener::new(&member, refusals, connections_max, threads);
-    let mut acceptors = JoinSet::new();
-    for (listener, port) in listeners {
-        let client_listener = match port.scope() {
-            Scope::All => client_listener.clone(),
-            Scope::Probes => client_listener.for_probes(),
-        };
-        acceptors.spawn(accept(listener, port, client_listener, member.stopping.subscribe()));
-    }
-    let mut background = spawn_background_tasks(&member, looks_for_backups);
+    let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
+    let mut background = spawn_background_tasks(&member, unseen.is_some());
+    let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
     let raft = member.raft.clone();
     let ended = tokio::select! {
-        () = stop => Ok(()),
-        halted = host.run() => halted.map_err(|halted| match halted {
+        () = stop => Ok(End::Stopped),
+        halted = host.run() => halted.map(|()| End::Stopped).map_err(|halted| match halted {
             Halted::Removed => ServeError::Removed,
             Halted::Storage(_) | Halted::StateMachine(_) | Halted::Panicked(_) | _ => {
                 ServeError::Halted(halted)
             }
         }),
-        id = other_id(&member) => Err(ServeError::WrongId(id)),
+        watched = starter.watch(&member, identity, is_free), if is_empty => {
+            watched.map(|()| End::StartAgain).map_err(ServeError::Join)
+        }
+        error = watch_disk(&member, disk) => Err(error),
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
-    tracing::info!("stopping");
-    notify("STOPPING=1\nSTATUS=stopping");
+    if let Ok(End::StartAgain) = ended {
+        tracing::info!("this empty member starts again with what it has learned of its cluster");
+    } else {
+        tracing::info!("stopping");
+        notify("STOPPING=1\nSTATUS=stopping");
+    }
     background.abort_all();
     member.stopping.send_replace(true);
     let drained = async { while acceptors.join_next().await.is_some() {} };
@@ -309,20 +149,27 @@ pub async fn serve(mut config: Config, stop: impl Future<Output = ()>) -> Result
     ended
 }
 
-/// Finds the initial members, if the disk has none, and the ids of this member and its cluster.
-async fn identify(
-    config: &mut Config,
-    disk: Option<Identity>,
-    restored: &Restored,
-) -> Result<MemberIdentity, join::JoinError> {
-    let is_blank = restored.last == EntryId::ZERO && restored.created.is_none();
-    if let Some(records) = config.discovery.clone().filter(|_| is_blank) {
-        discover(config, &records).await?;
+/// Opens the ports for clients and starts their tasks.
+async fn accept_clients(
+    member: &Arc<Member>,
+    keyring: Option<&Arc<Keyring>>,
+    files_max: u64,
+) -> Result<JoinSet<()>, ServeError> {
+    let refusals = Arc::new(Refusals::new(Arc::clone(&member.metrics)));
+    let listeners = listen(&member.config, keyring, &refusals).await?;
+    let threads = WorkerPool::start()
+        .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
+    let connections_max = connections_for_clients(files_max);
+    let client_listener = ClientListener::new(member, refusals, connections_max, threads);
+    let mut acceptors = JoinSet::new();
+    for (listener, port) in listeners {
+        let client_listener = match port.scope() {
+            Scope::All => client_listener.clone(),
+            Scope::Probes => client_listener.for_probes(),
+        };
+        acceptors.spawn(accept(listener, port, client_listener, member.stopping.subscribe()));
     }
-    match disk {
-        Some(disk) => Ok(MemberIdentity::of_disk(config, disk, restored)),
-        None => MemberIdentity::of_empty_disk(config).await,
-    }
+    Ok(acceptors)
 }
 
 /// Starts the background tasks of a member. They end when the set is dropped.
@@ -341,6 +188,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
         });
     }
     background.spawn(ask_until_led(Arc::clone(member)));
+    background.spawn(call_outsiders(Arc::clone(member)));
     background.spawn(follow_cluster(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
@@ -426,11 +274,8 @@ fn start_node(
     storage: FileStorage,
     (identity, raft): (MemberIdentity, RaftConfig),
     continuous_backups: Option<Arc<Backups>>,
+    process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
-    if storage.identity().is_none() {
-        marker::remove_all(&config.data_dir)
-            .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
-    }
     let is_extensive = config.has_extensive_metrics;
     let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
     let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
@@ -440,10 +285,16 @@ fn start_node(
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
     let handover = machine.handover.clone();
+    let transport = transport::transport(
+        &config,
+        announced.clone(),
+        Arc::clone(&doorkeeper),
+        Arc::clone(&process),
+    );
     let host = Raft::builder(raft)
         .storage(storage)
         .state_machine(machine)
-        .transport(transport::transport(&config, announced.clone(), Arc::clone(&doorkeeper)))
+        .transport(transport)
         .snapshot_compression(config.snapshot_compression)
         .trace_one_in(config.trace_one_in)
         .operation_timeout(config.operation_timeout())
@@ -489,6 +340,7 @@ fn start_node(
         backups,
         continuous_backups,
         decisions: Decisions::default(),
+        process,
         stopping: watch::Sender::new(false),
     });
     doorkeeper.get_or_init(|| Arc::downgrade(&member));
@@ -525,6 +377,7 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
     raft.healing = config.healing;
+    raft.may_have_grown = config.initial_cluster.len() > 1;
     raft.with_cluster_id(identity.cluster)
         .with_founding(founding)
         .with_heartbeat_interval(config.heartbeat_interval)

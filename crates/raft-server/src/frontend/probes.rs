@@ -101,7 +101,13 @@ impl<H: Health> Operations<H> {
         let (mut details, mut is_passed) = (String::new(), true);
         for check in checks.iter().filter(|check| !excluded.contains(check.name())) {
             let name = check.name();
-            let outcome = self.run(*check).await;
+            let outcome = match (check, self.run(*check).await) {
+                // A rollout stops the next voter once this member is ready.
+                (Check::LinearizableRead, Ok(())) if self.health.awaits_vote() => {
+                    Err("this member is about to get its vote".to_owned())
+                }
+                (_, outcome) => outcome,
+            };
             let status = if outcome.is_ok() { "success" } else { "error" };
             self.metrics.healthcheck.at(&[kind, name]).set_flag(outcome.is_ok());
             self.metrics.healthchecks.at(&[kind, name, status]).inc();

@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) failure: Option<String>,
     /// Why this empty member founds no cluster.
     pub(crate) objection: Option<String>,
+    /// Whether this empty member has seen that there are no backups.
+    pub(crate) is_unused: bool,
 }
 
 impl Backups {
@@ -88,7 +90,7 @@ pub(crate) async fn look_before_founding(member: Arc<Member>, backups: Arc<Backu
         let archive = backups.archive.clone();
         let objection = match on_thread(move || Ok(archive.histories()?.len())).await {
             Ok(0) => {
-                member.raft.allow_founding();
+                backups.state.lock().is_unused = true;
                 break;
             }
             Ok(_) => format!(

@@ -23,7 +23,11 @@ pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result
     loop {
         let cause = match srv_urls("etcd-server", &records.name, &records.domain).await {
             Ok(found) => match adopt(config, &found.urls).await {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    let members = found.urls.join(",");
+                    tracing::info!(members, "found the initial members in SRV records");
+                    return Ok(());
+                }
                 Err(cause) => cause,
             },
             Err(cause) => cause,
@@ -39,8 +43,22 @@ pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result
     }
 }
 
+/// Whether the records have a member that they lacked at the start. One that has gone is still
+/// awaited, because it may have data.
+pub(super) async fn has_new_records(config: &Config) -> bool {
+    let Some(records) = &config.discovery else { return false };
+    let Ok(found) = srv_urls("etcd-server", &records.name, &records.domain).await else {
+        return false;
+    };
+    let mut now = config.clone();
+    adopt(&mut now, &found.urls).await.is_ok()
+        && now.initial_cluster.keys().any(|name| !config.initial_cluster.contains_key(name))
+}
+
 async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
-    let urls: Result<Vec<Url>, String> = found.iter().map(|url| Url::parse(url)).collect();
+    // Name servers may spell a name differently in each answer, and the ids follow from its text.
+    let urls: Result<Vec<Url>, String> =
+        found.iter().map(|url| Url::parse(&url.to_lowercase())).collect();
     let (scheme, mut urls) = (config.peer_scheme(), urls?);
     // A cluster has one scheme, and a zone may keep the records of both while it changes to TLS.
     urls.retain(|url| url.scheme() == scheme);
@@ -62,7 +80,7 @@ async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
     if let Some(own) = members.get(&config.name) {
         // The id of a member is made of its URLs as the others read them.
         config.initial_advertise_peer_urls.clone_from(own);
-    } else if unresolved.is_some() || config.initial_cluster_state != ClusterState::Auto {
+    } else if config.initial_cluster_state != ClusterState::Auto {
         return Err(format!(
             "cannot find local etcd member {:?} in SRV records {}: {}",
             config.name,
@@ -70,14 +88,13 @@ async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
             unresolved.unwrap_or_else(|| "add one for --initial-advertise-peer-urls".to_owned())
         ));
     }
-    tracing::info!(members = found.join(","), "found the initial members in SRV records");
     config.initial_cluster = members;
     Ok(())
 }
 
 /// Whether a URL is one of this member, by its text or by the addresses that it resolves to.
 async fn is_own(own: &[Url], url: &Url) -> Result<bool, String> {
-    if own.contains(url) {
+    if own.iter().any(|own| own.to_string().eq_ignore_ascii_case(&url.to_string())) {
         return Ok(true);
     }
     let addresses = async |url: &Url| {

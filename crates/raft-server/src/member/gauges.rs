@@ -76,9 +76,11 @@ impl Member {
     }
 
     fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
+        let unhealthy = self.raft.unhealthy_voters();
         let is_reachable = |node: &NodeId| {
             let peer = network.peers.get(node);
-            *node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected)
+            (*node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected))
+                && !unhealthy.contains(node)
         };
         let metrics = &self.metrics;
         metrics.members.set_count(membership.members().len() as u64);

@@ -1,14 +1,13 @@
 //! Finds the ids of this member and its cluster before the node starts: from the disk, from the
 //! flags, or from the members of a running cluster.
 //!
-//! * A disk that has an identity keeps it, whatever the `--initial-…` flags say. Only the disk of
+//! * A disk that has an entry keeps its ids, whatever the `--initial-…` flags say. Only the disk of
 //!   another member of the same cluster is refused.
 //! * The id of a running cluster cannot be computed from an `--initial-cluster` that has changed
 //!   since, so a joining member asks the running ones.
 //! * The id of a joining member is the one under which the running members look for it. Only if it
 //!   was not added yet, the flags give the id that it will get.
-//! * With `auto`, a member that is not listed, or finds another cluster than its flags describe,
-//!   asks that cluster for its id (`self_join.rs`). Nothing is written until it has one.
+//! * The ids of a disk without an entry are preliminary; `start.rs` reviews them.
 //! * Only a member of a *new* cluster begins with a membership. A joining member waits to be added.
 
 use std::collections::BTreeMap;
@@ -24,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::clock;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
+use crate::member::survey::{Peer, survey};
 use crate::member::{Member, self_join, transport, trouble};
 use crate::telemetry::systemd::notify;
 
@@ -57,49 +57,11 @@ impl MemberIdentity {
         Self { member: own, cluster: disk.cluster, is_founder }
     }
 
-    /// The ids of a member with an empty data directory: those of the flags, unless it joins.
-    ///
-    /// # Errors
-    ///
-    /// [`JoinError`]; nothing was written.
-    pub async fn of_empty_disk(config: &Config) -> Result<Self, JoinError> {
-        let first = Self { member: config.member_id(), cluster: cluster(config), is_founder: true };
-        if config.initial_cluster_state == ClusterState::Existing {
-            return Self::learned(config).await;
-        }
-        let (others, mut logged) = (other_addresses(config), Vec::new());
-        // A slow name server must not delay a founding. A member that joins has to wait for it.
-        let limit = if config.is_initial_member() { PROBE_TIME_MAX } else { Duration::MAX };
-        loop {
-            let (found, errors) = probe_all(&others, &config.ports.peers, limit).await;
-            // A restored or recovered cluster has the id of the flags only for clients. Its members
-            // would refuse the connections of this one, which might then bootstrap the cluster
-            // again.
-            let theirs =
-                found.values().map(|it| Self { cluster: it.cluster, is_founder: false, ..first });
-            let ours: Vec<Self> =
-                theirs.filter(|it| it.cluster_id() == first.cluster_id()).collect();
-            let is_expected = config.is_initial_member() && (found.is_empty() || !ours.is_empty());
-            if config.initial_cluster_state != ClusterState::Auto
-                || is_expected && !self_join::has_other_id(config, &found).await
-            {
-                return Ok(ours
-                    .into_iter()
-                    .find(|it| it.cluster != first.cluster)
-                    .unwrap_or(first));
-            }
-            agreed(&found)?;
-            notify("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=asking the cluster to add this member");
-            match self_join::ask_for_id(config, &found).await {
-                Ok((member, cluster)) => {
-                    must_be_free(member, &found)?;
-                    return Ok(Self { member, cluster, is_founder: false });
-                }
-                Err(reasons) if reasons.is_empty() => self_join::log_refusals(errors, &mut logged),
-                Err(reasons) => self_join::log_refusals(reasons, &mut logged),
-            }
-            sleep(self_join::ASK_INTERVAL).await;
-        }
+    /// The ids that the flags give.
+    pub(crate) fn of_flags(config: &Config) -> Self {
+        let may_found = config.initial_cluster_state != ClusterState::Existing;
+        let is_founder = may_found && config.is_initial_member();
+        Self { member: config.member_id(), cluster: cluster(config), is_founder }
     }
 
     /// The ids of a new member of a running cluster.
@@ -138,11 +100,15 @@ pub(super) fn ids_at(urls: &[Url], token: &str) -> impl Iterator<Item = MemberId
     std::iter::once(MemberId::of(urls, token)).chain(later)
 }
 
+/// The last membership on a disk.
+pub(crate) fn newest_membership(restored: &Restored) -> Option<&Membership> {
+    let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
+    restored.memberships.last().or(of_snapshot).or(restored.created.as_ref())
+}
+
 /// Whether the disk belongs to the cluster of the flags, but to another member than they name.
 fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -> bool {
-    let of_snapshot = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
-    let newest = restored.memberships.last().or(of_snapshot).or(restored.created.as_ref());
-    let members = newest.into_iter().flat_map(Membership::members);
+    let members = newest_membership(restored).into_iter().flat_map(Membership::members);
     let is_at =
         |urls: &[Url], address: &[u8]| urls.iter().any(|url| url.authority().as_bytes() == address);
     let own_urls = &config.initial_advertise_peer_urls;
@@ -150,7 +116,7 @@ fn is_of_another_member(config: &Config, owner: MemberId, restored: &Restored) -
     let is_owner_here = members
         .clone()
         .any(|(node, member)| node.get() == owner.get() && is_at(own_urls, &member.address));
-    // An empty disk says nothing about moves, and `self_join::other_id` checks its id.
+    // An empty disk says nothing about moves.
     let is_listed = members.clone().next().is_some()
         && config.initial_member_ids().into_values().any(|id| id == owner);
     let has_other_place = members.into_iter().any(|(node, member)| {
@@ -222,6 +188,29 @@ pub enum JoinError {
         /// The result of the last lookup.
         cause: String,
     },
+    /// Another process runs with the same disk.
+    #[error(
+        "the data directory is a copy of that of the member that runs at {address}; start a new \
+         member with an empty directory, and make a copy of a cluster with raftd restore"
+    )]
+    Cloned {
+        /// The address of that process.
+        address: String,
+    },
+    /// The disk has run under another name and address.
+    #[error(
+        "the data directory is that of the member {name} at {address}, or a copy of it; start a \
+         new member with an empty directory; only if that member has moved here for good, remove \
+         {path} and run raftctl member update"
+    )]
+    Renamed {
+        /// The earlier name.
+        name: String,
+        /// The earlier address.
+        address: String,
+        /// The file with that name.
+        path: std::path::PathBuf,
+    },
     /// A member with the same id is running at another address.
     #[error(
         "{address} is listed as the URL of another member, but member {member} answers, which is \
@@ -289,8 +278,12 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
     let mut slowest = Duration::ZERO;
     loop {
         let asked = clock::now();
-        let (found, last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
+        let (mut found, mut last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         slowest = slowest.max(asked.elapsed());
+        let (peers, _) = survey(config, Vec::from_iter(found.keys().cloned()), false).await;
+        // An empty peer only guesses the id of the cluster.
+        let empty = found.extract_if(.., |at, _| !peers.get(at).is_some_and(Peer::may_have_data));
+        last.extend(empty.map(|(address, _)| format!("{address} has no data yet")));
         if let Some(cluster) = agreed(&found)? {
             tracing::info!(
                 cluster = %format_args!("{cluster}"),
@@ -354,7 +347,7 @@ pub(super) fn must_be_free(own: MemberId, found: &Found) -> Result<(), JoinError
 }
 
 /// The cluster of all members that answered; `None` if none did.
-fn agreed(found: &Found) -> Result<Option<ClusterId>, JoinError> {
+pub(super) fn agreed(found: &Found) -> Result<Option<ClusterId>, JoinError> {
     let mut clusters: Vec<ClusterId> = found.values().map(|identity| identity.cluster).collect();
     clusters.sort_unstable();
     clusters.dedup();
@@ -430,7 +423,7 @@ const LEARN_INTERVAL: Duration = Duration::from_millis(250);
 const LEARN_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time limit of a probe. A running member answers in a round trip or two.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
+pub(super) const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The leader contacts a member that was added before it started within this time.
 const WAITING_LOG_DELAY: Duration = Duration::from_secs(1);

@@ -6,7 +6,6 @@
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` deletes the announcement.
 
-use std::future::pending;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -48,6 +47,9 @@ struct Request {
     /// version 0.2, which does not know this field, refuses it and adds no member.
     #[prost(bool, tag = "4")]
     is_lookup: bool,
+    /// In a lookup: whether the asking member has data, so that an empty one has to ask it.
+    #[prost(bool, tag = "5")]
+    has_data: bool,
 }
 
 #[derive(Message)]
@@ -57,7 +59,7 @@ pub(super) struct Answer {
     #[prost(uint64, tag = "1")]
     pub(super) id: u64,
     #[prost(string, tag = "2")]
-    refusal: String,
+    pub(super) refusal: String,
     /// Whether the id belongs to another member, which has moved away from these peer URLs.
     #[prost(bool, tag = "3")]
     is_taken: bool,
@@ -67,6 +69,12 @@ pub(super) struct Answer {
     /// In a lookup: the ids of the members that have run under another name.
     #[prost(uint64, repeated, tag = "5")]
     pub(super) others: Vec<u64>,
+    /// Whether the member that answers has no entry.
+    #[prost(bool, tag = "6")]
+    pub(super) is_empty: bool,
+    /// The random number of the process that answers.
+    #[prost(uint64, tag = "7")]
+    pub(super) process: u64,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -75,6 +83,10 @@ fn signed(cluster: ClusterId, member: &pb::Member) -> Vec<u8> {
 }
 
 impl Request {
+    fn lookup(config: &Config) -> Self {
+        Self { is_lookup: true, flags_id: 0, ..Self::new(config, config.member_id()) }
+    }
+
     /// The request of this member, without a proof.
     fn new(config: &Config, id: MemberId) -> Self {
         let peer_urls = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
@@ -84,53 +96,25 @@ impl Request {
     }
 }
 
-/// Whether the cluster knows that the id of the flags is not that of this member.
-pub(super) async fn has_other_id(config: &Config, members: &Found) -> bool {
-    let answer = look_up(config, members).await;
-    answer.is_some_and(|answer| answer.id != config.member_id().get())
-}
-
-/// Returns the id that the cluster has for the peer URLs of an empty member, if that member runs
-/// under another one. It had to guess its id if it started first, and the guess may be the id of a
-/// member that has moved away, whose connections it would displace.
-pub(crate) async fn other_id(member: &Member) -> u64 {
-    let config = &member.config;
-    loop {
-        sleep(ASK_INTERVAL).await;
-        if member.raft.metrics().status().last.index.get() > 0 {
-            return pending().await;
-        }
-        let (mut found, _) =
-            probe_all(&other_addresses(config), &config.ports.peers, LOOKUP_TIME_MAX).await;
-        found.retain(|_, node| node.cluster == member.raft_cluster);
-        match look_up(config, &found).await {
-            Some(Answer { id, .. }) if id == member.id() => return pending().await,
-            Some(answer) if answer.others.contains(&member.id()) => return answer.id,
-            Some(_) | None => {}
-        }
-    }
+/// A request for the id of this member, which adds none.
+pub(super) fn lookup_request(config: &Config, has_data: bool) -> Vec<u8> {
+    Request { has_data, ..Request::lookup(config) }.encode_to_vec()
 }
 
 /// Asks for the id that this member was added under, or else the one that it would get.
 pub(super) async fn look_up(config: &Config, members: &Found) -> Option<Answer> {
-    let request =
-        Request { is_lookup: true, flags_id: 0, ..Request::new(config, config.member_id()) };
-    let (answer, _) = timeout(LOOKUP_TIME_MAX, ask(config, request, members)).await.ok()?.ok()?;
-    Some(answer)
+    timeout(LOOKUP_TIME_MAX, ask(config, Request::lookup(config), members)).await.ok()?.ok()
 }
 
-/// Asks to be added under the first id that no other member has. Returns the id of this member and
-/// its cluster, or the reasons why it is none.
-pub(super) async fn ask_for_id(
-    config: &Config,
-    members: &Found,
-) -> Result<(MemberId, ClusterId), Vec<String>> {
+/// Asks to be added under the first id that no other member has. Returns the id of this member,
+/// or the reasons why it is none.
+pub(super) async fn ask_for_id(config: &Config, members: &Found) -> Result<MemberId, Vec<String>> {
     for id in ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token) {
         // Version 0.2 does not say that an id is taken, but the member that has it may answer.
         if must_be_free(id, members).is_ok() {
-            let (answer, cluster) = ask(config, Request::new(config, id), members).await?;
+            let answer = ask(config, Request::new(config, id), members).await?;
             if !answer.is_taken {
-                return Ok((answer.id.into(), cluster));
+                return Ok(answer.id.into());
             }
         }
     }
@@ -142,7 +126,7 @@ async fn ask(
     config: &Config,
     mut request: Request,
     members: &Found,
-) -> Result<(Answer, ClusterId), Vec<String>> {
+) -> Result<Answer, Vec<String>> {
     let mut reasons = Vec::new();
     for (address, &node) in members {
         if let Some(secret) = config.join_secret.as_ref().filter(|_| !request.is_lookup) {
@@ -152,7 +136,7 @@ async fn ask(
         let limit = 2 * config.operation_timeout();
         let answer = request_as_guest(address, &config.ports.peers, node, &request, limit).await;
         reasons.push(match answer.and_then(|answer| Ok(Answer::decode(answer)?)) {
-            Ok(answer @ Answer { id: 1.., .. }) => return Ok((answer, node.cluster)),
+            Ok(answer @ Answer { id: 1.., .. }) => return Ok(answer),
             Ok(answer) => answer.refusal,
             Err(error) => format!("{address} does not answer, or has version 0.1: {error}"),
         });
@@ -184,6 +168,8 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
         let known = membership.members().iter().filter(|(node, _)| **node != member.raft.id());
         let known = known.map(|(_, known)| String::from_utf8_lossy(&known.address).into_owned());
         addresses.extend(known.map(|address| (String::new(), address)));
+        addresses
+            .extend(member.process.callers.lock().keys().map(|at| (String::new(), at.clone())));
         let (mut found, _) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         found.retain(|_, node| node.cluster == member.raft_cluster);
         if let Err(reasons) = ask(config, Request::new(config, member.id().into()), &found).await {
@@ -200,18 +186,24 @@ pub(super) fn log_refusals(reasons: Vec<String>, logged: &mut Vec<String>) {
     }
 }
 
+/// The refusal of a process whose node does not run. It says nothing about its data.
+pub(super) const NOT_RUNNING: &str = "a member is starting or stopping";
+
 /// The member that answers requests. The transport needs its handler before the member exists.
 pub(crate) type Doorkeeper = Arc<OnceLock<Weak<Member>>>;
 
 /// Answers the request of a new member.
 pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
-    let answer = match (doorkeeper.get().and_then(Weak::upgrade), Request::decode(request)) {
-        (Some(member), Ok(request)) => member.admit(&request).await,
-        (None, _) => Err("a member is starting or stopping".to_owned()),
-        (_, Err(error)) => Err(format!("the request is malformed: {error}")),
+    let refused = |refusal| Answer { refusal, ..Answer::default() };
+    let Some(member) = doorkeeper.get().and_then(Weak::upgrade) else {
+        return refused(NOT_RUNNING.to_owned()).encode_to_vec().into();
     };
-    let answer = answer.unwrap_or_else(|refusal| Answer { refusal, ..Answer::default() });
-    answer.encode_to_vec().into()
+    let answer = match Request::decode(request) {
+        Ok(request) => member.admit(&request).await.unwrap_or_else(refused),
+        Err(error) => refused(format!("the request is malformed: {error}")),
+    };
+    let (is_empty, process) = (member.is_empty(), member.process.number);
+    Answer { is_empty, process, ..answer }.encode_to_vec().into()
 }
 
 impl Member {
@@ -227,6 +219,9 @@ impl Member {
         if MemberId::of(&urls, &self.config.initial_cluster_token).get() != flags_id {
             return Err("the cluster has another --initial-cluster-token".to_owned());
         }
+        if request.has_data {
+            self.process.note_caller(first.authority());
+        }
         if request.is_lookup {
             return self.answer_lookup(new, &urls).await;
         }
@@ -235,7 +230,10 @@ impl Member {
         if let Some(answer) = self.listed(&self.raft.membership().await, new) {
             return Ok(answer);
         }
-        let proof = self.check_proof(request)?;
+        let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
+        let proof = self.check_proof(request).inspect_err(|cause| {
+            self.decisions.record(format!("not adding a member at {first}: {cause}"));
+        })?;
         let failed =
             |error: &dyn std::fmt::Display| format!("the cluster cannot add it now: {error}");
         self.log.linearizable().await.map_err(|status| failed(&status.message()))?;
@@ -243,7 +241,6 @@ impl Member {
         if let Some(answer) = self.listed(&membership, new) {
             return Ok(answer);
         }
-        let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
         if !self.former_members(&membership, new).is_empty() {
             self.decisions.record(format!("not adding {name} at {peer_urls}: it was removed"));
             return Err(format!(
@@ -326,9 +323,9 @@ impl Member {
         let urls: Vec<Url> = new.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let addresses = transport::addresses(&urls);
         let mut members = membership.members().iter();
-        if let Some((node, _)) =
-            members.find(|(_, it)| addresses.iter().any(|own| it.address == *own))
-        {
+        if let Some((node, _)) = members.find(|(_, it)| {
+            addresses.iter().any(|own| it.address.eq_ignore_ascii_case(own.as_bytes()))
+        }) {
             return Some(Answer { id: node.get(), ..Answer::default() });
         }
         membership.members().get(&NodeId::new(new.id)?)?;

@@ -9,12 +9,14 @@ use crate::config::ids::MemberId;
 use crate::config::{Config, Url};
 use crate::member::self_join::{Doorkeeper, answer};
 use crate::member::state_machine::Announced;
+use crate::member::survey::Process;
 
 /// The transport of a member.
 pub(crate) fn transport(
     config: &Config,
     announced: Announced,
     doorkeeper: Doorkeeper,
+    process: Arc<Process>,
 ) -> TcpTransport {
     let mut listen = addresses(&config.listen_peer_urls).into_iter();
     let first = listen.next().unwrap_or_else(|| "127.0.0.1:2380".to_owned());
@@ -35,6 +37,7 @@ pub(crate) fn transport(
         .with_guest_handler(Arc::new(move |request| {
             Box::pin(answer(Arc::clone(&doorkeeper), request))
         }))
+        .with_refused_callers(move |address| process.note_caller(address))
         .with_listen_addresses(listen.collect())
         .with_fallback_addresses(
             config.initial_cluster.values().flatten().map(Url::authority).collect(),

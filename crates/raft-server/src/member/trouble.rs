@@ -34,6 +34,8 @@ impl Member {
             | Trouble::SetBack { .. }
             | Trouble::LostWrites { .. }
             | Trouble::Removed
+            | Trouble::Behind { .. }
+            | Trouble::OtherCluster { .. }
             | _ => trouble.node() == Some(self.raft.id()),
         };
         self.raft.troubles().into_iter().find(excludes).map(|trouble| self.message(&trouble))
@@ -66,7 +68,8 @@ impl Member {
                 self.name(*holder)
             ),
             Trouble::MajorityEmpty { empty, survivor, last } => format!(
-                "a majority of disks is lost: {} came back empty, and the others are no quorum; \
+                "a majority of disks is lost: {} came back empty, or with disks that were \
+                 replaced, and the others are no quorum; \
                  {survivor} has the data, up to entry {}, so keep its data directory; bring the \
                  lost disks back, or stop all members and run raftd recover --data-dir {} on \
                  {survivor}",
@@ -76,7 +79,8 @@ impl Member {
                 survivor = self.name(*survivor),
             ),
             Trouble::TwoHistories { peer, ours, theirs } => format!(
-                "there are two clusters under one id, because empty disks founded it again: this \
+                "there are two clusters under one id, because empty or older disks began \
+                 another: this \
                  member has {}; {} has {}; neither takes data from the other, so keep all data \
                  directories and choose one cluster; if it has no leader, continue it with raftd \
                  recover; then add the other members to it with empty directories",
@@ -101,17 +105,32 @@ impl Member {
                 self.data_dir_of(*holder),
                 holder = self.name(*holder),
             ),
+            Trouble::Behind { holder, committed } => format!(
+                "{holder} has acknowledged writes up to entry {}, which this member lacks, and no \
+                 leader brings them: start or connect the other voters; if their disks went back, \
+                 stop all members and run raftd recover on {holder}; if only {holder} stops, the \
+                 others go on without those writes",
+                committed.index,
+                holder = self.name(*holder),
+            ),
+            Trouble::OtherCluster { peer } => format!(
+                "this member is a cluster of its own, and {}, which --initial-cluster lists, has \
+                 the data of another: choose the data that continues, and add the other members \
+                 to that cluster with empty data directories; or correct --initial-cluster",
+                self.name(*peer)
+            ),
             Trouble::Removed => "this member was removed from its cluster".to_owned(),
             _ => trouble.to_string(),
         }
     }
 
-    /// Why the backups keep this empty member from founding a cluster, if they do.
+    /// Why its peers or the backups keep this empty member from founding a cluster, if they do.
     fn objection(&self) -> Option<String> {
-        self.continuous_backups.as_ref()?.state().objection
+        let of_peers = self.process.objection.lock().clone();
+        of_peers.or_else(|| self.continuous_backups.as_ref()?.state().objection)
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.raft.metrics().status().last == EntryId::ZERO
     }
 
@@ -152,7 +171,9 @@ impl Member {
     /// A decision of the leader in words, with the names of the members.
     pub(crate) fn describe_decision(&self, decision: &Decision) -> String {
         let nodes = match *decision {
-            Decision::Readmit { node, .. } | Decision::Promote { node } => vec![node],
+            Decision::Readmit { node, .. }
+            | Decision::Demote { node, .. }
+            | Decision::Promote { node } => vec![node],
             Decision::Exchange { node, spare, .. } => vec![node, spare],
             _ => Vec::new(),
         };
@@ -212,7 +233,7 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         let troubles = member.raft.troubles();
         let kind = |trouble: &Trouble| {
             let is_founding = matches!(trouble, Trouble::WaitingForFounders { .. });
-            if is_founding && member.objection().is_some() { "backups" } else { trouble.name() }
+            if is_founding && member.objection().is_some() { "objection" } else { trouble.name() }
         };
         for trouble in troubles.iter().filter(|it| is_due((kind(it), it.node()))) {
             log_trouble(&member, trouble);
@@ -227,6 +248,12 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         }
         if member.raft.leader().is_some() {
             led_at = clock::now();
+        }
+        // The core has no trouble for a member that waits to be added.
+        let is_late = troubles.is_empty() && led_at.elapsed() > 5 * leaderless_max;
+        let objection = member.process.objection.lock().clone().filter(|_| is_late);
+        if let Some(objection) = objection.filter(|_| is_due(("joining", None))) {
+            tracing::warn!("{objection}");
         }
         let refusal = refused_for(&member, RefusalCode::Cluster)
             .filter(|_| led_at.elapsed() > leaderless_max);

@@ -149,7 +149,7 @@ families! {
     is_joint: Gauge = Gauge::new(), "raftd_membership_is_joint",
         "1 during a change of voters, while old and new majority have to agree.";
     failures_tolerated: Gauge = Gauge::new(), "raftd_failures_tolerated",
-        "Connected voters that may fail before the quorum is lost.";
+        "Healthy voters that may fail before the quorum is lost.";
     backup_lag: Gauge = Gauge::new(), "raftd_backup_lag_seconds",
         "On the leader, the time after which writes cannot be restored from --backup-url yet.";
     backup_failures: Counter = Counter::new(), "raftd_backup_failures_total",

@@ -441,7 +441,7 @@ async fn a_member_with_the_urls_of_the_founders_joins_at_one_that_another_has_le
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_member_that_has_guessed_the_id_of_another_stops() {
+async fn an_empty_member_that_has_guessed_the_id_of_another_takes_its_own() {
     let mut cluster = reuse_a_url("auto", &[0, 1, 3]).await;
     cluster.kill_all().await;
     cluster.wipe(3);
@@ -458,7 +458,8 @@ async fn an_empty_member_that_has_guessed_the_id_of_another_stops() {
     let empty = cluster.client(3);
     eventually("the empty member runs", || empty.status(pb::StatusRequest {})).await;
     (0..3).for_each(|member| cluster.launch(member));
-    cluster.log(3).wait_for(0, "has taken the id of one that has moved away").await;
+    cluster.log(3).wait_for(0, "starts again with what it has learned").await;
+    eventually("it serves", || empty.write("key", "value")).await;
     let moved = cluster.client(2);
     eventually("the others serve", || moved.write("key", "value")).await;
 }

@@ -1,0 +1,81 @@
+//! Gives the data directory its ids at a start, and watches that it stays that of this member.
+
+use raft_runtime::{EntryId, FileStorage, Identity, Restored, StartError, Storage as _};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::ServeError;
+use super::storage::open_storage;
+use crate::config::Config;
+use crate::member::clones::{must_be_original, must_have_its_name};
+use crate::member::discovery::discover;
+use crate::member::join::{MemberIdentity, newest_membership};
+use crate::member::start::Starter;
+use crate::member::{Member, marker};
+
+/// A storage that is blank or has these ids.
+pub(super) struct Identified {
+    pub(super) storage: FileStorage,
+    pub(super) identity: MemberIdentity,
+    /// Whether it has nothing from a leader, so that the ids may still change.
+    pub(super) is_empty: bool,
+}
+
+/// Finds the ids of this member and its cluster, and for an empty disk the initial members.
+pub(super) async fn identify(
+    config: &mut Config,
+    starter: &mut Starter,
+    (mut storage, restored): (FileStorage, Restored),
+) -> Result<Identified, ServeError> {
+    let is_empty = restored.last.max(restored.floor()) == EntryId::ZERO;
+    if let Some(disk) = storage.identity().filter(|_| !is_empty) {
+        let identity = MemberIdentity::of_disk(config, disk, &restored);
+        // The node refuses the disk of another listed member with a message of its own.
+        let has_ids = identity.member.get() == disk.peer.node.get();
+        if let Some(membership) = newest_membership(&restored).filter(|_| has_ids) {
+            must_be_original(config, &starter.process, disk, membership)
+                .await
+                .map_err(ServeError::Join)?;
+            must_have_its_name(config, disk, membership).map_err(ServeError::Join)?;
+        }
+        return Ok(Identified { storage, identity, is_empty });
+    }
+    if let Some(records) = config.discovery.clone() {
+        discover(config, &records).await.map_err(ServeError::Join)?;
+    }
+    let disk = storage.identity().map(|disk| {
+        let flags = MemberIdentity::of_flags(config);
+        let (member, cluster) = (disk.peer.node.get().into(), disk.cluster);
+        // A crash may come between the ids and the initial membership.
+        let has_flags_ids = flags.is_founder && (member, cluster) == (flags.member, flags.cluster);
+        MemberIdentity { member, cluster, is_founder: restored.created.is_some() || has_flags_ids }
+    });
+    let identity = starter.identify(config, disk).await.map_err(ServeError::Join)?;
+    if disk.is_some_and(|disk| (disk.member, disk.cluster) != (identity.member, identity.cluster)) {
+        let path = config.data_dir.display().to_string();
+        storage.disown().map_err(|error| ServeError::Storage { path, source: Box::new(error) })?;
+        (storage, _) = open_storage(config)?;
+    }
+    marker::remove_all(&config.data_dir)
+        .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
+    Ok(Identified { storage, identity, is_empty })
+}
+
+/// Returns when the data directory has gone, or turns out to be a copy of a member that runs.
+/// `disk` has the ids that it had before this start.
+pub(super) async fn watch_disk(member: &Member, disk: Option<Identity>) -> ServeError {
+    let config = &member.config;
+    loop {
+        sleep(config.election_timeout).await;
+        let path = config.data_dir.join("SUPER");
+        if let Ok(Ok(false)) = spawn_blocking(move || path.try_exists()).await {
+            return ServeError::DirectoryGone(config.data_dir.clone());
+        }
+        let membership = member.raft.metrics().status().membership;
+        if let Some(disk) = disk
+            && let Err(error) = must_be_original(config, &member.process, disk, &membership).await
+        {
+            return ServeError::Join(error);
+        }
+    }
+}

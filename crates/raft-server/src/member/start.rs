@@ -1,0 +1,189 @@
+//! Runs the rules of [`raft_runtime::start`] while this member has no entry: once before its node
+//! starts, and then again and again beside it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Instant;
+
+use raft_runtime::start::{Answer, Flags, Ids, NO_CLUSTER, Start, Step, Survey};
+use raft_runtime::{ClusterId, NodeId};
+use tokio::time::sleep;
+
+use super::discovery::has_new_records;
+use super::join::{Found, JoinError, MemberIdentity, agreed, must_be_free, other_addresses};
+use super::self_join::{ASK_INTERVAL, ask_for_id, log_refusals};
+use super::survey::{Peer, Process, survey};
+use super::{Member, transport};
+use crate::clock;
+use crate::config::{ClusterState, Config};
+
+/// The decisions of this process.
+pub(crate) struct Starter {
+    pub(crate) process: Arc<Process>,
+    began: Instant,
+    rules: Start,
+    logged: Vec<String>,
+}
+
+impl Starter {
+    pub(crate) fn new() -> Self {
+        let (process, rules) = (Process::new(), Start::default());
+        Self { process, began: clock::now(), rules, logged: Vec::new() }
+    }
+
+    /// The ids for a disk without an entry.
+    pub(crate) async fn identify(
+        &mut self,
+        config: &Config,
+        disk: Option<MemberIdentity>,
+    ) -> Result<MemberIdentity, JoinError> {
+        let is_existing = config.initial_cluster_state == ClusterState::Existing;
+        let disk = match disk.filter(|disk| disk.cluster != NO_CLUSTER) {
+            None if is_existing => return MemberIdentity::learned(config).await,
+            disk => {
+                disk.map(|it| MemberIdentity { is_founder: it.is_founder && !is_existing, ..it })
+            }
+        };
+        Ok(self.decide(config, disk, false).await?.0)
+    }
+
+    /// Lets the node bootstrap when the rules and `may_bootstrap` allow it. Returns when the node
+    /// has to start again, and never once it has an entry.
+    pub(crate) async fn watch(
+        &mut self,
+        member: &Member,
+        identity: MemberIdentity,
+        may_bootstrap: impl Fn() -> bool,
+    ) -> Result<(), JoinError> {
+        let (config, mut is_allowed) = (&member.config, false);
+        while member.is_empty() {
+            let has_other_list = has_new_records(config).await;
+            let (decided, step) = self.decide(config, Some(identity), true).await?;
+            let must_hold = is_allowed && step != Step::Bootstrap && config.healing.is_some();
+            if (has_other_list || decided != identity || must_hold) && member.is_empty() {
+                return Ok(());
+            }
+            if step == Step::Bootstrap && may_bootstrap() {
+                member.raft.allow_founding();
+                is_allowed = true;
+            }
+            let is_asking = matches!(step, Step::Ask(_));
+            sleep(if is_asking { ASK_INTERVAL } else { config.election_timeout / 2 }).await;
+        }
+        *self.process.objection.lock() = None;
+        pending().await
+    }
+
+    /// Surveys the peers, decides, and asks to be added if that is the decision.
+    async fn decide(
+        &mut self,
+        config: &Config,
+        disk: Option<MemberIdentity>,
+        is_listening: bool,
+    ) -> Result<(MemberIdentity, Step), JoinError> {
+        let flags = Flags {
+            ids: MemberIdentity::of_flags(config).into(),
+            is_auto: config.initial_cluster_state == ClusterState::Auto,
+            timeout: 2 * config.election_timeout,
+        };
+        let listed: BTreeSet<String> = other_addresses(config).into_iter().map(|it| it.1).collect();
+        let mut addresses = listed.clone();
+        addresses.extend(self.process.callers.lock().keys().cloned());
+        if is_listening && flags.is_auto && listed.is_empty() {
+            addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
+        }
+        let (peers, errors) = survey(config, addresses, false).await;
+        let (disk, silent) = (disk.map(Ids::from), self.silent_callers(&peers));
+        let own = disk.unwrap_or(flags.ids).node;
+        let mut seen = Survey {
+            answers: peers.iter().map(|(at, it)| answer_of(it, listed.contains(at), own)).collect(),
+            has_silent_caller: !silent.is_empty(),
+            reaches_itself: peers.values().any(|peer| peer.is(&self.process)),
+        };
+        let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
+        let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
+        let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
+        let mut reasons = if ids.cluster == NO_CLUSTER { errors } else { Vec::new() };
+        if step == Step::Refuse {
+            reasons = Vec::from_iter(agreed(&holders).err().map(|error| error.to_string()));
+        } else if let Step::Ask(cluster) = step {
+            holders.retain(|_, holder| holder.cluster == cluster);
+            match ask_for_id(config, &holders).await {
+                Ok(id) => {
+                    must_be_free(id, &holders)?;
+                    note_id(&mut seen, cluster, NodeId::new(id.get()));
+                    (ids, step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
+                    reasons.clear();
+                }
+                Err(refusals) => reasons = refusals,
+            }
+        }
+        log_refusals(reasons, &mut self.logged);
+        *self.process.objection.lock() = objection(config, step, holders.keys().chain(&silent));
+        Ok((ids.into(), step))
+    }
+
+    /// Notes which callers have data, and returns those that may have some and do not answer.
+    fn silent_callers(&self, peers: &BTreeMap<String, Peer>) -> Vec<String> {
+        let mut silent = Vec::new();
+        for (address, may_have_data) in self.process.callers.lock().iter_mut() {
+            match peers.get(address) {
+                Some(peer) => *may_have_data = peer.may_have_data(),
+                None => silent.extend(may_have_data.then(|| address.clone())),
+            }
+        }
+        silent
+    }
+}
+
+/// The answer of a peer to a member that runs under the id `own`.
+fn answer_of(peer: &Peer, is_listed: bool, own: NodeId) -> Answer {
+    // A member keeps its id when it moves, so the next one at its URL needs a free one.
+    let answer = peer.answer.as_ref().filter(|it| !it.is_guess || it.others.contains(&own.get()));
+    let our_id = answer.and_then(|answer| NodeId::new(answer.id));
+    Answer { cluster: peer.identity.cluster, has_data: peer.may_have_data(), is_listed, our_id }
+}
+
+fn note_id(survey: &mut Survey, cluster: ClusterId, id: Option<NodeId>) {
+    for answer in survey.answers.iter_mut().filter(|answer| answer.cluster == cluster) {
+        answer.our_id = id;
+    }
+}
+
+/// Why this member bootstraps no cluster, if the survey is the reason.
+fn objection<'a>(
+    config: &Config,
+    step: Step,
+    holders: impl Iterator<Item = &'a String>,
+) -> Option<String> {
+    let holders = holders.cloned().collect::<Vec<_>>().join(", ");
+    match step {
+        Step::WaitForAddress if config.initial_cluster.len() == 1 => Some(format!(
+            "this member is empty, and its peer URL does not lead to it, so a cluster that exists \
+             could not call it: correct the name or --initial-advertise-peer-urls; it bootstraps \
+             a cluster {} s after its start, or at once with --initial-cluster-state=new",
+            (120 * config.election_timeout).as_secs()
+        )),
+        Step::Wait | Step::Ask(_) | Step::Refuse if !holders.is_empty() => Some(format!(
+            "this member is empty, but there is a cluster at {holders}, so it bootstraps no new \
+             one: let it reach and join those members; if they were restored and wait for this \
+             one, restore it with the same options; to begin anew beside them, start it with \
+             another --initial-cluster-token and once with --initial-cluster-state=new"
+        )),
+        Step::WaitForAddress | Step::Wait | Step::Ask(_) | Step::Refuse | Step::Bootstrap => None,
+    }
+}
+
+impl From<MemberIdentity> for Ids {
+    fn from(MemberIdentity { member, cluster, is_founder }: MemberIdentity) -> Self {
+        let node = NodeId::new(member.get()).expect("an id of a node or a hash is not zero");
+        Self { cluster, node, is_founder }
+    }
+}
+
+impl From<Ids> for MemberIdentity {
+    fn from(Ids { cluster, node, is_founder }: Ids) -> Self {
+        Self { member: node.get().into(), cluster, is_founder }
+    }
+}

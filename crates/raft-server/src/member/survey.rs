@@ -1,0 +1,96 @@
+//! Asks peers what they hold, and remembers who has called this member.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raft_api::prost::Message as _;
+use raft_runtime::{Identity, probe, request_as_guest};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::join::PROBE_TIME_MAX;
+use super::self_join::{Answer, NOT_RUNNING, lookup_request};
+use crate::config::Config;
+
+/// The limit of callers that are remembered. Clusters are far smaller.
+const CALLERS_MAX: usize = 64;
+
+/// What a process keeps while its node starts again under other ids.
+#[derive(Debug)]
+pub(crate) struct Process {
+    /// A random number, by which the process knows its own answers.
+    pub(super) number: u64,
+    /// The address of each caller, and whether it may have data.
+    pub(super) callers: Mutex<BTreeMap<String, bool>>,
+    /// Why this empty member bootstraps no cluster, if its survey is the reason.
+    pub(super) objection: Mutex<Option<String>>,
+}
+
+impl Process {
+    pub(crate) fn new() -> Arc<Self> {
+        let number = RandomState::new().hash_one(()) | 1;
+        Arc::new(Self { number, callers: Mutex::default(), objection: Mutex::default() })
+    }
+
+    pub(super) fn note_caller(&self, address: String) {
+        let mut callers = self.callers.lock();
+        if callers.len() < CALLERS_MAX {
+            callers.entry(address).or_insert(true);
+        }
+    }
+}
+
+/// A node that has answered a probe.
+pub(super) struct Peer {
+    pub(super) identity: Identity,
+    /// Its answer to a lookup. Version 0.1 gives none.
+    pub(super) answer: Option<Answer>,
+}
+
+impl Peer {
+    /// Earlier versions do not say that they are empty.
+    pub(super) fn may_have_data(&self) -> bool {
+        self.answer.as_ref().is_none_or(|answer| !answer.is_empty)
+    }
+
+    pub(super) fn is(&self, process: &Process) -> bool {
+        self.answer.as_ref().is_some_and(|answer| answer.process == process.number)
+    }
+}
+
+/// Asks all these addresses at once, and tells them whether this member has data. Returns the peers
+/// by address, and the errors of the others.
+pub(super) async fn survey(
+    config: &Config,
+    addresses: impl IntoIterator<Item = String>,
+    has_data: bool,
+) -> (BTreeMap<String, Peer>, Vec<String>) {
+    let mut asked = JoinSet::new();
+    for address in addresses {
+        let (protection, request) = (config.ports.peers.clone(), lookup_request(config, has_data));
+        asked.spawn(async move {
+            // The lookup of a name goes on, so a slow name server answers in a later round.
+            let identity = timeout(PROBE_TIME_MAX, probe(&address, &protection, PROBE_TIME_MAX))
+                .await
+                .map_err(|_| format!("{address}: no answer within {PROBE_TIME_MAX:?}"))?
+                .map_err(|error| format!("{address}: {error}"))?;
+            let answer =
+                request_as_guest(&address, &protection, identity, &request, PROBE_TIME_MAX);
+            match answer.await.ok().and_then(|answer| Answer::decode(answer).ok()) {
+                Some(answer) if answer.refusal == NOT_RUNNING => Err(answer.refusal),
+                answer => Ok((address, Peer { identity, answer })),
+            }
+        });
+    }
+    let (mut peers, mut errors) = (BTreeMap::new(), Vec::new());
+    for result in asked.join_all().await {
+        match result {
+            Ok((address, peer)) => drop(peers.insert(address, peer)),
+            Err(error) => errors.push(error),
+        }
+    }
+    errors.sort();
+    (peers, errors)
+}
