@@ -53,6 +53,9 @@ pub struct Settings {
     pub flags: Vec<String>,
     /// The program that each member runs. Default: the `raftd` of this build.
     pub program: Option<PathBuf>,
+    /// Whether the first member begins alone and the others join it, which needs `auto` and a join
+    /// secret. From their next start on, all have the whole list, which gives another cluster id.
+    pub is_grown: bool,
 }
 
 impl Default for Settings {
@@ -70,6 +73,7 @@ impl Default for Settings {
             variables: Vec::new(),
             flags: Vec::new(),
             program: None,
+            is_grown: false,
         }
     }
 }
@@ -198,7 +202,12 @@ impl Cluster {
             }
         }
         let founders = 0..self.settings.members;
-        founders.clone().for_each(|member| self.launch(member));
+        let first = self.settings.is_grown.then(|| self.list_of(&[0]));
+        for member in founders.clone() {
+            self.set_flags(member, first.as_slice());
+            self.launch(member);
+            self.set_flags(member, &[]);
+        }
         self.wait_ready(founders.collect()).await
     }
 
@@ -294,6 +303,12 @@ impl Cluster {
     /// The peer URL of a member.
     pub fn peer_url(&self, member: usize) -> String {
         self.supervisor.members[member].peer_url.clone()
+    }
+
+    /// The flag `--initial-cluster` with these members.
+    pub fn list_of(&self, members: &[usize]) -> String {
+        let entry = |it: &usize| format!("{}={}", self.name(*it), self.peer_url(*it));
+        format!("--initial-cluster={}", members.iter().map(entry).collect::<Vec<_>>().join(","))
     }
 
     /// The flags of a member.

@@ -14,7 +14,7 @@ mod cases;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use self::cases::Past;
 pub use self::cases::{Case, Fate};
 use crate::client::Client;
 use crate::cluster::{Cluster, Settings};
@@ -90,6 +91,7 @@ const ALARM_TIME_MAX: Duration = Duration::from_secs(5);
 const WRITES: usize = 6;
 const FLAGS: [&str; 2] = ["--snapshot-count=16", "--snapshot-catchup-entries=4"];
 
+const SECRET: &str = "--join-secret=the-secret-of-the-tests";
 const PREFIX: &str = "k/";
 
 /// The keys of a cluster.
@@ -180,7 +182,9 @@ impl Trial {
     async fn prepare(case: &Case, program: &Path) -> Self {
         let mut flags = FLAGS.map(str::to_owned).to_vec();
         flags.push(format!("--initial-cluster-state={}", case.state));
+        flags.extend((case.past != Past::Founded).then(|| SECRET.to_owned()));
         let settings = Settings {
+            is_grown: case.past == Past::Grown,
             members: case.order.len(),
             heartbeat_ms: HEARTBEAT_MS,
             election_ms: ELECTION_MS,
@@ -189,6 +193,15 @@ impl Trial {
             ..Settings::default()
         };
         let mut cluster = Cluster::start(settings).await;
+        if case.past == Past::Recovered {
+            cluster.kill_all().await;
+            let recovered = recover(&cluster, 0, program).await;
+            (0..cluster.len()).for_each(|member| cluster.wipe(member));
+            std::fs::rename(recovered, cluster.data_dir(0)).expect("a directory can be moved");
+            for member in 0..cluster.len() {
+                cluster.restart(member).await;
+            }
+        }
         let mut acknowledged = write_everywhere(&cluster, "early").await;
         (0..cluster.len()).for_each(|member| cluster.copy_data_dir(member));
         acknowledged.extend(write_everywhere(&cluster, "late").await);
@@ -276,14 +289,7 @@ impl Trial {
 
     /// The keys that `raftd recover` finds on the disk of a member. No member may run.
     async fn recover(&mut self, member: usize, program: &Path) -> Keys {
-        let (from, to) = (self.cluster.data_dir(member), format!("recovered-{member}"));
-        let to = self.cluster.dir().join(to);
-        let mut command = Command::new(program);
-        command.args(["recover", "--unsafe-forget-lost-members", "--data-dir"]).arg(from);
-        let output = command.arg("--to").arg(&to).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = timeout(TIMEOUT, output).await.expect("raftd recover ends");
-        let output = output.expect("raftd can be started");
-        assert!(output.status.success(), "raftd recover on n{}: {output:?}", member + 1);
+        let to = recover(&self.cluster, member, program).await;
         self.cluster.set_flags(member, &[format!("--data-dir={}", to.display())]);
         self.cluster.restart(member).await;
         let client = self.cluster.client(member);
@@ -291,6 +297,19 @@ impl Trial {
         self.cluster.kill(member).await;
         keys
     }
+}
+
+/// Runs `raftd recover` on the disk of a member, and returns the new directory.
+async fn recover(cluster: &Cluster, member: usize, program: &Path) -> PathBuf {
+    let (from, to) = (cluster.data_dir(member), format!("recovered-{member}"));
+    let to = cluster.dir().join(to);
+    let mut command = Command::new(program);
+    command.args(["recover", "--unsafe-forget-lost-members", "--data-dir"]).arg(from);
+    let output = command.arg("--to").arg(&to).stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = timeout(TIMEOUT, output).await.expect("raftd recover ends");
+    let output = output.expect("raftd can be started");
+    assert!(output.status.success(), "raftd recover on n{}: {output:?}", member + 1);
+    to
 }
 
 /// Writes a batch, and waits until every member has applied it.

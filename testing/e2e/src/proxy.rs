@@ -102,8 +102,8 @@ struct Proxy {
 const ID_AT: usize = 36;
 /// The bytes that are read to find the id, a varint of up to ten bytes. Every Hello is that long.
 const HELLO_BYTES: usize = ID_AT + 10;
-/// The id with which a member asks another for its cluster and its disk.
-const PROBE_ID: u64 = u64::MAX;
+/// Probes and guests, which are no members, have this id or a greater one.
+const GUEST_ID: u64 = u64::MAX - 1;
 /// The size of one read.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -128,7 +128,7 @@ impl Proxy {
         let id = varint(&hello[ID_AT..]);
         let from = self.routes.iter().position(|route| route.id == id);
         // A probe names no member, so no cut holds it back.
-        let from = from.or_else(|| (id == PROBE_ID).then_some(self.to));
+        let from = from.or_else(|| (id >= GUEST_ID).then_some(self.to));
         let from = from.ok_or_else(|| io::Error::other(format!("no member has the id {id:x}")))?;
         let mut severed = self.severed.subscribe();
         let begun = severed.borrow_and_update().clone();

@@ -16,15 +16,27 @@ pub enum Fate {
     SetBack,
 }
 
+/// How the cluster came to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Past {
+    Founded,
+    /// It grew from one member, and then its list was lengthened.
+    Grown,
+    /// It was recovered from one member, which the others joined.
+    Recovered,
+}
+
 /// One cluster, the disks that it loses, and the order in which its members start.
 ///
 /// Its text is like `auto/wiped/FfL`. In `auto/wiped/f+FL`, members before the `+` keep running.
+/// Another past than a common founding comes first, as in `grown/auto/wiped/FfL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
     /// The value of `--initial-cluster-state`.
     pub state: &'static str,
     /// What happens to the lost disks.
     pub fate: Fate,
+    pub(super) past: Past,
     pub(super) order: Vec<Part>,
     /// The number of members at the beginning of the order that are never stopped.
     pub(super) running: usize,
@@ -38,13 +50,18 @@ pub(super) struct Part {
 }
 
 impl Case {
-    /// All cases for three and five members, with both states and both fates.
+    /// All cases for three and five members, with both states and both fates, and those for three
+    /// members with `auto` and another past.
     pub fn all() -> Vec<Self> {
         let mut all = Vec::new();
         for (order, running) in [3, 5].into_iter().flat_map(orders) {
-            for state in ["new", "auto"] {
+            let mut kinds = vec![("new", Past::Founded), ("auto", Past::Founded)];
+            if order.len() == 3 {
+                kinds.extend([("auto", Past::Grown), ("auto", Past::Recovered)]);
+            }
+            for (state, past) in kinds {
                 for fate in [Fate::Wiped, Fate::SetBack] {
-                    all.push(Self { state, fate, order: order.clone(), running });
+                    all.push(Self { state, fate, past, order: order.clone(), running });
                 }
             }
         }
@@ -93,7 +110,12 @@ impl fmt::Display for Fate {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/", self.state, self.fate)?;
+        let past = match self.past {
+            Past::Founded => "",
+            Past::Grown => "grown/",
+            Past::Recovered => "recovered/",
+        };
+        write!(f, "{past}{}/{}/", self.state, self.fate)?;
         for (at, part) in self.order.iter().enumerate() {
             let letter = if part.is_leader { 'l' } else { 'f' };
             let letter = if part.is_lost { letter.to_ascii_uppercase() } else { letter };

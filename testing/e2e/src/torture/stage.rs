@@ -80,6 +80,7 @@ impl Stage {
             ..Settings::default()
         };
         if let Workload::Server(_) = plan.workload {
+            settings.is_grown = plan.seed % 2 == 1;
             settings.flags.extend(SELF_OPERATION.map(str::to_owned));
             settings.flags.push(format!("--backup-url={}", dir.path().join(BACKUPS).display()));
         }

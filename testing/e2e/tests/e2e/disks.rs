@@ -95,3 +95,25 @@ async fn a_follower_whose_disk_hangs_answers_renewals() {
     disks[slow].release_syncs();
     assert_eq!((renewed.0.unwrap(), renewed.1.unwrap()), (600, 0), "only lease 7 exists");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_member_counts_on_a_voter_whose_disk_hangs() {
+    let Some((disks, cluster)) = start().await else { return };
+    let leader = cluster.leader().await;
+    let all_tolerate = async |failures: u32| {
+        for member in 0..3 {
+            let line = format!("\nraftd_failures_tolerated {failures}\n");
+            eventually(&line, || async {
+                let metrics =
+                    raft_tests::http(cluster.ports().client(member), "GET", "/metrics").await;
+                metrics.ok().filter(|it| it.body.contains(&line)).ok_or("not yet")
+            })
+            .await;
+        }
+    };
+    disks[(leader + 1) % 3].hold_syncs();
+    cluster.client(leader).write("k", "v").await.unwrap();
+    all_tolerate(0).await;
+    disks[(leader + 1) % 3].release_syncs();
+    all_tolerate(1).await;
+}

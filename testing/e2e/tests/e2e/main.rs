@@ -40,6 +40,7 @@ mod network;
 mod operations;
 mod partitions;
 #[cfg(target_os = "linux")]
+mod pasts;
 mod power;
 mod program;
 mod quota;

@@ -14,7 +14,7 @@ use crate::dist::stateful_set_flags;
 use crate::kv::{delete, op, put, range, value_is};
 use crate::users::lock;
 
-const SECRET: &str = "--join-secret=sixteen-characters";
+pub(crate) const SECRET: &str = "--join-secret=sixteen-characters";
 
 /// Starts three members, and gives all places one command line, which lists these three.
 async fn cluster(settings: Settings, flags: &[&str]) -> Cluster {
@@ -31,7 +31,7 @@ fn set_flags(cluster: &mut Cluster, member: usize, more: &[&str]) {
 }
 
 /// Waits until these are the voters, and each of them answers a linearizable read.
-async fn voters_are(cluster: &Cluster, members: &[usize]) {
+pub(crate) async fn voters_are(cluster: &Cluster, members: &[usize]) {
     let mut ids: Vec<u64> = members.iter().map(|member| cluster.member_id(*member)).collect();
     ids.sort_unstable();
     for client in members.iter().map(|member| cluster.client(*member)) {
@@ -47,7 +47,7 @@ async fn voters_are(cluster: &Cluster, members: &[usize]) {
 }
 
 /// Starts a member that stays a learner, and waits for the readiness probe of the manifest.
-async fn start_spare(cluster: &mut Cluster, member: usize) {
+pub(crate) async fn start_spare(cluster: &mut Cluster, member: usize) {
     cluster.launch(member);
     eventually("the spare is ready", || async {
         let answer =

@@ -1,0 +1,165 @@
+//! Clusters that have grown from one member, whose flags no longer give their ids, and copies of
+//! their disks.
+
+use std::fs;
+
+use raft_api::etcdserverpb as pb;
+use raft_storage::disk::RealDisk;
+use raft_storage::inspect;
+use raft_tests::{Cluster, Settings, ended, eventually, http, run};
+
+use crate::self_operation::{SECRET, start_spare, voters_are};
+
+fn settings(more: &[&str]) -> Settings {
+    let flags = ["--initial-cluster-state=auto", SECRET].iter().chain(more);
+    Settings { flags: flags.map(|it| (*it).to_owned()).collect(), spares: 1, ..Settings::default() }
+}
+
+async fn grown(more: &[&str]) -> Cluster {
+    let cluster = Cluster::start(Settings { is_grown: true, ..settings(more) }).await;
+    let client = cluster.client(0);
+    eventually("a write", || client.write("k", "v")).await;
+    cluster
+}
+
+/// Waits for the first linearizable read of a member, which must have the key.
+async fn has_the_key(cluster: &Cluster, member: usize) {
+    let client = cluster.client(member);
+    assert_eq!(eventually("a read", || client.read("k")).await.as_deref(), Some("v"));
+}
+
+async fn shows(cluster: &Cluster, member: usize, line: &str) {
+    eventually(line, || async {
+        let metrics = http(cluster.ports().client(member), "GET", "/metrics").await;
+        metrics.ok().filter(|it| it.body.lines().any(|it| it.ends_with(line))).ok_or("not yet")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_that_starts_first_takes_the_cluster_id_of_the_others() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill_all().await;
+    cluster.wipe(2);
+    cluster.launch(2);
+    cluster.log(2).wait_for(0, "waits for the other initial members").await;
+    (0..2).for_each(|member| cluster.launch(member));
+    has_the_key(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_that_lists_only_itself_joins_the_cluster_that_calls_it() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill(2).await;
+    cluster.wipe(2);
+    cluster.set_flags(2, &[cluster.list_of(&[2])]);
+    cluster.launch(2);
+    has_the_key(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_member_bootstraps_no_cluster_after_it_was_removed_and_wiped() {
+    let mut cluster = grown(&[]).await;
+    let (client, id) = (cluster.client(1), cluster.member_id(0));
+    cluster.stop(0).await;
+    eventually("it is removed", || client.member_remove(pb::MemberRemoveRequest { id })).await;
+    cluster.wipe(0);
+    cluster.set_flags(0, &[cluster.list_of(&[0])]);
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "it was removed from the cluster; to bring it back").await;
+    cluster.log(0).wait_for(0, "no new one").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_the_growth_that_has_led_alone_stops_and_the_majority_goes_on() {
+    let mut cluster = Cluster::start(Settings { members: 1, spares: 2, ..settings(&[]) }).await;
+    cluster.copy_data_dir(0);
+    (1..3).for_each(|member| cluster.launch(member));
+    voters_are(&cluster, &[0, 1, 2]).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    cluster.kill_all().await;
+    cluster.set_back(0);
+    cluster.restart(0).await;
+    (1..3).for_each(|member| cluster.launch(member));
+    has_the_key(&cluster, 1).await;
+    shows(&cluster, 0, "kind=\"lost_writes\"} 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_members_that_get_one_list_report_each_other() {
+    let mut cluster = Cluster::prepare(Settings { members: 2, ..settings(&[]) });
+    for member in 0..2 {
+        cluster.set_flags(member, &[cluster.list_of(&[member])]);
+        cluster.restart(member).await;
+    }
+    cluster.stop(0).await;
+    cluster.set_flags(0, &[]);
+    cluster.launch(0);
+    shows(&cluster, 0, "kind=\"other_cluster\"} 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_is_refused_whether_its_original_runs_or_not() {
+    let mut cluster = grown(&[]).await;
+    cluster.stop(2).await;
+    let (from, to) = (cluster.data_dir(2), cluster.data_dir(3));
+    let copied = tokio::process::Command::new("cp").arg("-a").args([from, to]).status().await;
+    assert!(copied.unwrap().success());
+    cluster.set_flags(3, &[cluster.list_of(&[0])]);
+    let errors = String::from_utf8(run(&cluster.arguments(3), &[]).await.stderr).unwrap();
+    assert!(errors.contains("is that of the member n3 at"), "{errors}");
+
+    fs::remove_file(cluster.data_dir(3).join("NAME")).unwrap();
+    cluster.launch(3);
+    cluster.log(3).wait_for(0, "connected to").await;
+    cluster.launch(2);
+    cluster.log(3).wait_for(0, "is a copy of that of the member that runs at").await;
+    has_the_key(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_whose_directory_is_deleted_stops() {
+    let mut cluster = Cluster::with_members(1).await;
+    fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    assert_eq!(ended(cluster.process(0)).await.code(), Some(1));
+    cluster.log(0).wait_for(0, "was deleted, moved or unmounted").await;
+}
+
+/// The heartbeats are too rare for the member to write the commit index in a pause.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_stops_has_its_commit_index_on_disk() {
+    let slow =
+        Settings { members: 1, heartbeat_ms: 4_000, election_ms: 40_000, ..Settings::default() };
+    let mut cluster = Cluster::start(slow).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    cluster.stop(0).await;
+    let found = inspect::verify(&RealDisk, &cluster.data_dir(0)).unwrap();
+    let log = found.groups.values().next().unwrap();
+    assert_eq!(log.hard_state.commit, log.last.index);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_joining_member_votes_when_it_is_ready() {
+    let mut cluster = Cluster::start(Settings {
+        members: 1,
+        heartbeat_ms: 100,
+        election_ms: 500,
+        ..settings(&[])
+    })
+    .await;
+    start_spare(&mut cluster, 1).await;
+    assert!(!cluster.client(1).status(pb::StatusRequest {}).await.unwrap().is_learner);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_auto_heals_by_the_settings_of_the_others() {
+    let mut cluster = grown(&["--max-voters=3", "--replace-voter-after=2s"]).await;
+    for member in 0..2 {
+        cluster.stop(member).await;
+        cluster.set_flags(member, &["--initial-cluster-state=existing".to_owned()]);
+        cluster.restart(member).await;
+    }
+    start_spare(&mut cluster, 3).await;
+    cluster.kill(2).await;
+    voters_are(&cluster, &[0, 1, 3]).await;
+}
