@@ -1,6 +1,6 @@
 # A cluster of three members, for clients at http://raftd-client:2379 in the same namespace.
 # Change the image, the secret and the size of the volumes. Connections are not encrypted: see
-# docs/server/TLS.md. docs/server/SELF_OPERATION.md says how to scale it, and how to add backups.
+# docs/server/TLS.md. docs/server/STATEFULSET.md says how to scale, restore and recover it.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -53,6 +53,7 @@ metadata:
   labels: {app.kubernetes.io/name: raftd}
 spec:
   serviceName: raftd
+  # Scale here: the next `kubectl apply` undoes a `kubectl scale`, and would stop voters.
   replicas: 3
   # At the first start, no member is ready until all three run.
   podManagementPolicy: Parallel
@@ -95,6 +96,8 @@ spec:
             # A sixth pod is a spare.
             - --max-voters=5
             - --auto-compaction-mode=quota
+            # 384 MiB. Raise it together with the memory below.
+            - --quota-backend-bytes=402653184
             - --listen-metrics-urls=http://0.0.0.0:2381
           envFrom:
             - secretRef: {name: raftd}
@@ -121,7 +124,8 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 15
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
+            # 8/3 of the quota and 1 GiB: see docs/server/SIZING.md.
+            requests: {cpu: 100m, memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
