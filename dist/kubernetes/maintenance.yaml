@@ -1,0 +1,12 @@
+# A patch for statefulset.yaml: the pods mount their volumes and have a shell, but run no member.
+# Change the image. docs/server/STATEFULSET.md has the commands.
+spec:
+  template:
+    spec:
+      containers:
+        - name: raftd
+          image: raftd:0.3.0-maintenance
+          command: [sh, -c, "trap exit TERM; sleep 365d & wait"]
+          startupProbe: null
+          livenessProbe: null
+          readinessProbe: null
