@@ -89,6 +89,7 @@ const RELEASE: &[Step] = &[
     part("upgrade", &["xtask", "upgrade"]),
     part("api", &["xtask", "api"]),
     part("package", &["xtask", "package"]),
+    part("runbooks", &["xtask", "runbooks"]),
     part("crates", &["xtask", "crates"]),
 ];
 

@@ -10,6 +10,7 @@
 //! * `disks` wipes or sets back the disks of real members.
 //! * `picture` takes the picture of the console for the README.
 //! * `package` builds the Debian package, and `crates` the packages of the libraries.
+//! * `runbooks` runs the server manual on the Debian package.
 //! * `api` compares the public API of the libraries with the released ones.
 //! * `ci` runs what CI runs, with the time each step took.
 //! * `release-check` runs the checklist of a release in the same way.
@@ -45,7 +46,7 @@ usage: cargo xtask COMMAND
                      the same without the two steps that .ci/run runs side by side
   release-check [PART...]
                      the checklist of a release, or these parts of it: ci, advisories, mutants,
-                     disks, torture, upgrade, api, package, crates
+                     disks, torture, upgrade, api, package, runbooks, crates
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
   mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon
@@ -61,6 +62,7 @@ usage: cargo xtask COMMAND
   disks [TEXT...]    wipe or set back the disks of real members: all cases, or those with a TEXT
   picture            take the picture of the console for the README, with chromium
   package            build the Debian package of raftd and raftctl
+  runbooks [FLAG...] run the commands of the server manual on that package, as root
   api                compare the public API of the libraries with each released version
   crates [URL]       package the committed libraries for a crate registry; URL: their repository";
 
@@ -82,7 +84,10 @@ fn main() -> ExitCode {
             done("disks", disks::run(&root(), texts).map(|()| ExitCode::SUCCESS))
         }
         ["picture"] => done("picture", picture::run(&root()).map(|()| ExitCode::SUCCESS)),
-        ["package"] => done("package", package::run(&root()).map(|()| ExitCode::SUCCESS)),
+        ["package"] => done("package", package::run(&root()).map(|_| ExitCode::SUCCESS)),
+        ["runbooks", arguments @ ..] => {
+            done("runbooks", package::runbooks(&root(), arguments).map(|()| ExitCode::SUCCESS))
+        }
         ["api"] => done("api", api::run(&root()).map(|()| ExitCode::SUCCESS)),
         ["crates"] => done("crates", crates::run(&root(), None).map(|()| ExitCode::SUCCESS)),
         ["crates", url] => {

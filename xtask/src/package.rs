@@ -15,6 +15,7 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use crate::sources::RELEASES;
 use crate::{cargo, succeed};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -43,7 +44,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// Builds the programs and the package, and prints the path of the package.
-pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(root: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -76,7 +77,17 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     let mut pack = Command::new("dpkg-deb");
     succeed(pack.args(["--root-owner-group", "--build"]).arg(&tree).arg(&package))?;
     println!("{}", package.display());
-    Ok(())
+    Ok(package)
+}
+
+/// Builds the package and the last release, and runs the commands of the server manual.
+pub(crate) fn runbooks(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
+    let built = root.join("target/upgrade");
+    let mut build = cargo();
+    build.args(["build", "--locked", "--bin", "raftd", "--bin", "raftctl", "--target-dir"]);
+    succeed(build.arg(&built).current_dir(RELEASES[RELEASES.len() - 1].sources(root)?))?;
+    let mut program = Command::new(root.join("testing/runbooks/runbooks.py"));
+    succeed(program.arg(run(root)?).arg("--previous").arg(built.join("debug")).args(arguments))
 }
 
 fn copy(source: &Path, target: &Path) -> Result<(), Box<dyn Error>> {
