@@ -154,13 +154,13 @@ groups:
           description: "The members of {{ $labels.job }} have different data. If RaftTwoHistories or RaftWritesLost fires too, keep all data directories. Otherwise replace the data of the member that the alarm names."
 
       - alert: RaftMemberEmpty
-        expr: raft_trouble{kind=~"waiting_for_founders|not_admitted"} == 1
+        expr: raft_trouble{kind=~"waiting_for_founders|not_admitted|behind"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} is empty and takes no part"
-          description: "The member waits for the other initial members, or to be readmitted. Its log says which."
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is empty or behind, and takes no part"
+          description: "The member waits for the other initial members, to be readmitted, or for entries that a peer has. Its log says which."
 
       - alert: RaftMajorityEmpty
         expr: max by (job) (raft_trouble{kind="majority_empty"}) == 1
@@ -171,7 +171,7 @@ groups:
           description: "No write is possible. Keep the data directory of the member that the logs name: it may be the only copy."
 
       - alert: RaftTwoHistories
-        expr: max by (job) (raft_trouble{kind="two_histories"}) == 1
+        expr: max by (job) (raft_trouble{kind=~"two_histories|other_cluster"}) == 1
         labels:
           severity: critical
         annotations:

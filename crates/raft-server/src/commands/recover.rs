@@ -56,9 +56,9 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
      This shows the plan and the possible loss, and names a better survivor if there is one.
   4. Repeat it with --unsafe-forget-lost-members to write the new data directory.
   5. Start raftd with the new directory and its usual flags:
-       raftd --data-dir /var/lib/raftd.recovered ...
+       raftd --data-dir /var/lib/raftd/n1.recovered ...
   6. For each other member: 'raftctl member add', then start it with an empty directory and
-     --initial-cluster-state=existing.
+     --initial-cluster-state=auto or existing.
 
   --survivors
         Reports of the other survivors, comma-separated; can be repeated. Without it, this member is
@@ -111,13 +111,13 @@ pub enum Task {
 }
 
 const FLAGS: [Flag; 9] = [
-    Flag { name: "data-dir", kind: Kind::Value, example: "/var/lib/raftd" },
+    Flag { name: "data-dir", kind: Kind::Value, example: "/var/lib/raftd/n1" },
     Flag { name: "survivors", kind: Kind::List, example: "n2.report,n3.report" },
     Flag { name: "lost", kind: Kind::List, example: "91bc3c398fb3c146" },
-    Flag { name: "to", kind: Kind::Value, example: "/var/lib/raftd.recovered" },
+    Flag { name: "to", kind: Kind::Value, example: "/var/lib/raftd/n1.recovered" },
     Flag { name: "peer-cert-file", kind: Kind::Value, example: "/etc/raftd/peer.crt" },
     Flag { name: "peer-key-file", kind: Kind::Value, example: "/etc/raftd/peer.key" },
-    Flag { name: "peer-trusted-ca-file", kind: Kind::Value, example: "/etc/raftd/ca.crt" },
+    Flag { name: "peer-trusted-ca-file", kind: Kind::Value, example: "/etc/raftd/peer-ca.crt" },
     Flag { name: "json", kind: Kind::Switch, example: "true" },
     Flag { name: "unsafe-forget-lost-members", kind: Kind::Switch, example: "true" },
 ];
