@@ -198,7 +198,10 @@ impl Trial {
             let recovered = recover(&cluster, 0, program).await;
             (0..cluster.len()).for_each(|member| cluster.wipe(member));
             std::fs::rename(recovered, cluster.data_dir(0)).expect("a directory can be moved");
-            for member in 0..cluster.len() {
+            cluster.restart(0).await;
+            for member in 1..cluster.len() {
+                let (client, url) = (cluster.client(0), cluster.peer_url(member));
+                eventually("the member is added", || client.add_member(&url, false)).await;
                 cluster.restart(member).await;
             }
         }
