@@ -43,12 +43,14 @@ impl ServerState {
     /// their own, which is none of the group.
     pub(super) fn must_yield_to(&self, report: &Report, leads: bool) -> bool {
         let (ours, theirs) = (&self.membership, &report.membership);
-        let has_forked = |node| self.replica.known.get(&node).is_some_and(PeerView::has_other_data);
+        let relation = |node| self.replica.known.get(&node).map(|known| known.relation);
         let has_gone_on = leads || self.is_overtaken_by(report);
         if excludes(theirs, ours, ours.last_change()) {
-            return has_gone_on && !ours.has_quorum(|node| !has_forked(node));
+            return has_gone_on
+                && !ours
+                    .has_quorum(|node| relation(node).is_none_or(|it| it == Relation::Compatible));
         }
-        has_gone_on || theirs.has_quorum(|node| has_forked(node) || !ours.is_voter(node))
+        has_gone_on || theirs.has_quorum(|node| relation(node) == Some(Relation::Forked))
     }
 
     /// Whether the reporter has committed entries of a later term in the place of ours. A leader

@@ -143,10 +143,7 @@ impl Leader {
             voters.iter().filter_map(|node| Some((self.unhealthy_for(state, *node)?, *node)));
         let (silence, node) =
             times.max().filter(|(silence, _)| *silence >= healing.exchange_after)?;
-        let is_spare = |learner: &NodeId| {
-            state.membership.promotion(*learner) == Promotion::Automatic && self.keeps_up(*learner)
-        };
-        let spare = state.membership.learners().find(is_spare);
+        let spare = self.spares(state).next();
         let decision = match spare {
             Some(spare) => Decision::Exchange { node, spare, silence },
             None if voters.len() > 2 && voters.len().is_multiple_of(2) => {
@@ -164,19 +161,27 @@ impl Leader {
         Some(self.change(state, out, &next, None))
     }
 
-    /// How many learners may be promoted now. While a voter is in doubt, a learner may be its
-    /// replacement, so the quorum must not grow.
+    /// The learners that keep up, and take the next free vote.
+    fn spares(&self, state: &ServerState) -> impl Iterator<Item = NodeId> {
+        let is_automatic = |node| state.membership.promotion(node) == Promotion::Automatic;
+        state.membership.learners().filter(move |node| is_automatic(*node) && self.keeps_up(*node))
+    }
+
+    /// How many spares may be promoted now. While voters are in doubt, as many spares may be their
+    /// replacements, and an even number of voters would only have a larger quorum.
     pub(super) fn votes_to_give(&self, state: &ServerState) -> usize {
-        let (voters, left) =
-            (state.membership.voters(), state.votes_left(state.healing_settings()));
-        let is_in_doubt = |node: &NodeId| {
-            self.unhealthy_for(state, *node).is_some()
+        let voters = state.membership.voters();
+        let is_in_doubt = |node: &&NodeId| {
+            self.unhealthy_for(state, **node).is_some()
                 || self.progress.get(node).is_some_and(Progress::is_unreachable)
         };
-        if state.healing().is_some() && voters.iter().any(is_in_doubt) {
-            return left.min(usize::from(voters.len().is_multiple_of(2)));
+        let doubts = voters.iter().filter(is_in_doubt).count();
+        let spares = self.spares(state).count().min(state.votes_left(state.healing_settings()));
+        if doubts == 0 || state.healing().is_none() {
+            return spares;
         }
-        left
+        let wanted = if spares > doubts { spares } else { spares.min(1) };
+        wanted.saturating_sub(usize::from((voters.len() + wanted).is_multiple_of(2)))
     }
 }
 
