@@ -345,6 +345,16 @@ fn quorum_refused(
         };
         refusal("quorum-lives", sentence)
     };
+    // If the disks of the voters went back, only a learner may have the last acknowledged writes.
+    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
+    let is_whole = |(node, _, log): &(NodeId, &Report, &LogFacts)| {
+        log.last.index >= commit && membership.is_voter(*node)
+    };
+    let has_reported = |node| logs.iter().any(|(of, ..)| *of == node);
+    let is_running = fates.iter().any(|(_, fate)| matches!(fate, Fate::Answers));
+    if membership.has_quorum(has_reported) && !logs.iter().any(is_whole) && !is_running {
+        return None;
+    }
     for (_, _, candidate) in logs {
         let theirs = &candidate.membership;
         let votes = |node: NodeId| {

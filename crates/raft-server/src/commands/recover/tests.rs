@@ -471,3 +471,15 @@ fn member_ids_are_shown_in_hexadecimal() {
         assert!(!error.to_string().contains("node n1"), "{error}");
     }
 }
+
+#[test]
+fn a_learner_is_recovered_if_the_voters_lack_what_it_knows_to_be_committed() {
+    let members = membership(&[1, 2, 3, 4], &[]).members().clone();
+    let voters = [2, 3, 4].map(node).into();
+    let group = Membership::from_parts(entry(1, 1), members, voters, BTreeSet::new()).unwrap();
+    let ends = |last| LogFacts { membership: group.clone(), ..log(&[(1, 1)], last, last, THREE) };
+    for (last, expected) in [(7, &[][..]), (8, &["quorum-lives"])] {
+        let voters = [2, 3, 4].map(|id| report(id, Ok(ends(last))));
+        assert_eq!(codes(&compared(&ends(8), &voters, &[], &[])), expected);
+    }
+}
