@@ -52,6 +52,8 @@ pub struct Answer {
     pub has_data: bool,
     /// Whether the flags list the peer. Otherwise it has called.
     pub is_listed: bool,
+    /// Whether the peer is known to have the token of the flags.
+    pub has_our_token: bool,
     /// The id that the peer's cluster has for this member.
     pub our_id: Option<NodeId>,
 }
@@ -161,8 +163,8 @@ impl Start {
 fn holders(flags: Flags, present: Ids, survey: &Survey) -> Vec<Answer> {
     let is_related = |answer: &Answer| are_related(answer.cluster, present.cluster);
     let mut holders = survey.answers.clone();
-    // Without `auto`, the operator may begin a new cluster beside another one, as with etcd.
-    holders.retain(|it| it.has_data && (flags.is_auto || is_related(it) || it.our_id.is_some()));
+    // Without `auto`, the operator may begin a new cluster under another token, as with etcd.
+    holders.retain(|it| it.has_data && (flags.is_auto || is_related(it) || it.has_our_token));
     let mut prefer = |is_better: &dyn Fn(&Answer) -> bool| {
         if holders.iter().any(is_better) {
             holders.retain(is_better);

@@ -241,7 +241,7 @@ impl Member {
         EtcdError::NoLeader.into()
     }
 
-    fn has_never_had_leader(&self) -> bool {
+    pub(crate) fn has_never_had_leader(&self) -> bool {
         self.raft.metrics().status().counters.leader_changes == 0
     }
 

@@ -18,7 +18,7 @@ const fn joiner(cluster: u128, node: u64) -> Ids {
 /// A listed peer with data, which has this id for the member, or none for zero.
 fn holder(cluster: u128, our_id: u64) -> Answer {
     let (cluster, our_id) = (ClusterId::new(cluster), NodeId::new(our_id));
-    Answer { cluster, has_data: true, is_listed: true, our_id }
+    Answer { cluster, has_data: true, is_listed: true, has_our_token: true, our_id }
 }
 
 fn caller(cluster: u128, our_id: u64) -> Answer {
@@ -74,7 +74,11 @@ fn only_a_peer_with_data_changes_the_ids_of_an_empty_member() {
         assert_eq!(decide(holder(8, 1)), (joiner(8, 1), Step::Wait));
         assert_eq!(decide(holder(RESTORED, 0)).0, joiner(RESTORED, 1));
     }
-    assert_eq!(decide(NEW, None, &[holder(8, 0)]), (FOUNDER, Step::Bootstrap));
+    assert_eq!(decide(NEW, None, &[holder(8, 0)]), (FOUNDER, Step::Wait));
+    let stranger = |cluster| [Answer { has_our_token: false, ..holder(cluster, 0) }];
+    assert_eq!(decide(NEW, None, &stranger(8)), (FOUNDER, Step::Bootstrap));
+    assert_eq!(decide(AUTO, None, &stranger(8)), (FOUNDER, ask(8)));
+    assert_eq!(decide(NEW, None, &stranger(RESTORED)).0, joiner(RESTORED, 1));
 }
 
 #[test]

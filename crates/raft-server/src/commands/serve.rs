@@ -101,8 +101,9 @@ async fn run_node(
         () = &mut stop => return Ok(End::Stopped),
     };
     let only_joins = is_empty && !may_bootstrap(&config, identity).await?;
-    let is_held = only_joins || is_empty && config.healing.is_some();
-    let unseen = backups.clone().filter(|_| is_held && !only_joins);
+    let is_auto = is_empty && config.healing.is_some();
+    let is_held = only_joins || is_auto || is_empty && identity.is_founder && !starter.is_clear;
+    let unseen = backups.clone().filter(|_| is_auto && !only_joins);
     let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
     log_start(&config, identity);
     let raft = raft_config(&config, identity);

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 
 use raft_runtime::{Identity, Membership};
 
-use super::join::JoinError;
+use super::join::{JoinError, other_addresses};
 use super::survey::{Process, survey};
 use super::transport;
 use crate::config::Config;
@@ -16,12 +16,13 @@ use crate::config::Config;
 pub(crate) const NAME: &str = "NAME";
 
 /// The address that the membership has for the owner of the disk, if it is not one of this member.
-/// A single member may move freely, because it has no peers that it could disturb.
+/// A single member whose flags list no other may move freely, because it disturbs no peer.
 fn other_address(config: &Config, disk: Identity, membership: &Membership) -> Option<String> {
     let address = &membership.members().get(&disk.peer.node)?.address;
     let address = String::from_utf8_lossy(address).into_owned();
     let is_own = transport::addresses(&config.initial_advertise_peer_urls).contains(&address);
-    (!is_own && membership.members().len() > 1).then_some(address)
+    let is_alone = membership.members().len() == 1 && other_addresses(config).is_empty();
+    (!is_own && !is_alone).then_some(address)
 }
 
 /// Fails if another process runs with this disk at the address that the membership has for it.

@@ -14,6 +14,8 @@ use super::join::{JoinError, LEARN_TIME_MAX};
 use crate::config::{ClusterState, Config, Discovery, Url};
 
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
+/// A target that does not resolve may be this member. After this time it counts as a dead one.
+const NAME_TIME_MAX: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Sets the initial members to those of the records. With `auto`, a member without a record joins
@@ -22,7 +24,7 @@ pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result
     let (began, mut logged) = (Instant::now(), String::new());
     loop {
         let cause = match srv_urls("etcd-server", &records.name, &records.domain).await {
-            Ok(found) => match adopt(config, &found.urls).await {
+            Ok(found) => match adopt(config, &found.urls, began.elapsed() < NAME_TIME_MAX).await {
                 Ok(()) => {
                     let members = found.urls.join(",");
                     tracing::info!(members, "found the initial members in SRV records");
@@ -51,11 +53,11 @@ pub(super) async fn has_new_records(config: &Config) -> bool {
         return false;
     };
     let mut now = config.clone();
-    adopt(&mut now, &found.urls).await.is_ok()
+    adopt(&mut now, &found.urls, false).await.is_ok()
         && now.initial_cluster.keys().any(|name| !config.initial_cluster.contains_key(name))
 }
 
-async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
+async fn adopt(config: &mut Config, found: &[String], is_patient: bool) -> Result<(), String> {
     // Name servers may spell a name differently in each answer, and the ids follow from its text.
     let urls: Result<Vec<Url>, String> =
         found.iter().map(|url| Url::parse(&url.to_lowercase())).collect();
@@ -80,7 +82,9 @@ async fn adopt(config: &mut Config, found: &[String]) -> Result<(), String> {
     if let Some(own) = members.get(&config.name) {
         // The id of a member is made of its URLs as the others read them.
         config.initial_advertise_peer_urls.clone_from(own);
-    } else if config.initial_cluster_state != ClusterState::Auto {
+    } else if is_patient && unresolved.is_some()
+        || config.initial_cluster_state != ClusterState::Auto
+    {
         return Err(format!(
             "cannot find local etcd member {:?} in SRV records {}: {}",
             config.name,
@@ -122,7 +126,7 @@ mod tests {
         ];
         let mut config = Config::parse(&flags.map(str::to_owned), &[]).unwrap();
         let records: Vec<String> = records.iter().map(ToString::to_string).collect();
-        adopt(&mut config, &records).await.map(|()| config)
+        adopt(&mut config, &records, true).await.map(|()| config)
     }
 
     /// A target is not even looked up unless it has the port of this member.

@@ -190,8 +190,10 @@ pub enum JoinError {
     },
     /// Another process runs with the same disk.
     #[error(
-        "the data directory is a copy of that of the member that runs at {address}; start a new \
-         member with an empty directory, and make a copy of a cluster with raftd restore"
+        "the data directory is a copy of that of the member that runs at {address}, and only one \
+         of them may run; if the member has moved here, stop that process, keep both directories \
+         and run raftctl member update; a new member needs an empty directory, and a copy of a \
+         cluster needs raftd restore"
     )]
     Cloned {
         /// The address of that process.

@@ -23,13 +23,15 @@ pub(crate) struct Starter {
     pub(crate) process: Arc<Process>,
     began: Instant,
     rules: Start,
+    /// Whether the last survey allows a bootstrap.
+    pub(crate) is_clear: bool,
     logged: Vec<String>,
 }
 
 impl Starter {
     pub(crate) fn new() -> Self {
         let (process, rules) = (Process::new(), Start::default());
-        Self { process, began: clock::now(), rules, logged: Vec::new() }
+        Self { process, began: clock::now(), rules, is_clear: false, logged: Vec::new() }
     }
 
     /// The ids for a disk without an entry.
@@ -56,17 +58,19 @@ impl Starter {
         identity: MemberIdentity,
         may_bootstrap: impl Fn() -> bool,
     ) -> Result<(), JoinError> {
-        let (config, mut is_allowed) = (&member.config, false);
+        let (config, mut is_allowed) = (&member.config, self.is_clear);
         while member.is_empty() {
             let has_other_list = has_new_records(config).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
-            let must_hold = is_allowed && step != Step::Bootstrap && config.healing.is_some();
-            if (has_other_list || decided != identity || must_hold) && member.is_empty() {
+            // A node cannot take its permission back, and one with `new` needs it from its start.
+            let has_other_rule =
+                is_allowed != self.is_clear && (is_allowed || config.healing.is_none());
+            if (has_other_list || decided != identity || has_other_rule) && member.is_empty() {
                 return Ok(());
             }
-            if step == Step::Bootstrap && may_bootstrap() {
+            is_allowed = self.is_clear;
+            if is_allowed && may_bootstrap() {
                 member.raft.allow_founding();
-                is_allowed = true;
             }
             let is_asking = matches!(step, Step::Ask(_));
             sleep(if is_asking { ASK_INTERVAL } else { config.election_timeout / 2 }).await;
@@ -88,13 +92,19 @@ impl Starter {
             timeout: 2 * config.election_timeout,
         };
         let listed: BTreeSet<String> = other_addresses(config).into_iter().map(|it| it.1).collect();
+        // A member whose record vanishes may have data all the same.
+        for address in listed.iter().filter(|_| config.discovery.is_some()) {
+            self.process.note_caller(address.clone());
+        }
         let mut addresses = listed.clone();
         addresses.extend(self.process.callers.lock().keys().cloned());
         if is_listening && flags.is_auto && listed.is_empty() {
             addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
         }
         let (peers, errors) = survey(config, addresses, false).await;
-        let (disk, silent) = (disk.map(Ids::from), self.silent_callers(&peers));
+        let (disk, mut silent) = (disk.map(Ids::from), self.silent_callers(&peers));
+        // The node waits for the listed members itself.
+        silent.retain(|address| !listed.contains(address));
         let own = disk.unwrap_or(flags.ids).node;
         let mut seen = Survey {
             answers: peers.iter().map(|(at, it)| answer_of(it, listed.contains(at), own)).collect(),
@@ -119,6 +129,7 @@ impl Starter {
                 Err(refusals) => reasons = refusals,
             }
         }
+        self.is_clear = step == Step::Bootstrap;
         log_refusals(reasons, &mut self.logged);
         *self.process.objection.lock() = objection(config, step, holders.keys().chain(&silent));
         Ok((ids.into(), step))
@@ -142,7 +153,14 @@ fn answer_of(peer: &Peer, is_listed: bool, own: NodeId) -> Answer {
     // A member keeps its id when it moves, so the next one at its URL needs a free one.
     let answer = peer.answer.as_ref().filter(|it| !it.is_guess || it.others.contains(&own.get()));
     let our_id = answer.and_then(|answer| NodeId::new(answer.id));
-    Answer { cluster: peer.identity.cluster, has_data: peer.may_have_data(), is_listed, our_id }
+    let has_our_token = peer.answer.as_ref().is_some_and(|answer| answer.id != 0);
+    Answer {
+        cluster: peer.identity.cluster,
+        has_data: peer.may_have_data(),
+        is_listed,
+        has_our_token,
+        our_id,
+    }
 }
 
 fn note_id(survey: &mut Survey, cluster: ClusterId, id: Option<NodeId>) {
@@ -168,8 +186,9 @@ fn objection<'a>(
         Step::Wait | Step::Ask(_) | Step::Refuse if !holders.is_empty() => Some(format!(
             "this member is empty, but there is a cluster at {holders}, so it bootstraps no new \
              one: let it reach and join those members; if they were restored and wait for this \
-             one, restore it with the same options; to begin anew beside them, start it with \
-             another --initial-cluster-token and once with --initial-cluster-state=new"
+             one, restore it with the same options; if they are gone for good, start it again \
+             with an empty directory; to begin anew beside them, also give it another \
+             --initial-cluster-token and --initial-cluster-state=new"
         )),
         Step::WaitForAddress | Step::Wait | Step::Ask(_) | Step::Refuse | Step::Bootstrap => None,
     }

@@ -113,6 +113,7 @@ async fn a_clone_is_refused_whether_its_original_runs_or_not() {
     cluster.launch(3);
     cluster.log(3).wait_for(0, "connected to").await;
     cluster.launch(2);
+    assert_eq!(ended(cluster.process(3)).await.code(), Some(1));
     cluster.log(3).wait_for(0, "is a copy of that of the member that runs at").await;
     has_the_key(&cluster, 2).await;
 }
@@ -162,4 +163,17 @@ async fn a_leader_without_auto_heals_by_the_settings_of_the_others() {
     start_spare(&mut cluster, 3).await;
     cluster.kill(2).await;
     voters_are(&cluster, &[0, 1, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_majority_does_not_bootstrap_beside_a_listed_member_with_data() {
+    let mut cluster = Cluster::prepare(Settings::default());
+    cluster.set_flags(0, &[cluster.list_of(&[0])]);
+    cluster.restart(0).await;
+    (1..3).for_each(|member| cluster.launch(member));
+    cluster.log(1).wait_for(0, "so it bootstraps no new one").await;
+    cluster.kill(0).await;
+    cluster.wipe(0);
+    cluster.set_flags(0, &[]);
+    cluster.restart(0).await;
 }

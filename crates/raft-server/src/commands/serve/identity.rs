@@ -64,7 +64,7 @@ pub(super) async fn identify(
 /// Returns when the data directory has gone, or turns out to be a copy of a member that runs.
 /// `disk` has the ids that it had before this start.
 pub(super) async fn watch_disk(member: &Member, disk: Option<Identity>) -> ServeError {
-    let config = &member.config;
+    let (config, mut is_logged) = (&member.config, false);
     loop {
         sleep(config.election_timeout).await;
         let path = config.data_dir.join("SUPER");
@@ -75,7 +75,13 @@ pub(super) async fn watch_disk(member: &Member, disk: Option<Identity>) -> Serve
         if let Some(disk) = disk
             && let Err(error) = must_be_original(config, &member.process, disk, &membership).await
         {
-            return ServeError::Join(error);
+            // A copy that has taken part may have the only newer writes.
+            if member.has_never_had_leader() {
+                return ServeError::Join(error);
+            }
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::error!("{error}");
+            }
         }
     }
 }

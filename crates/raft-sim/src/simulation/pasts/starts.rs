@@ -170,6 +170,7 @@ impl Simulation {
             cluster: self.machines[other].installation.cluster(),
             has_data: self.has_data(other),
             is_listed: self.names(machine, other),
+            has_our_token: true,
             our_id: self.lists(other, node).then_some(node),
         });
         Survey {
