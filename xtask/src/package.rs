@@ -82,12 +82,12 @@ pub(crate) fn run(root: &Path) -> Result<PathBuf, Box<dyn Error>> {
 
 /// Builds the package and the last release, and runs the commands of the server manual.
 pub(crate) fn runbooks(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
-    let built = root.join("target/upgrade");
+    let previous = root.join("target/upgrade");
     let mut build = cargo();
     build.args(["build", "--locked", "--bin", "raftd", "--bin", "raftctl", "--target-dir"]);
-    succeed(build.arg(&built).current_dir(RELEASES[RELEASES.len() - 1].sources(root)?))?;
+    succeed(build.arg(&previous).current_dir(RELEASES[RELEASES.len() - 1].sources(root)?))?;
     let mut program = Command::new(root.join("testing/runbooks/runbooks.py"));
-    succeed(program.arg(run(root)?).arg("--previous").arg(built.join("debug")).args(arguments))
+    succeed(program.arg(run(root)?).arg("--previous").arg(previous.join("debug")).args(arguments))
 }
 
 fn copy(source: &Path, target: &Path) -> Result<(), Box<dyn Error>> {

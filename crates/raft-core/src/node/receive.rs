@@ -185,14 +185,7 @@ impl RaftNode {
             (Role::Follower(follower), Body::ReadIndexResponse(response)) => {
                 follower.on_read_index_response(out, epoch, response);
             }
-            // The sender refuses its proposals once the new term commits, and callers try again.
-            (Role::Leader(_), Body::Propose(propose))
-                if state.forwarding.is_full_for(from, &propose) && state.may_campaign() =>
-            {
-                let cause = RoleCause::Election(ElectionCause::Transfer);
-                return Transition::Campaign(Ballot::Transfer, cause);
-            }
-            (role, Body::Propose(propose)) => on_propose(role, state, out, from, propose),
+            (role, Body::Propose(propose)) => return on_propose(role, state, out, from, propose),
             (_, Body::ProposeResponse(response)) => on_propose_response(state, out, response),
             (_, Body::FetchEntry(request)) => state.on_fetch_entry(out, from, request),
             (_, Body::FetchEntryResponse(response)) => state.on_fetched_entry(out, from, response),
@@ -270,10 +263,19 @@ fn on_propose(
     out: &mut Outbox,
     from: NodeId,
     propose: Propose,
-) {
+) -> Transition {
+    let is_full = matches!(role, Role::Leader(_)) && state.forwarding.is_full_for(from, &propose);
+    if is_full && state.may_campaign() {
+        // The sender refuses its proposals once the new term commits, and its callers try again.
+        return Transition::Campaign(
+            Ballot::Transfer,
+            RoleCause::Election(ElectionCause::Transfer),
+        );
+    }
     if !state.forwarding.is_new(from, &propose) {
         mark!("forwarded-twice");
-        return out.dropped("doubled or overtaken proposal");
+        out.dropped("doubled or overtaken proposal");
+        return Transition::Stay;
     }
     match role {
         Role::Leader(leader) => leader.on_forwarded(state, out, from, propose),
@@ -290,6 +292,7 @@ fn on_propose(
             state.send(out, from, Epoch::ZERO, Body::ProposeResponse(response));
         }
     }
+    Transition::Stay
 }
 
 fn on_propose_response(state: &mut ServerState, out: &mut Outbox, response: ProposeResponse) {

@@ -21,7 +21,7 @@ impl RaftNode {
         match role {
             Role::Leader(leader) => leader.report_again(peer),
             Role::Follower(_) | Role::Candidate(_) => {
-                state.send_report(&mut self.out, peer, None, None)
+                state.send_report(&mut self.out, peer, None, None);
             }
         }
     }

@@ -282,7 +282,7 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
         let asked = clock::now();
         let (mut found, mut last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         slowest = slowest.max(asked.elapsed());
-        let (peers, _) = survey(config, Vec::from_iter(found.keys().cloned()), false).await;
+        let (peers, _) = survey(config, found.clone().into_keys(), false).await;
         // An empty peer only guesses the id of the cluster.
         let empty = found.extract_if(.., |at, _| !peers.get(at).is_some_and(Peer::may_have_data));
         last.extend(empty.map(|(address, _)| format!("{address} has no data yet")));

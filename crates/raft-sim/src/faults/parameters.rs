@@ -198,6 +198,11 @@ impl Parameters {
             writes_max: usize::try_from(c.spread(Site::Swarm, 1, 16)).unwrap_or(1),
             permutes: c.chance(Site::Swarm, 500_000),
         };
+        Self::draw_around(swarm, election_spread, c, fixed)
+    }
+
+    /// Draws the parameters that a [`Swarm`] has no fields for.
+    fn draw_around(swarm: Swarm, election_spread: u64, c: &Choices, fixed: &Fixed) -> Self {
         let (founding, upgrades) = draw_version(c);
         let has_many_groups = c.chance(Site::Members, 340_000) && !fixed.is_regional;
         let groups = if has_many_groups { *c.pick(Site::Members, &[2, 2, 3, 4]) } else { 1 };

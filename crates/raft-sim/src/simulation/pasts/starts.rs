@@ -92,10 +92,10 @@ impl Simulation {
 
     /// Whether a process can call another one and get its answer.
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
-        let (caller, callee) = (&self.machines[from], &self.machines[to]);
-        callee.process().is_some()
-            && self.now >= callee.installation.resolves_at
-            && !self.network.is_cut(caller.id, callee.id)
+        let (caller, target) = (&self.machines[from], &self.machines[to]);
+        target.process().is_some()
+            && self.now >= target.installation.resolves_at
+            && !self.network.is_cut(caller.id, target.id)
     }
 
     pub(super) fn has_data(&self, machine: usize) -> bool {
