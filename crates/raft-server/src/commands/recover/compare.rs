@@ -161,7 +161,10 @@ fn loss(
     };
     let is_synced =
         |node: NodeId| logs.iter().any(|(of, _, log)| *of == node && log.unsynced.is_none());
-    if membership.has_quorum(|node| !has(node)) {
+    // A quorum that lacks a committed entry has gone back, and may have lost later ones.
+    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
+    let is_behind = |node| logs.iter().any(|(of, _, log)| *of == node && log.last.index < commit);
+    if membership.has_quorum(|node| !has(node)) || membership.has_quorum(is_behind) {
         Loss::Gone
     } else if membership.has_quorum(|node| !has(node) || !is_synced(node)) {
         Loss::Unsynced

@@ -480,6 +480,8 @@ fn a_learner_is_recovered_if_the_voters_lack_what_it_knows_to_be_committed() {
     let ends = |last| LogFacts { membership: group.clone(), ..log(&[(1, 1)], last, last, THREE) };
     for (last, expected) in [(7, &[][..]), (8, &["quorum-lives"])] {
         let voters = [2, 3, 4].map(|id| report(id, Ok(ends(last))));
-        assert_eq!(codes(&compared(&ends(8), &voters, &[], &[])), expected);
+        let found = compared(&ends(8), &voters, &[], &[]);
+        assert_eq!(codes(&found), expected);
+        assert_eq!(found.loss == Loss::Gone, expected.is_empty());
     }
 }
