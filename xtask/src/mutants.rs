@@ -39,7 +39,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<ExitCode> {
     copy.refresh()?;
     let mut command = match arguments {
         [] => {
-            let searched = succeed(&mut copy.simulator(&["mutants"]));
+            let searched = succeed(&mut copy.simulator(&["mutants", "--seconds", "600"]));
             let tested = named_tests::run(&copy, &[]);
             return searched.and(tested).map(|()| ExitCode::SUCCESS);
         }

@@ -55,7 +55,7 @@ pub(crate) fn run(root: &Path) -> Result<ExitCode, Box<dyn Error>> {
     }
     step("regions", simulate(&copy, &["run", "--regions", "--seeds", REGIONAL, "--json"]));
     step("canary, which has to fail", canary(&copy));
-    let bugs = ["mutants", "--json", "--control", "50", "--seconds", "60", "--only", FAST];
+    let bugs = ["mutants", "--json", "--control", "50", "--seconds", "180", "--only", FAST];
     step("known bugs", simulate(&copy, &bugs));
     step("every schedule of the small scopes", simulate(&copy, &["explore"]));
     step("known bugs in the search", simulate(&copy, &["explore", "--mutants", EXPLORED]));

@@ -134,7 +134,9 @@ impl Simulation {
         if target.is_down() {
             // This start takes the place of any that is scheduled.
             (target.is_out, target.life) = (false, target.life + 1);
-            let delay = self.choices.choose(Site::Operator, 3 * self.parameters.election_max_ns());
+            let timeouts = *self.choices.pick(Site::Operator, &[1, 3, 8]);
+            let delay =
+                self.choices.choose(Site::Operator, timeouts * self.parameters.election_max_ns());
             let life = target.life;
             self.push(self.now + delay, Event::Start { machine, life });
         }
