@@ -52,7 +52,7 @@ pub struct Answer {
     pub has_data: bool,
     /// Whether the flags list the peer. Otherwise it has called.
     pub is_listed: bool,
-    /// Whether the peer is known to have the token of the flags.
+    /// Whether the peer has the token of the flags, or is listed and does not say.
     pub has_our_token: bool,
     /// The id that the peer's cluster has for this member.
     pub our_id: Option<NodeId>,
@@ -65,6 +65,8 @@ pub struct Survey {
     pub answers: Vec<Answer>,
     /// Whether a peer has called that may have data and does not answer.
     pub has_silent_caller: bool,
+    /// Whether a peer is silent that has answered with data and the token of the flags.
+    pub has_silent_holder: bool,
     /// Whether the advertised address of the member leads to it.
     pub reaches_itself: bool,
 }
@@ -141,7 +143,8 @@ impl Start {
         ids: Ids,
         survey: &Survey,
     ) -> Step {
-        if !ids.is_founder || flags.is_auto && survey.has_silent_caller {
+        if !ids.is_founder || survey.has_silent_holder || flags.is_auto && survey.has_silent_caller
+        {
             return Step::Wait;
         }
         if survey.reaches_itself

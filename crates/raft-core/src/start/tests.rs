@@ -61,6 +61,7 @@ fn a_caller_with_data_forbids_a_bootstrap() {
     let silent = Survey { has_silent_caller: true, reaches_itself: true, ..Survey::default() };
     assert_eq!(steps(AUTO, &silent, [0, 999]), [Step::Wait; 2]);
     assert_eq!(steps(NEW, &silent, [0]), [Step::Bootstrap]);
+    assert_eq!(steps(NEW, &Survey { has_silent_holder: true, ..silent }, [0]), [Step::Wait]);
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub(crate) async fn must_be_original(
     disk: Identity,
     membership: &Membership,
 ) -> Result<(), JoinError> {
-    let (mut peers, _) = survey(config, other_address(config, disk, membership), false).await;
+    let (mut peers, _) = survey(config, other_address(config, disk, membership), true).await;
     peers.retain(|_, peer| peer.identity == disk && peer.answer.is_some() && !peer.is(process));
     peers.into_keys().next().map_or(Ok(()), |address| Err(JoinError::Cloned { address }))
 }

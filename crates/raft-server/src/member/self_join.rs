@@ -216,11 +216,13 @@ impl Member {
             return Err("the request has no id or no peer URL".to_owned());
         };
         let flags_id = if request.is_lookup { new.id } else { request.flags_id };
-        if MemberId::of(&urls, &self.config.initial_cluster_token).get() != flags_id {
-            return Err("the cluster has another --initial-cluster-token".to_owned());
+        let has_token = MemberId::of(&urls, &self.config.initial_cluster_token).get() == flags_id;
+        // Another cluster may still list this address, which is no reason to wait.
+        if request.is_lookup && self.is_empty() && (has_token || !request.has_data) {
+            self.process.note_caller(first.authority(), Some(request.has_data));
         }
-        if request.has_data {
-            self.process.note_caller(first.authority());
+        if !has_token {
+            return Err("the cluster has another --initial-cluster-token".to_owned());
         }
         if request.is_lookup {
             return self.answer_lookup(new, &urls).await;

@@ -25,13 +25,22 @@ pub(crate) struct Starter {
     rules: Start,
     /// Whether the last survey allows a bootstrap.
     pub(crate) is_clear: bool,
+    /// The addresses that last answered with data, the token of the flags and another cluster id.
+    holders: BTreeSet<String>,
     logged: Vec<String>,
 }
 
 impl Starter {
     pub(crate) fn new() -> Self {
         let (process, rules) = (Process::new(), Start::default());
-        Self { process, began: clock::now(), rules, is_clear: false, logged: Vec::new() }
+        Self {
+            process,
+            began: clock::now(),
+            rules,
+            is_clear: false,
+            holders: BTreeSet::new(),
+            logged: Vec::new(),
+        }
     }
 
     /// The ids for a disk without an entry.
@@ -41,12 +50,9 @@ impl Starter {
         disk: Option<MemberIdentity>,
     ) -> Result<MemberIdentity, JoinError> {
         let is_existing = config.initial_cluster_state == ClusterState::Existing;
-        let disk = match disk.filter(|disk| disk.cluster != NO_CLUSTER) {
-            None if is_existing => return MemberIdentity::learned(config).await,
-            disk => {
-                disk.map(|it| MemberIdentity { is_founder: it.is_founder && !is_existing, ..it })
-            }
-        };
+        if is_existing && disk.is_none_or(|disk| disk.is_founder || disk.cluster == NO_CLUSTER) {
+            return MemberIdentity::learned(config).await;
+        }
         Ok(self.decide(config, disk, false).await?.0)
     }
 
@@ -94,7 +100,7 @@ impl Starter {
         let listed: BTreeSet<String> = other_addresses(config).into_iter().map(|it| it.1).collect();
         // A member whose record vanishes may have data all the same.
         for address in listed.iter().filter(|_| config.discovery.is_some()) {
-            self.process.note_caller(address.clone());
+            self.process.note_caller(address.clone(), None);
         }
         let mut addresses = listed.clone();
         addresses.extend(self.process.callers.lock().keys().cloned());
@@ -102,15 +108,9 @@ impl Starter {
             addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
         }
         let (peers, errors) = survey(config, addresses, false).await;
-        let (disk, mut silent) = (disk.map(Ids::from), self.silent_callers(&peers));
-        // The node waits for the listed members itself.
-        silent.retain(|address| !listed.contains(address));
-        let own = disk.unwrap_or(flags.ids).node;
-        let mut seen = Survey {
-            answers: peers.iter().map(|(at, it)| answer_of(it, listed.contains(at), own)).collect(),
-            has_silent_caller: !silent.is_empty(),
-            reaches_itself: peers.values().any(|peer| peer.is(&self.process)),
-        };
+        let disk = disk.map(Ids::from);
+        let (mut seen, silent) =
+            self.evaluate(&peers, &listed, flags, disk.unwrap_or(flags.ids).node);
         let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
         let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
         let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
@@ -131,8 +131,39 @@ impl Starter {
         }
         self.is_clear = step == Step::Bootstrap;
         log_refusals(reasons, &mut self.logged);
-        *self.process.objection.lock() = objection(config, step, holders.keys().chain(&silent));
+        *self.process.objection.lock() =
+            objection(config, ids, step, holders.keys().chain(&silent));
         Ok((ids.into(), step))
+    }
+
+    /// Sums up the answers to a member that runs under the id `own`. Also returns the silent peers
+    /// that it waits for.
+    fn evaluate(
+        &mut self,
+        peers: &BTreeMap<String, Peer>,
+        listed: &BTreeSet<String>,
+        flags: Flags,
+        own: NodeId,
+    ) -> (Survey, BTreeSet<String>) {
+        let mut silent: BTreeSet<String> = self.silent_callers(peers).into_iter().collect();
+        // The node waits for the listed members itself.
+        silent.retain(|address| !listed.contains(address));
+        self.holders.retain(|address| !peers.contains_key(address));
+        let mut seen = Survey {
+            answers: Vec::new(),
+            has_silent_caller: !silent.is_empty(),
+            has_silent_holder: !self.holders.is_empty(),
+            reaches_itself: peers.values().any(|peer| peer.is(&self.process)),
+        };
+        silent.extend(self.holders.iter().cloned());
+        for (address, peer) in peers {
+            let answer = answer_of(peer, listed.contains(address), own);
+            if answer.has_data && answer.has_our_token && answer.cluster != flags.ids.cluster {
+                self.holders.insert(address.clone());
+            }
+            seen.answers.push(answer);
+        }
+        (seen, silent)
     }
 
     /// Notes which callers have data, and returns those that may have some and do not answer.
@@ -153,7 +184,9 @@ fn answer_of(peer: &Peer, is_listed: bool, own: NodeId) -> Answer {
     // A member keeps its id when it moves, so the next one at its URL needs a free one.
     let answer = peer.answer.as_ref().filter(|it| !it.is_guess || it.others.contains(&own.get()));
     let our_id = answer.and_then(|answer| NodeId::new(answer.id));
-    let has_our_token = peer.answer.as_ref().is_some_and(|answer| answer.id != 0);
+    // Earlier versions do not compare the token in a lookup.
+    let current = peer.answer.as_ref().filter(|answer| answer.process != 0);
+    let has_our_token = current.map_or(is_listed, |answer| answer.id != 0);
     Answer {
         cluster: peer.identity.cluster,
         has_data: peer.may_have_data(),
@@ -172,6 +205,7 @@ fn note_id(survey: &mut Survey, cluster: ClusterId, id: Option<NodeId>) {
 /// Why this member bootstraps no cluster, if the survey is the reason.
 fn objection<'a>(
     config: &Config,
+    ids: Ids,
     step: Step,
     holders: impl Iterator<Item = &'a String>,
 ) -> Option<String> {
@@ -189,6 +223,11 @@ fn objection<'a>(
              one, restore it with the same options; if they are gone for good, start it again \
              with an empty directory; to begin anew beside them, also give it another \
              --initial-cluster-token and --initial-cluster-state=new"
+        )),
+        Step::Wait if !ids.is_founder && ids.cluster != NO_CLUSTER => Some(format!(
+            "this member is empty, and has taken the ids of the cluster {}, which does not answer: \
+             start its members; if it is gone for good, start this one with an empty directory",
+            ids.cluster
         )),
         Step::WaitForAddress | Step::Wait | Step::Ask(_) | Step::Refuse | Step::Bootstrap => None,
     }

@@ -34,10 +34,12 @@ impl Process {
         Arc::new(Self { number, callers: Mutex::default(), objection: Mutex::default() })
     }
 
-    pub(super) fn note_caller(&self, address: String) {
+    /// Notes a caller, and whether it has data if it says so.
+    pub(super) fn note_caller(&self, address: String, has_data: Option<bool>) {
         let mut callers = self.callers.lock();
         if callers.len() < CALLERS_MAX {
-            callers.entry(address).or_insert(true);
+            let may_have_data = callers.entry(address).or_insert(true);
+            *may_have_data = has_data.unwrap_or(*may_have_data);
         }
     }
 }

@@ -173,7 +173,23 @@ async fn a_new_majority_does_not_bootstrap_beside_a_listed_member_with_data() {
     (1..3).for_each(|member| cluster.launch(member));
     cluster.log(1).wait_for(0, "so it bootstraps no new one").await;
     cluster.kill(0).await;
+    assert!(cluster.client(1).write("k", "v").await.is_err(), "it has forgotten the member");
     cluster.wipe(0);
     cluster.set_flags(0, &[]);
     cluster.restart(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_caller_with_a_wrong_peer_url_does_not_hold_up_the_first_start() {
+    let mut cluster = Cluster::prepare(Settings { members: 2, ..settings(&[]) });
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "waits for the other initial members").await;
+    let wrong = cluster.peer_url(2);
+    let list = format!("{},n2={wrong}", cluster.list_of(&[0]));
+    cluster.set_flags(1, &[list, format!("--initial-advertise-peer-urls={wrong}")]);
+    cluster.launch(1);
+    cluster.log(1).wait_for(0, "it refused").await;
+    cluster.kill(1).await;
+    cluster.set_flags(1, &[]);
+    cluster.restart(1).await;
 }

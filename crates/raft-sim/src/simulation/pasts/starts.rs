@@ -176,6 +176,8 @@ impl Simulation {
         Survey {
             answers: answers.collect(),
             has_silent_caller: callers.iter().any(|caller| !self.reaches(machine, *caller)),
+            // With `auto`, the node itself waits for a listed peer.
+            has_silent_holder: false,
             reaches_itself: self.reaches(machine, machine),
         }
     }
