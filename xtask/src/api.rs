@@ -22,7 +22,7 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     for release in RELEASES {
         let released = release.sources(root)?;
         // These two are not in a registry, and the first releases did not have both.
-        let names = LIBRARIES.into_iter().chain(["raft-etcd", "raft-archive"]);
+        let names = LIBRARIES.into_iter().chain(["raft-etcd"]);
         let names = names.filter(|name| released.join("crates").join(name).exists());
         for features in FEATURES {
             println!("== compared with {}, {features}", release.version);

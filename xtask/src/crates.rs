@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::{cargo, sources, succeed};
 
 /// The crates with a public API for other programs.
-pub(crate) const LIBRARIES: [&str; 9] = [
+pub(crate) const LIBRARIES: [&str; 10] = [
     "raft-core",
     "raft-storage",
     "raft-net",
@@ -22,6 +22,7 @@ pub(crate) const LIBRARIES: [&str; 9] = [
     "raft-api",
     "raft-http2",
     "raft-backup",
+    "raft-archive",
 ];
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -130,4 +131,22 @@ fn replace(path: &Path, old: &str, new: &str) -> Result<(), Box<dyn Error>> {
         return Err(format!("{}: no {old:?}, which the package changes", path.display()).into());
     }
     Ok(fs::write(path, text.replacen(old, new, 1))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_packaged_crate_depends_only_on_packaged_ones() {
+        for name in LIBRARIES {
+            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates").join(name);
+            let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+            let lines = manifest.lines().take_while(|line| *line != "[dev-dependencies]");
+            let keys = lines.filter_map(|line| line.split(['.', ' ']).next());
+            for used in keys.filter(|key| key.starts_with("raft-")) {
+                assert!(LIBRARIES.contains(&used), "{name} needs {used}");
+            }
+        }
+    }
 }
