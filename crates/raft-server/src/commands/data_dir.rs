@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::commands::recover::write::{AUDIT, FENCE};
 use crate::member::clones::NAME;
-use crate::member::marker::{CAUGHT_UP, CORRUPT};
+use crate::member::marker::{CAUGHT_UP, CORRUPT, JOINED};
 
 /// Whether a member of etcd keeps its data here, and none of raftd does: an empty store beside it
 /// would look to clients as if everything was deleted.
@@ -187,7 +187,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 }
 
 /// The names that a member creates in its data directory.
-pub(super) const OURS: [&str; 13] = [
+pub(super) const OURS: [&str; 14] = [
     "LOCK",
     "SUPER",
     "SUPER.new",
@@ -199,6 +199,7 @@ pub(super) const OURS: [&str; 13] = [
     NAME,
     CAUGHT_UP,
     CORRUPT,
+    JOINED,
     FENCE,
     AUDIT,
 ];

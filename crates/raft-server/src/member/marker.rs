@@ -16,6 +16,9 @@ pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
 /// The data of the member differs from that of the others.
 pub(crate) const CORRUPT: &str = "CORRUPT";
 
+/// The member did not begin as an initial member, so its flags do not decide its ids.
+pub(crate) const JOINED: &str = "JOINED";
+
 /// One such flag, with its value in memory.
 #[derive(Debug)]
 pub(crate) struct Marker {
@@ -62,7 +65,8 @@ pub(crate) fn copy_alarm(from: &Path, to: &Path) -> io::Result<()> {
     write(to, CORRUPT, from.join(CORRUPT).exists())
 }
 
-fn write(directory: &Path, name: &str, is_set: bool) -> io::Result<()> {
+/// Sets or clears a marker durably.
+pub(crate) fn write(directory: &Path, name: &str, is_set: bool) -> io::Result<()> {
     let path = directory.join(name);
     if is_set {
         File::options().append(true).create(true).mode(0o600).open(path)?;

@@ -46,17 +46,20 @@ pub(super) async fn identify(
     let disk = storage.identity().map(|disk| {
         let flags = MemberIdentity::of_flags(config);
         let (member, cluster) = (disk.peer.node.get().into(), disk.cluster);
-        // A crash may come between the ids and the initial membership.
         let has_flags_ids = flags.is_founder && (member, cluster) == (flags.member, flags.cluster);
         MemberIdentity { member, cluster, is_founder: restored.created.is_some() || has_flags_ids }
     });
-    let identity = starter.identify(config, disk).await.map_err(ServeError::Join)?;
+    // A crash between the ids and the initial membership leaves what a joining member has, too.
+    let has_joined = config.data_dir.join(marker::JOINED).exists();
+    let binding = disk.filter(|disk| disk.is_founder || has_joined || !restored.is_blank());
+    let identity = starter.identify(config, binding).await.map_err(ServeError::Join)?;
     if disk.is_some_and(|disk| (disk.member, disk.cluster) != (identity.member, identity.cluster)) {
         let path = config.data_dir.display().to_string();
         storage.disown().map_err(|error| ServeError::Storage { path, source: Box::new(error) })?;
         (storage, _) = open_storage(config)?;
     }
     marker::remove_all(&config.data_dir)
+        .and_then(|()| marker::write(&config.data_dir, marker::JOINED, !identity.is_founder))
         .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
     Ok(Identified { storage, identity, is_empty })
 }
