@@ -8,30 +8,31 @@
 
 pub mod compare;
 pub mod output;
+mod probes;
 pub mod survey;
 pub mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raft_runtime::{
-    Disk as _, FileStorage, GroupId, NodeId, ProbeError, Protection, RealDisk, SnapshotError,
-    StartError, Storage as _, StorageError, Tls, probe,
+    Disk as _, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError, StartError,
+    Storage as _, StorageError, Tls,
 };
-use tokio::task::JoinSet;
 
-use self::compare::{Answer, Comparison, Evidence, compare};
-use self::survey::{LogFacts, Report};
+use self::compare::{Comparison, Evidence, compare};
+use self::probes::{addresses, probe_all};
+use self::survey::Report;
 use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
 use crate::clock;
 use crate::commands::owner::{Owner, missing};
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
+use crate::config::ids::MemberId;
 use crate::error_chain::chain;
 
 /// The help of `raftd recover`.
@@ -234,6 +235,20 @@ pub enum RecoverError {
         /// Where it is.
         address: String,
     },
+    /// The probe of an address failed in a way that does not show that the member is gone.
+    #[error(
+        "cannot tell whether member {member} still runs at {address}: {cause}; check \
+         --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; if it is stopped for good, \
+         add --lost {member}"
+    )]
+    Unidentified {
+        /// The member.
+        member: MemberId,
+        /// Its address.
+        address: String,
+        /// The error of the probe.
+        cause: String,
+    },
     /// A report is unreadable.
     #[error("{file}: {fault}")]
     Report {
@@ -279,6 +294,7 @@ impl RecoverError {
             Self::NoDirectory(_)
             | Self::NotEmpty(_)
             | Self::Encrypted { .. }
+            | Self::Unidentified { .. }
             | Self::Audit { .. }
             | Self::Io { .. }
             | Self::Refound { .. } => 1,
@@ -398,7 +414,9 @@ fn compare_and_act(
         .clone()
         .map_err(|damage| RecoverError::Damaged { directory: data_dir.clone(), damage })?;
     let brought = read_reports(survivors)?;
-    let answers = probe_all(&addresses(&log, &brought), protection)?;
+    let surveyed = brought.iter().map(|(_, report)| report.node()).chain([report.node()]);
+    let stopped = surveyed.chain(lost.iter().copied()).collect();
+    let answers = probe_all(&addresses(&log, &brought), &stopped, protection)?;
     let evidence = Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost };
     let found = compare(&evidence);
     let mut document = output::document(&evidence, &found);
@@ -481,53 +499,6 @@ fn read_reports(files: &[PathBuf]) -> Result<Vec<(String, Report)>, RecoverError
     };
     files.iter().map(read).collect()
 }
-
-/// The addresses of all members that any survivor knows.
-fn addresses(log: &LogFacts, brought: &[(String, Report)]) -> BTreeMap<NodeId, BTreeSet<String>> {
-    let logs = brought.iter().filter_map(|(_, report)| report.log.as_ref().ok());
-    let mut found: BTreeMap<NodeId, BTreeSet<String>> = BTreeMap::new();
-    for log in std::iter::once(log).chain(logs) {
-        for (node, member) in log.membership.members() {
-            let address = String::from_utf8_lossy(&member.address).into_owned();
-            if !address.is_empty() {
-                found.entry(*node).or_default().insert(address);
-            }
-        }
-    }
-    found
-}
-
-/// Asks all addresses concurrently for the member there.
-fn probe_all(
-    addresses: &BTreeMap<NodeId, BTreeSet<String>>,
-    protection: &Protection,
-) -> Result<Vec<Answer>, RecoverError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| RecoverError::Io { path: "tokio".into(), error })?;
-    runtime.block_on(async {
-        let mut probes = JoinSet::new();
-        for (node, addresses) in addresses {
-            for address in addresses {
-                let (node, address, protection) = (*node, address.clone(), protection.clone());
-                probes.spawn(async move {
-                    match probe(&address, &protection, PROBE_TIME_MAX).await {
-                        Err(ProbeError::Encrypted) => Err(RecoverError::Encrypted { address }),
-                        Err(error) => Ok(Answer { node, address, said: Err(error.to_string()) }),
-                        Ok(said) => Ok(Answer { node, address, said: Ok(said) }),
-                    }
-                });
-            }
-        }
-        let answers = probes.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
-        let mut answers = answers?;
-        // A member that answers at one of several addresses comes first.
-        answers.sort_by_key(|answer| (answer.node, answer.said.is_err(), answer.address.clone()));
-        Ok(answers)
-    })
-}
-
-/// The time limit of a probe. A running member answers in a round trip or two.
-const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests;

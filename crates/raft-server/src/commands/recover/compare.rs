@@ -130,6 +130,7 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
     let mut refusals = reports_refused(evidence);
     refusals.extend(log_refused(evidence, best, &logs));
     refusals.extend(quorum_refused(&logs, &membership, &fates));
+    refusals.extend(repair_refused(evidence, &membership, &fates));
     refusals.extend(living_refused(evidence, &membership, &fates));
     let shared = brought.iter().map(|(_, report)| {
         let other = report.log.as_ref().ok()?;
@@ -164,9 +165,14 @@ fn loss(
     // A quorum that lacks a committed entry has gone back, and may have lost later ones.
     let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
     let is_behind = |node| logs.iter().any(|(of, _, log)| *of == node && log.last.index < commit);
-    if membership.has_quorum(|node| !has(node)) || membership.has_quorum(is_behind) {
+    // Either half of a joint membership may have gone on without the other.
+    let may_commit = |is_lost: &dyn Fn(NodeId) -> bool| {
+        let halves = [membership.voters(), membership.outgoing()];
+        halves.iter().any(|half| half.iter().filter(|it| is_lost(**it)).count() > half.len() / 2)
+    };
+    if may_commit(&|node| !has(node)) || membership.has_quorum(is_behind) {
         Loss::Gone
-    } else if membership.has_quorum(|node| !has(node) || !is_synced(node)) {
+    } else if may_commit(&|node| !has(node) || !is_synced(node)) {
         Loss::Unsynced
     } else {
         Loss::Nothing
@@ -383,6 +389,27 @@ fn quorum_refused(
         let who = who.filter(|node| lives(**node)).map(|node| label(membership, *node));
         start(who.collect(), membership)
     })
+}
+
+/// Survivors that are a quorum with those whose damaged entries they may be able to replace.
+fn repair_refused(
+    evidence: &Evidence<'_>,
+    membership: &Membership,
+    fates: &[(NodeId, Fate)],
+) -> Option<Refusal> {
+    let mut damaged = evidence.brought.iter().filter(|(_, report)| report.is_repairable());
+    let is_quorum = membership.has_quorum(|node| {
+        [Fate::Here, Fate::Survived].into_iter().any(|fate| fates.contains(&(node, fate)))
+            || damaged.clone().any(|(_, report)| report.node() == node)
+    });
+    let (file, report) = damaged.next().filter(|_| is_quorum)?;
+    let sentence = format!(
+        "the survivors are a quorum with member {}, which may have later writes and can fetch \
+         copies of its damaged entries: start them; only if they elect no leader, survey them again \
+         and remove {file} from --survivors",
+        label(membership, report.node())
+    );
+    Some(refusal("may-repair", sentence))
 }
 
 /// A member and its cluster, with the id in hexadecimal as `--lost` and `member list` have it.

@@ -29,6 +29,10 @@ pub struct Report {
     pub log: Result<LogFacts, String>,
 }
 
+/// The end of the damage in a report, if only the values of entries are lost.
+pub(super) const REPAIRABLE: &str =
+    "; the member still votes, and fetches copies from peers that run";
+
 /// A log without its entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
@@ -142,9 +146,9 @@ impl Report {
     pub fn of(directory: &Path, surveyed: u64) -> Result<Self, StorageError> {
         let owner = inspect::owner(&RealDisk, directory)?;
         let log = match inspect::verify(&RealDisk, directory) {
-            Ok(found) if !found.report.missing.is_empty() => {
+            Ok(found) if found.groups.values().any(|log| !log.holes.is_empty()) => {
                 let damage = found.report.missing.iter().map(ToString::to_string);
-                Err(damage.collect::<Vec<_>>().join("; "))
+                Err(format!("{}{REPAIRABLE}", damage.collect::<Vec<_>>().join("; ")))
             }
             Ok(mut found) => {
                 let restored = found.groups.remove(&GroupId::ZERO).unwrap_or_default();
@@ -158,6 +162,11 @@ impl Report {
         };
         let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.into());
         Ok(Self { owner, directory: directory.display().to_string(), surveyed, log })
+    }
+
+    /// Whether the member starts in spite of its damage.
+    pub(super) fn is_repairable(&self) -> bool {
+        self.log.as_ref().is_err_and(|damage| damage.ends_with(REPAIRABLE))
     }
 
     /// The node that owns it.

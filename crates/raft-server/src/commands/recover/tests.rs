@@ -8,7 +8,8 @@ use raft_runtime::{
 };
 use serde_json::Value;
 
-use super::compare::{Fate, Loss};
+use super::compare::{Answer, Fate, Loss};
+use super::survey::LogFacts;
 use super::write::{AUDIT, FENCE, history_of};
 use super::*;
 use crate::member::state_machine::Machine;
@@ -484,4 +485,36 @@ fn a_learner_is_recovered_if_the_voters_lack_what_it_knows_to_be_committed() {
         assert_eq!(codes(&found), expected);
         assert_eq!(found.loss == Loss::Gone, expected.is_empty());
     }
+}
+
+#[test]
+fn writes_may_be_lost_with_either_half_of_a_joint_membership() {
+    for membership in [membership(&[1, 2, 3], &[1, 2]), membership(&[1, 2], &[1, 2, 3])] {
+        let own = LogFacts { membership, ..log(&[(1, 1)], 9, 8, &[1]) };
+        assert_eq!(compared(&own, &[], &[], &[]).loss, Loss::Gone);
+    }
+}
+
+#[test]
+fn a_quorum_that_may_repair_its_entries_is_started_first() {
+    let damaged = [report(2, Err(format!("entry 3{}", survey::REPAIRABLE)))];
+    let refusals = |voters| codes(&compared(&log(&[(1, 1)], 9, 9, voters), &damaged, &[], &[]));
+    assert_eq!(refusals(&[1, 2, 3]), ["may-repair"]);
+    assert_eq!(refusals(&[1, 2, 3, 4, 5]), [""; 0]);
+}
+
+#[test]
+fn a_server_that_cannot_be_identified_is_gone_only_if_the_operator_says_so() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = BTreeMap::from([(node(2), [listener.local_addr().unwrap().to_string()].into())]);
+    let server = std::thread::spawn(move || {
+        for mut stream in listener.incoming().take(2).map(Result::unwrap) {
+            io::Write::write_all(&mut stream, &[b'x'; 64]).unwrap();
+            _ = io::copy(&mut stream, &mut io::sink());
+        }
+    });
+    let error = probe_all(&at, &[].into(), &Protection::Plaintext).unwrap_err().to_string();
+    assert!(error.ends_with("add --lost 2"), "{error}");
+    assert!(probe_all(&at, &[node(2)].into(), &Protection::Plaintext).unwrap()[0].said.is_err());
+    server.join().unwrap();
 }

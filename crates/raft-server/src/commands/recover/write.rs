@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::RecoverError;
 use crate::commands::data_dir::{GUARD, keep_etcd_out};
 use crate::config::ids;
+use crate::member::marker::CORRUPT;
 
 /// The file that fences a replaced directory and names the new one.
 pub const FENCE: &str = "RECOVERED";
@@ -204,8 +205,8 @@ fn clear(part: &Path) -> Result<(), RecoverError> {
 }
 
 /// The names that an attempt may leave.
-const OURS: [&str; 8] =
-    ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", GUARD, AUDIT, "RECOVERY.new"];
+const OURS: [&str; 9] =
+    ["LOCK", "SUPER", "SUPER.new", "wal", "snapshots", GUARD, CORRUPT, AUDIT, "RECOVERY.new"];
 
 /// Writes a file that is there whole or not at all.
 fn write_durably(directory: &Path, name: &str, body: &Value) -> io::Result<()> {

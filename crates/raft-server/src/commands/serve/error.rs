@@ -168,9 +168,10 @@ fn damage_advice(error: &StorageError) -> &'static str {
     if !error.is_damage() {
         return "";
     }
-    " is damaged and was not changed (if the other members are a majority, move it away, start \
-     this member with an empty one and run raftctl member readmit; otherwise restore a backup; a \
-     single-member cluster can start without the data after the damage, with --accept-data-loss)"
+    " is damaged and was not changed (if the other members are a majority, move it away, and \
+     the files of --wal-dir if that is set, start this member with an empty one and run raftctl \
+     member readmit; otherwise restore a backup; a single-member cluster can start without the \
+     data after the damage, with --accept-data-loss)"
 }
 
 /// The end of the message about a failed start, if there is a known remedy.
