@@ -42,7 +42,7 @@ groups:
           description: "No member knows a leader, so no write is possible. Check which members are down or disconnected."
 
       - alert: RaftQuorumAtRisk
-        expr: max by (job) (raftd_failures_tolerated) == 0 and max by (job) (raftd_voters) > 2
+        expr: max by (job) (raftd_failures_tolerated) == 0 and max by (job) (raftd_voters) > 1 and max by (job) (raftd_members) > 2
         for: 2m
         labels:
           severity: critical

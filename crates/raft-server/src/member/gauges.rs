@@ -77,9 +77,12 @@ impl Member {
 
     fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
         let unhealthy = self.raft.unhealthy_voters();
+        // Only a leader can tell which voters count, and an empty member has not heard it yet.
+        let is_informed = self.leader() != 0 && !self.is_empty();
         let is_reachable = |node: &NodeId| {
             let peer = network.peers.get(node);
             (*node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected))
+                && is_informed
                 && !unhealthy.contains(node)
         };
         let metrics = &self.metrics;
