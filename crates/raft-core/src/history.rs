@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use crate::{EntryId, HistoryId, Index, Term};
+use crate::{EntryId, HistoryId, Term};
 
 /// The identity of a log. Every membership carries it, so it is in the log and in each snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -82,7 +82,7 @@ impl History {
         match firsts.clone().rfind(|first| first.index <= entry.index) {
             Some(first) => first.term != entry.term,
             // Terms never fall, so a later entry cannot have an earlier term.
-            None => entry.index > Index::ZERO && firsts.any(|first| first.term < entry.term),
+            None => firsts.any(|first| first.term < entry.term),
         }
     }
 }
@@ -90,6 +90,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Index;
 
     fn id(index: u64, term: u64) -> EntryId {
         EntryId::new(Term::new(term), Index::new(index))
@@ -123,5 +124,7 @@ mod tests {
         assert_eq!(theirs.leaderships.len(), History::LEADERSHIPS_MAX);
         assert!(!ours.contradicts(&theirs, id(25, 2)));
         assert!(ours.contradicts(&theirs, id(25, 12)), "their entry 90 is of term 9");
+        assert!(!theirs.lacks(id(25, 9)) && history(&[(90, 9, 1)]).lacks(id(25, 10)));
+        assert!(theirs.has_leadership(id(90, 9)) && !theirs.has_leadership(id(80, 8)));
     }
 }

@@ -21,6 +21,8 @@ mod peer_view;
 mod reach;
 mod removal;
 pub(crate) mod report;
+#[cfg(test)]
+mod tests;
 mod trouble;
 mod version_0_1;
 mod witnesses;
@@ -479,8 +481,14 @@ impl ServerState {
         let is_new_here = |theirs: &History| {
             theirs.since.index > self.commit_index() && !self.log.holds(theirs.since)
         };
-        report.is_of(self.history())
-            || !self.has_committed_history() && report.membership.history().is_none_or(is_new_here)
+        // Disks from before the history may have used the term of its first entry again.
+        let has_reused =
+            |ours: &History| report.last.term == ours.since.term && report.last >= ours.since;
+        let may_replace = match report.membership.history() {
+            Some(theirs) => is_new_here(theirs),
+            None => !self.membership.history().is_some_and(has_reused),
+        };
+        report.is_of(self.history()) || !self.has_committed_history() && may_replace
     }
 
     /// Whether the reporter may replace its log by that of this replica.

@@ -95,6 +95,8 @@ mod config;
 mod entries;
 mod entry;
 mod error;
+#[cfg(test)]
+mod fixtures;
 mod forward;
 mod healing;
 mod history;

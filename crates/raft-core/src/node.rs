@@ -72,6 +72,11 @@ impl RaftNode {
         Ok(Self { state, out: Outbox::default(), last_reported, cause: None })
     }
 
+    #[cfg(test)]
+    pub(crate) fn server_mut(&mut self) -> &mut ServerState {
+        &mut self.state.server
+    }
+
     // Events.
 
     /// Handles a message of a peer. Invalid messages are dropped and counted.
@@ -135,6 +140,11 @@ impl RaftNode {
     pub fn allow_founding(&mut self) {
         if let Some(rule @ Founding::OnRequest) = &mut self.state.server.config.founding {
             *rule = Founding::Unanimous;
+            // A group of one has no rival to wait for.
+            if self.state.server.is_lone_voter() && self.state.server.founding_at().is_some() {
+                self.review_admission();
+                self.campaign(self.state.server.now);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::*;
+use crate::fixtures::{at, n};
 use crate::outbox::Outbox;
 use crate::role::transition::Transition;
 use crate::server_state::ServerState;
@@ -13,14 +14,6 @@ use crate::{
     ApplyJob, Ballot, ElectionCause, Follower, Incarnation, Log, Member, Membership, Payload,
     RaftConfig, Restored, RoleCause, SnapshotId, SnapshotMeta, Time,
 };
-
-fn n(id: u64) -> NodeId {
-    NodeId::new(id).unwrap()
-}
-
-fn at(index: u64, term: u64) -> EntryId {
-    EntryId::new(Term::new(term), Index::new(index))
-}
 
 fn voters(ids: &[u64]) -> Membership {
     Membership::bootstrap(ids.iter().map(|id| (n(*id), Member::default())).collect())

@@ -1,0 +1,107 @@
+//! What lets an empty member found its group.
+
+use super::*;
+use crate::RaftConfig;
+
+fn uncommitted(membership: Membership) -> Report {
+    Report { committed: EntryId::ZERO, ..member_of(membership).report() }
+}
+
+#[test]
+fn a_founder_waits_for_a_peer_until_it_has_answered_that_it_agrees() {
+    let waits = |report| {
+        let mut state = founder();
+        state.is_answered(peer(2), &report);
+        state.missing_founders().contains(&n(2))
+    };
+    assert!(!waits(founder().report()) && !waits(uncommitted(group(3))));
+    assert!(waits(Report { objects_to_founding: true, ..founder().report() }));
+    assert!(waits(member().report()) && waits(uncommitted(group(3).recording(1, None))));
+}
+
+#[test]
+fn an_answer_confirms_that_a_peer_is_empty_even_if_it_is_late() {
+    let (mut state, late) = (founder(), founder().report());
+    state.hears(peer(2), &Report { term: Term::new(1), ..founder().report() });
+    state.hears(peer(2), &late);
+    assert_eq!(state.missing_founders(), [n(2), n(3)]);
+    state.is_answered(peer(2), &late);
+    assert_eq!(state.missing_founders(), [n(3)]);
+}
+
+#[test]
+fn a_peer_that_was_admitted_is_no_longer_empty_although_its_log_is() {
+    let mut state = founder();
+    state.is_answered(peer(2), &founder().report());
+    state.hears(peer(2), &Report { is_at_origin: false, ..founder().report() });
+    assert_eq!(state.replica.known_of(peer(2)).unwrap().emptiness, Emptiness::None);
+}
+
+#[test]
+fn a_refused_handshake_shows_that_the_group_exists() {
+    let mut state = founder();
+    state.replica.on_refused(n(2));
+    assert_eq!(state.holder_of_data(), Some(n(2)));
+}
+
+#[test]
+fn a_founder_pauses_for_half_of_the_time_that_it_has_waited() {
+    let mut state = founder();
+    let asked = |millis| receivers(|out| state.at_millis(millis).ask_founders(out)).len();
+    assert_eq!([200, 299, 300].map(asked), [2, 0, 2]);
+}
+
+#[test]
+fn a_founder_gives_up_its_vote_in_the_known_term_only_once() {
+    let (mut state, term) = (founder(), Term::new(3));
+    (2..=3).for_each(|id| _ = state.is_answered(peer(id), &Report { term, ..founder().report() }));
+    assert_eq!([state.decide_founding(), state.decide_founding()], [Some(term), None]);
+}
+
+#[test]
+fn a_group_of_one_campaigns_as_soon_as_it_may_found() {
+    let config = RaftConfig::new(1, Vec::new()).with_founding(Founding::OnRequest);
+    let new = || {
+        RaftNode::new(config.clone(), peer(1).incarnation, Restored::default(), Time::ZERO).unwrap()
+    };
+    let (mut free, mut refused) = (new(), new());
+    refused.handle_refused(n(2));
+    free.allow_founding();
+    refused.allow_founding();
+    assert_eq!([free, refused].map(|node| node.state().current_term().get()), [1, 0]);
+}
+
+#[test]
+fn the_first_entry_records_no_disk_that_was_in_a_working_group() {
+    let is_recorded = |report| {
+        let mut state = founder();
+        state.hears(peer(2), &report);
+        state.first_membership().unwrap().recorded(n(2)).is_some()
+    };
+    let admitted = Report { is_at_origin: false, ..founder().report() };
+    assert_eq!(
+        [uncommitted(group(3)), member().report(), admitted].map(is_recorded),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn a_history_has_its_date_and_differs_by_seed_and_by_disk() {
+    let begin = |seed, disk: u128| {
+        let mut config = config();
+        (config.seed, config.unix_seconds_at_zero) = (seed, Some(100));
+        let mut state = ServerState::new(
+            config,
+            crate::Incarnation::new(disk),
+            Restored::default(),
+            Time::ZERO,
+        );
+        state.at_millis(5000).new_history()
+    };
+    let (one, other) = (begin(1, u128::MAX), begin(2, u128::MAX));
+    assert_eq!(one.began_at(), 105);
+    assert_ne!(one.id.get() >> 64, other.id.get() >> 64);
+    assert_ne!(one.id, begin(1, 0).id);
+    assert_ne!(begin(1, 0).id, begin(2, 0).id);
+    assert!(one.differs_in(&other, Term::ZERO));
+}

@@ -1,0 +1,86 @@
+//! When a trouble is reported, and in which words.
+
+use alloc::string::ToString;
+use alloc::vec;
+
+use super::*;
+
+/// The first moment at which the troubles of a replica without a leader change.
+fn changes_at(mut state: ServerState) -> Option<u64> {
+    let before = state.troubles(false);
+    (0..12_000).step_by(100).find(|millis| state.at_millis(*millis).troubles(false) != before)
+}
+
+#[test]
+fn a_founder_with_healing_complains_later_if_all_peers_answer() {
+    let complains_at = |healing, founding, answering: u64| {
+        let mut state = founder();
+        (state.config.healing, state.config.founding) = (healing, Some(founding));
+        (2..2 + answering).for_each(|id| _ = state.is_answered(peer(id), &founder().report()));
+        changes_at(state)
+    };
+    let healing = Some(Healing::default());
+    assert_eq!(complains_at(None, Founding::OnRequest, 2), Some(1000));
+    assert_eq!(complains_at(healing, Founding::OnRequest, 1), Some(1000));
+    assert_eq!(complains_at(healing, Founding::OnRequest, 2), Some(4000));
+    assert_eq!(complains_at(healing, Founding::Unanimous, 2), None);
+}
+
+#[test]
+fn the_trouble_of_a_silent_disk_ends_unless_it_is_that_of_a_member() {
+    let ends_at = |disk| {
+        let mut state = member();
+        state.hears(disk, &foreign());
+        changes_at(state)
+    };
+    assert_eq!([peer(2), new_disk(2), peer(4)].map(ends_at), [None, Some(10_000), Some(10_000)]);
+}
+
+#[test]
+fn a_replica_is_behind_if_it_lacks_a_commit_for_more_than_three_timeouts() {
+    let begins_at = |committed| {
+        let mut state = member();
+        state.hears(peer(2), &Report { committed, ..member().report() });
+        changes_at(state)
+    };
+    assert_eq!([at(5, 1), at(6, 1)].map(begins_at), [None, Some(3100)]);
+}
+
+#[test]
+fn voters_are_lost_with_disks_that_are_empty_restored_or_replaced() {
+    let are_lost = |mut state: ServerState, report: Report| {
+        (2..=3).for_each(|id| _ = state.is_answered(new_disk(id), &report));
+        state.lost_voters().is_some()
+    };
+    let restored = || {
+        let (first, members) = (at(1, 1), founder().membership);
+        let snapshot = Some(members.restored_from(HistoryId::new(7), first).in_snapshot(first));
+        started(Restored { snapshot, base: first, last: first, ..Restored::default() })
+    };
+    assert!(are_lost(member(), founder().report()) && are_lost(member(), restored().report()));
+    assert!(!are_lost(restored(), restored().report()));
+
+    let changed = || member_of(group(3).brought_by(at(5, 1)));
+    assert!(are_lost(changed(), Report { last: at(4, 1), ..member().report() }));
+    assert!(!are_lost(changed(), member().report()));
+    assert!(!are_lost(changed(), Report { last: at(4, 1), ..foreign() }));
+}
+
+#[test]
+fn an_empty_member_names_the_other_empty_ones_and_the_survivor() {
+    let mut state = founder();
+    state.hears(peer(2), &Report { lacks_quorum: true, ..member().report() });
+    state.hears(peer(3), &founder().report());
+    let text = state.troubles(false)[0].to_string();
+    assert!(text.starts_with("n1, n3 came back") && text.contains("keep the disk of n2"), "{text}");
+}
+
+#[test]
+fn a_text_names_only_what_is_known() {
+    let waiting = |missing| Trouble::WaitingForFounders { missing }.to_string();
+    assert!(waiting(vec![]).ends_with("after allow_founding"));
+    assert!(waiting(vec![n(2)]).contains("the initial members n2,"));
+    let extent = |began_at| Extent { began_at, ..Extent::default() }.to_string();
+    assert_eq!(extent(0), "a history without an id with 0 entries");
+    assert!(extent(9).ends_with("begun at Unix time 9"));
+}
