@@ -117,8 +117,8 @@ impl Leader {
             return Ok(());
         }
         let voters = target.voters().iter();
-        let recorded = voters.filter(|node| !target.awaits_record(**node));
-        let in_contact = recorded.filter(|node| self.is_in_contact(state, **node)).count();
+        let able = voters.filter(|node| !target.awaits_record(**node) && !self.is_stuck(**node));
+        let in_contact = able.filter(|node| self.is_in_contact(state, **node)).count();
         let needed = quorum::majority(target.voters().len());
         if in_contact < needed {
             // Right after an election it is unknown which voters will answer.
@@ -308,7 +308,17 @@ impl Leader {
             Promotion::Replaces(_) => self.keeps_up(*node),
         };
         let ready = state.membership.learners().filter(is_ready);
-        let changes: Vec<Change> = ready.map(|node| Change::Promote { node }).collect();
+        let is_full = state.votes_left(state.healing_settings()) == 0;
+        let step = |node| match state.membership.promotion(node) {
+            // The replacement of a spare is a spare.
+            Promotion::Replaces(old) if is_full && !state.membership.is_voter(old) => {
+                Change::Remove { node: old }
+            }
+            Promotion::Manual | Promotion::Automatic | Promotion::Replaces(_) => {
+                Change::Promote { node }
+            }
+        };
+        let changes: Vec<Change> = ready.map(step).collect();
         if changes.is_empty() {
             return;
         }

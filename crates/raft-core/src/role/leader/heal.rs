@@ -214,7 +214,7 @@ impl ServerState {
     }
 
     /// How many more learners may become voters automatically.
-    fn votes_left(&self, healing: Option<Healing>) -> usize {
+    pub(super) fn votes_left(&self, healing: Option<Healing>) -> usize {
         let max = healing.and_then(|healing| healing.voters_max);
         max.map_or(usize::MAX, |max| max.saturating_sub(self.membership.voters().len()))
     }
@@ -227,3 +227,6 @@ impl ServerState {
             .any(|plan| self.is_due(*plan, self.healing_settings()))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -48,6 +48,12 @@ impl Leader {
         state.unhealthy = unhealthy;
     }
 
+    /// Whether a follower still owes an entry that is overdue.
+    pub(super) fn is_stuck(&self, node: NodeId) -> bool {
+        let progress = self.progress.get(&node);
+        progress.is_some_and(|it| it.health.is_overdue && it.match_index() < it.health.owed.0)
+    }
+
     /// For how long a follower has been unhealthy, if it is.
     pub(super) fn unhealthy_for(&self, state: &ServerState, node: NodeId) -> Option<Duration> {
         Some(state.now.since(self.progress.get(&node)?.health.unhealthy_since?))
