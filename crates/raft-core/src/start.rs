@@ -32,6 +32,9 @@ pub const NO_CLUSTER: ClusterId = ClusterId::new(0);
 /// longest election timeouts. With the default of 2 s, that outlasts the usual caches of DNS.
 const UNREACHED_TIMEOUTS: u32 = 60;
 
+/// Members call a peer that is down at least once in this time, whatever their timeouts.
+pub const CALL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// What the flags of a member say.
 #[derive(Clone, Copy, Debug)]
 pub struct Flags {
@@ -39,6 +42,8 @@ pub struct Flags {
     pub ids: Ids,
     /// Whether the member may ask a cluster to add it.
     pub is_auto: bool,
+    /// Whether the list has no other member, so that no election gives callers their time.
+    pub is_alone: bool,
     /// The longest election timeout.
     pub timeout: Duration,
 }
@@ -154,10 +159,13 @@ impl Start {
             self.reached_at.get_or_insert(now);
         }
         // The cluster may have grown, so its later members get time to call.
+        let wait =
+            CALL_INTERVAL.max(if flags.is_auto { 2 * flags.timeout } else { Duration::ZERO });
         match self.reached_at {
-            None if flags.is_auto => Step::WaitForAddress,
-            Some(at) if flags.is_auto && now < at + 2 * flags.timeout => Step::Wait,
-            Some(_) | None => Step::Bootstrap,
+            _ if !flags.is_auto && !flags.is_alone => Step::Bootstrap,
+            None => Step::WaitForAddress,
+            Some(at) if now < at + wait => Step::Wait,
+            Some(_) => Step::Bootstrap,
         }
     }
 }

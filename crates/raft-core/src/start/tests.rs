@@ -7,7 +7,8 @@ use super::*;
 const OWN: u128 = 7;
 const RESTORED: u128 = 1 << 64 | OWN;
 const FOUNDER: Ids = Ids { is_founder: true, ..joiner(OWN, 1) };
-const AUTO: Flags = Flags { ids: FOUNDER, is_auto: true, timeout: Duration::from_secs(3) };
+const AUTO: Flags =
+    Flags { ids: FOUNDER, is_auto: true, is_alone: false, timeout: Duration::from_secs(3) };
 const NEW: Flags = Flags { is_auto: false, ..AUTO };
 const UNLISTED: Flags = Flags { ids: joiner(OWN, 1), ..AUTO };
 
@@ -51,6 +52,14 @@ fn silence_counts_from_when_the_member_can_be_reached() {
     }
     assert_eq!(steps(AUTO, &Survey::default(), [179, 180, 186]), [WaitForAddress, Wait, Bootstrap]);
     assert_eq!(steps(NEW, &Survey::default(), [0]), [Bootstrap]);
+}
+
+#[test]
+fn a_single_member_waits_for_one_call_whatever_its_flags() {
+    let reached = Survey { reaches_itself: true, ..Survey::default() };
+    for flags in [Flags { is_alone: true, ..NEW }, Flags { timeout: Duration::ZERO, ..AUTO }] {
+        assert_eq!(steps(flags, &reached, [7, 8]), [Step::Wait, Step::Bootstrap]);
+    }
 }
 
 #[test]

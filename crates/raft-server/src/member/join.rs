@@ -414,8 +414,8 @@ const IDS_MAX: usize = 64;
 /// The time limit for finding the cluster, long enough to start the other members manually.
 pub(super) const LEARN_TIME_MAX: Duration = Duration::from_mins(2);
 
-/// How long a joining member waits to be dialled. Members dial a new one once a second, and less
-/// often if its machine did not answer.
+/// How long a joining member waits to be dialled. Members dial a new one at least once a second,
+/// and less often if its machine did not answer.
 const INVITATION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Time between two rounds of probes.

@@ -215,8 +215,7 @@ impl Member {
         let (Some(first), Some(node)) = (urls.first(), NodeId::new(new.id)) else {
             return Err("the request has no id or no peer URL".to_owned());
         };
-        let flags_id = if request.is_lookup { new.id } else { request.flags_id };
-        let has_token = MemberId::of(&urls, &self.config.initial_cluster_token).get() == flags_id;
+        let has_token = self.has_token(request, &urls, &self.raft.membership().await);
         // Another cluster may still list this address, which is no reason to wait.
         if request.is_lookup && self.is_empty() && (has_token || !request.has_data) {
             self.process.note_caller(first.authority(), Some(request.has_data));
@@ -262,6 +261,17 @@ impl Member {
         // The member announces itself as well, so a failure only delays its name.
         _ = self.raft.propose(announcement(&pb::Member { is_learner: false, ..new.clone() })).await;
         Ok(Answer { id: new.id, ..Answer::default() })
+    }
+
+    /// Whether the token of the asking member fits this cluster. `member add` prints no token, so
+    /// the flags of this member, or of one that was just added, may lack it.
+    fn has_token(&self, request: &Request, urls: &[Url], membership: &Membership) -> bool {
+        let flags_id = if request.is_lookup { request.member.id } else { request.flags_id };
+        let member = |id| membership.members().get(&NodeId::new(id)?);
+        let listed = self.listed(membership, &request.member).and_then(|it| member(it.id));
+        MemberId::of(urls, &self.config.initial_cluster_token).get() == flags_id
+            || member(flags_id).is_some()
+            || !request.is_lookup && listed.is_some_and(|it| it.incarnation.is_none())
     }
 
     /// Checks that a new member belongs, and returns how it has shown that.

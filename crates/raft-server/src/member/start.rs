@@ -6,7 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Instant;
 
-use raft_runtime::start::{Answer, Flags, Ids, NO_CLUSTER, Start, Step, Survey};
+use raft_runtime::start::{Answer, CALL_INTERVAL, Flags, Ids, NO_CLUSTER, Start, Step, Survey};
 use raft_runtime::{ClusterId, NodeId};
 use tokio::time::sleep;
 
@@ -68,9 +68,9 @@ impl Starter {
         while member.is_empty() {
             let has_other_list = has_new_records(config).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
-            // A node cannot take its permission back, and one with `new` needs it from its start.
-            let has_other_rule =
-                is_allowed != self.is_clear && (is_allowed || config.healing.is_none());
+            // A node cannot take its permission back, and a majority needs it from its start.
+            let is_unanimous = config.healing.is_some() || config.initial_cluster.len() == 1;
+            let has_other_rule = is_allowed != self.is_clear && (is_allowed || !is_unanimous);
             if (has_other_list || decided != identity || has_other_rule) && member.is_empty() {
                 return Ok(());
             }
@@ -79,7 +79,8 @@ impl Starter {
                 member.raft.allow_founding();
             }
             let is_asking = matches!(step, Step::Ask(_));
-            sleep(if is_asking { ASK_INTERVAL } else { config.election_timeout / 2 }).await;
+            let pause = CALL_INTERVAL.min(config.election_timeout / 2);
+            sleep(if is_asking { ASK_INTERVAL } else { pause }).await;
         }
         *self.process.objection.lock() = None;
         pending().await
@@ -95,6 +96,7 @@ impl Starter {
         let flags = Flags {
             ids: MemberIdentity::of_flags(config).into(),
             is_auto: config.initial_cluster_state == ClusterState::Auto,
+            is_alone: config.initial_cluster.len() == 1,
             timeout: 2 * config.election_timeout,
         };
         let listed: BTreeSet<String> = other_addresses(config).into_iter().map(|it| it.1).collect();
@@ -111,6 +113,8 @@ impl Starter {
         let disk = disk.map(Ids::from);
         let (mut seen, silent) =
             self.evaluate(&peers, &listed, flags, disk.unwrap_or(flags.ids).node);
+        // As with etcd, `new` needs no peer URL that works.
+        seen.reaches_itself |= is_listening && !flags.is_auto;
         let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
         let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
         let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
@@ -214,14 +218,15 @@ fn objection<'a>(
         Step::WaitForAddress if config.initial_cluster.len() == 1 => Some(format!(
             "this member is empty, and its peer URL does not lead to it, so a cluster that exists \
              could not call it: correct the name or --initial-advertise-peer-urls; it bootstraps \
-             a cluster {} s after its start, or at once with --initial-cluster-state=new",
+             a cluster {} s after its start, or now with --initial-cluster-state=new",
             (120 * config.election_timeout).as_secs()
         )),
         Step::Wait | Step::Ask(_) | Step::Refuse if !holders.is_empty() => Some(format!(
             "this member is empty, but there is a cluster at {holders}, so it bootstraps no new \
-             one: let it reach and join those members; if they were restored and wait for this \
-             one, restore it with the same options; if they are gone for good, start it again \
-             with an empty directory; to begin anew beside them, also give it another \
+             one: let it reach and join those members, with --initial-cluster-state=existing if \
+             they have an earlier version; if they were restored and wait for this one, restore it \
+             with the same options; if they are gone for good, start it again with an empty \
+             directory; to begin anew beside them, also give it another \
              --initial-cluster-token and --initial-cluster-state=new"
         )),
         Step::Wait if !ids.is_founder && ids.cluster != NO_CLUSTER => Some(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raft_runtime::start::CALL_INTERVAL;
 use raft_runtime::{NodeId, TcpConfig, TcpTransport};
 
 use crate::config::ids::MemberId;
@@ -27,6 +28,8 @@ pub(crate) fn transport(
         advertise: config.initial_advertise_peer_urls.first().map(Url::authority),
         // The largest command must fit into a frame, or nothing behind it is ever replicated.
         frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
+        // Every second attempt may go to a fallback address.
+        redial_max: CALL_INTERVAL * 2 / 5,
         ..TcpConfig::listening(first)
     });
     // The membership has only one address of each member, which some peers may be unable to reach.

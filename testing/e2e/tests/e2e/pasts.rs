@@ -4,8 +4,9 @@
 use std::fs;
 
 use raft_api::etcdserverpb as pb;
+use raft_runtime::{ClusterId, Identity, Incarnation, NodeId, Peer};
 use raft_storage::disk::RealDisk;
-use raft_storage::inspect;
+use raft_storage::{FileStorage, Storage as _, inspect};
 use raft_tests::{Cluster, Settings, ended, eventually, http, run};
 
 use crate::self_operation::{SECRET, start_spare, voters_are};
@@ -192,4 +193,73 @@ async fn an_empty_caller_with_a_wrong_peer_url_does_not_hold_up_the_first_start(
     cluster.kill(1).await;
     cluster.set_flags(1, &[]);
     cluster.restart(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_start_that_was_killed_after_it_wrote_its_ids_does_not_bind_the_next_one() {
+    let mut cluster = Cluster::prepare(Settings { members: 1, ..settings(&[]) });
+    let peer = Peer { node: NodeId::new(7).unwrap(), incarnation: Incarnation::new(1) };
+    let earlier = Identity { cluster: ClusterId::new(7), peer };
+    FileStorage::open(cluster.data_dir(0)).unwrap().initialize(earlier).unwrap();
+    cluster.restart(0).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_member_remembers_across_a_restart_that_its_cluster_exists() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    cluster.wipe(2);
+    cluster.launch(2);
+    cluster.log(2).wait_for(0, "so it bootstraps no new one").await;
+    cluster.kill_all().await;
+    cluster.set_flags(2, &[cluster.list_of(&[2])]);
+    cluster.launch(2);
+    cluster.log(2).wait_for(0, "has taken the ids of the cluster").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_member_bootstraps_no_second_cluster_without_auto_either() {
+    let mut cluster = grown(&[]).await;
+    let new = "--initial-cluster-state=new".to_owned();
+    cluster.kill_all().await;
+    cluster.wipe(0);
+    for member in 1..3 {
+        cluster.set_flags(member, std::slice::from_ref(&new));
+        cluster.launch(member);
+    }
+    has_the_key(&cluster, 1).await;
+    cluster.set_flags(0, &[cluster.list_of(&[0]), new]);
+    cluster.launch(0);
+    shows(&cluster, 0, "kind=\"not_admitted\"} 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_whose_flags_lack_the_token_keeps_empty_members_from_a_bootstrap() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill_all().await;
+    cluster.set_flags(0, &["--initial-cluster-token=etcd-cluster".to_owned()]);
+    cluster.launch(0);
+    for member in 1..3 {
+        cluster.wipe(member);
+        cluster.set_flags(member, &["--initial-cluster-state=new".to_owned()]);
+        shows(&cluster, 0, "raftd_voters 3").await;
+        cluster.launch(member);
+    }
+    shows(&cluster, 0, "kind=\"majority_empty\"} 1").await;
+    for member in 0..3 {
+        shows(&cluster, member, "raftd_failures_tolerated 0").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_added_joins_with_auto_and_without_the_token() {
+    let mut cluster = Cluster::start(Settings { members: 1, ..settings(&[]) }).await;
+    cluster.set_flags(1, &["--initial-cluster-token=etcd-cluster".to_owned()]);
+    cluster.launch(1);
+    cluster.log(1).wait_for(0, "another --initial-cluster-token").await;
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: false };
+    cluster.client(0).member_add(request).await.unwrap();
+    cluster.ready(1).await;
 }

@@ -46,7 +46,7 @@ impl Simulation {
         let cluster = ClusterId::new(u128::from(own.has_moved) << 8 | u128::from(own.listed));
         let ids = Ids { cluster, node, is_founder: node.get() <= own.listed };
         let timeout = Duration::from_nanos(self.parameters.election_max_ns());
-        Flags { ids, is_auto: true, timeout }
+        Flags { ids, is_auto: true, is_alone: own.listed == 1, timeout }
     }
 
     /// Finds the ids of a process that starts.
