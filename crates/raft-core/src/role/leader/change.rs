@@ -237,7 +237,7 @@ impl Leader {
     }
 
     /// Whether the leader may begin a change of its own.
-    fn may_change(&self, state: &ServerState) -> bool {
+    pub(super) fn may_change(&self, state: &ServerState) -> bool {
         // The target of a transfer has all entries. With one more, the other voters would refuse
         // it.
         self.transfer.is_none() && !state.is_changing() && state.commit_index() >= self.term_start

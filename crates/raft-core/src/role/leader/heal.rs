@@ -16,7 +16,8 @@ use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
 use crate::{
-    Change, ChangeRequest, Decision, EntryId, Healing, NodeId, Notice, Peer, Promotion, Time,
+    Change, ChangeRequest, Decision, EntryId, Healing, NodeId, Notice, Payload, Peer, Promotion,
+    Time,
 };
 
 /// What a leader remembers for its repairs.
@@ -56,6 +57,13 @@ impl Leader {
                 state.request_report(out, node, nonce);
             }
             self.healer.silent.insert(node, silence);
+        }
+        // Only a write shows a hung disk, and a change that counted on it would stop the group.
+        if self.healer.silent.len() > before.len()
+            && self.may_change(state)
+            && state.config.idle_interval().is_none()
+        {
+            self.append(state, Payload::no_op(), None);
         }
         let is_asked = |(node, silence): (&NodeId, &Silence)| silence.nonce.map(|_| *node);
         if !before.iter().filter_map(is_asked).eq(self.healer.silent.iter().filter_map(is_asked)) {

@@ -220,3 +220,12 @@ fn a_follower_that_connects_again_gets_the_report_again() {
     leader.report_again(n(2));
     assert_eq!(receivers(|out| leader.send_reports(&state, out)), [2]);
 }
+
+#[test]
+fn no_voter_is_readmitted_beside_a_disk_that_hung_while_nothing_was_written() {
+    let mut bench = Bench::new(group(3), &[], &[]);
+    let last = bench.run(1000).state.log.last().index;
+    (bench.silent, bench.hung) = (Vec::from([3]), Vec::from([2]));
+    assert!(!bench.run(5000).readmits(new_disk(3), &founder().report()));
+    assert_eq!(bench.state.log.last().index, last.next());
+}
