@@ -46,6 +46,12 @@ impl History {
         self.began_at
     }
 
+    /// The term and the random number of each of the newest leaders. Two logs have forked if their
+    /// numbers for one term differ.
+    pub fn leaders(&self) -> impl Iterator<Item = (Term, u32)> {
+        self.leaderships.iter().map(|leadership| (leadership.first.term, leadership.nonce))
+    }
+
     /// The history after one more leader has begun.
     pub(crate) fn continued_by(&self, leadership: Leadership) -> Self {
         let forgotten = (self.leaderships.len() + 1).saturating_sub(Self::LEADERSHIPS_MAX);
@@ -115,6 +121,7 @@ mod tests {
     fn a_term_that_was_used_twice_is_a_contradiction_although_all_entry_ids_match() {
         let [ours, theirs] = [6, 7].map(|nonce| history(&[(1, 1, 5), (9, 2, nonce)]));
         assert!(ours.contradicts(&theirs, id(3, 1)));
+        assert_eq!(ours.leaders().last(), Some((Term::new(2), 6)));
     }
 
     #[test]

@@ -115,9 +115,12 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .filter_map(|report| Some((report.node(), *report, report.log.as_ref().ok()?)))
         .filter(|(_, _, other)| log.is_comparable_with(other))
         .collect();
+    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
+    // A later term is worth nothing in a log that lacks a committed entry.
+    let rank = |log: &LogFacts| (log.last.index >= commit, log.last);
     let mut best = (own, log);
     for (_, report, log) in &logs {
-        if log.last > best.1.last {
+        if rank(log) > rank(best.1) {
             best = (*report, *log);
         }
     }
@@ -139,7 +142,7 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
     });
     Comparison {
         refusals,
-        commit: logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default(),
+        commit,
         last: log.last,
         shared: shared.collect(),
         loss: loss(&membership, &fates, &logs),
@@ -364,7 +367,8 @@ fn quorum_refused(
     if membership.has_quorum(has_reported) && !logs.iter().any(is_whole) && !is_running {
         return None;
     }
-    for (_, _, candidate) in logs {
+    // An old copy may be a quorum of the members that it knows.
+    for (_, _, candidate) in logs.iter().filter(|(_, _, log)| log.last.index >= commit) {
         let theirs = &candidate.membership;
         let votes = |node: NodeId| {
             logs.iter().any(|(of, report, log)| {

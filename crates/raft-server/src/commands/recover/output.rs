@@ -166,7 +166,8 @@ fn kept(found: &Comparison) -> String {
 fn lost(found: &Comparison) -> String {
     let why = match found.loss {
         Loss::Nothing => {
-            let text = "no acknowledged write: the lost members were not a majority";
+            let text = "no acknowledged write: the lost members were not a majority, provided \
+                        that no disk went back to an older copy";
             return text.to_owned();
         }
         Loss::Gone => "the lost members were a majority and may have acknowledged more",

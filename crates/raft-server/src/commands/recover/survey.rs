@@ -52,6 +52,8 @@ pub struct LogFacts {
     pub membership: Membership,
     /// The id of its history; `None` for a log of version 0.1.
     pub history: Option<u128>,
+    /// The random number of each recent leader, by term.
+    pub leaders: BTreeMap<Term, u32>,
     /// Whether the disk is known to lack entries that it acknowledged.
     pub is_set_back: bool,
     /// Whether the log has entries that its cluster has lost.
@@ -78,7 +80,17 @@ impl LogFacts {
     /// Whether index and term mean the same in both logs.
     pub fn is_comparable_with(&self, other: &Self) -> bool {
         let are_two = self.history.zip(other.history).is_some_and(|(ours, theirs)| ours != theirs);
-        !are_two && self.has_diverged == other.has_diverged
+        !are_two && self.has_diverged == other.has_diverged && !self.has_forked_from(other)
+    }
+
+    /// Whether the logs have two leaders in one term, or commits that cannot be in one log.
+    fn has_forked_from(&self, other: &Self) -> bool {
+        let differs = |(term, ours)| other.leaders.get(term).is_some_and(|theirs| theirs != ours);
+        let (low, high) = if self.commit <= other.commit { (self, other) } else { (other, self) };
+        let terms = |index| low.term_at(low.commit).zip(high.term_at(index));
+        self.leaders.iter().any(differs)
+            || terms(low.commit).is_some_and(|(low, high)| low != high)
+            || terms(high.commit).is_some_and(|(low, high)| low > high)
     }
 
     /// Whether the vote of this disk counts for a candidate with that log.
@@ -121,6 +133,7 @@ impl From<(Restored, SyncMode, bool)> for LogFacts {
             last: restored.last,
             runs: restored.terms,
             history: membership.history().map(|history| history.id().get()),
+            leaders: membership.history().iter().flat_map(|history| history.leaders()).collect(),
             is_set_back: note.is_set_back(),
             has_diverged: note.has_diverged(),
             // A report has only these parts, and has to equal the log that it was made from.
@@ -252,6 +265,7 @@ fn entry(id: EntryId) -> Value {
 
 fn log(log: &LogFacts) -> Value {
     let runs = log.runs.iter().map(|(index, term)| json!([index.get(), term.get()]));
+    let leaders = log.leaders.iter().map(|(term, number)| json!([term.get(), number]));
     json!({
         "term": log.term.get(),
         "vote": log.vote.map(|vote| format!("{:x}", vote.get())),
@@ -261,6 +275,7 @@ fn log(log: &LogFacts) -> Value {
         "runs": runs.collect::<Vec<_>>(),
         "membership": membership(&log.membership),
         "history": log.history.map(|id| format!("{id:032x}")),
+        "leaders": leaders.collect::<Vec<_>>(),
         "is_set_back": log.is_set_back,
         "has_diverged": log.has_diverged,
         "unsynced": log.unsynced,
@@ -297,6 +312,8 @@ fn take_entry(value: &Value) -> Option<EntryId> {
 
 fn take_log(value: &Value) -> Option<LogFacts> {
     let run = |run: &Value| Some((Index::new(run[0].as_u64()?), Term::new(run[1].as_u64()?)));
+    let leader = |it: &Value| Some((Term::new(it[0].as_u64()?), it[1].as_u64()?.try_into().ok()?));
+    let leaders = value["leaders"].as_array().into_iter().flatten();
     let vote = &value["vote"];
     let vote = if vote.is_null() { None } else { Some(node(vote)?) };
     let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -309,6 +326,7 @@ fn take_log(value: &Value) -> Option<LogFacts> {
         runs: value["runs"].as_array()?.iter().map(run).collect::<Option<_>>()?,
         membership: take_membership(&value["membership"])?,
         history: hex(&value["history"]),
+        leaders: leaders.map(leader).collect::<Option<_>>()?,
         is_set_back: value["is_set_back"] == true,
         has_diverged: value["has_diverged"] == true,
         unsynced: text(&value["unsynced"]),

@@ -518,3 +518,21 @@ fn a_server_that_cannot_be_identified_is_gone_only_if_the_operator_says_so() {
     assert!(probe_all(&at, &[node(2)].into(), &Protection::Plaintext).unwrap()[0].said.is_err());
     server.join().unwrap();
 }
+
+#[test]
+fn a_copy_from_before_the_growth_is_neither_a_quorum_nor_the_better_log() {
+    let own =
+        LogFacts { leaders: [(Term::new(2), 7)].into(), ..log(&[(1, 1), (4, 2)], 23, 23, FIVE) };
+    let refusals = |copy| {
+        let brought = Report::decode(&report(2, Ok(copy)).encode()).unwrap();
+        codes(&compared(&own, &[brought], &[], &[]))
+    };
+    assert_eq!(refusals(log(&[(1, 1)], 3, 3, &[2])), [""; 0]);
+    assert_eq!(refusals(log(&[(1, 1), (4, 3)], 4, 3, &[2])), [""; 0]);
+    assert_eq!(refusals(log(&[(1, 1), (4, 3)], 6, 6, &[2])), ["other-history"]);
+    let leaders = [(Term::new(2), 8)].into();
+    assert_eq!(
+        refusals(LogFacts { leaders, ..log(&[(1, 1), (4, 2)], 5, 5, &[2]) }),
+        ["other-history"]
+    );
+}
