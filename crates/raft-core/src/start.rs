@@ -32,7 +32,7 @@ pub const NO_CLUSTER: ClusterId = ClusterId::new(0);
 /// longest election timeouts. With the default of 2 s, that outlasts the usual caches of DNS.
 const UNREACHED_TIMEOUTS: u32 = 60;
 
-/// Members call a peer that is down at least once in this time, whatever their timeouts.
+/// Members of this version call a closed port of a peer at least once in this time.
 pub const CALL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the flags of a member say.
@@ -65,11 +65,14 @@ pub struct Answer {
 
 /// The result of one round of questions.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Survey {
     /// The peers that answered.
     pub answers: Vec<Answer>,
     /// Whether a peer has called that may have data and does not answer.
     pub has_silent_caller: bool,
+    /// Whether a call has lately failed in TLS, as when this machine has new certificates.
+    pub has_failed_call: bool,
     /// Whether a peer is silent that has answered with data and the token of the flags.
     pub has_silent_holder: bool,
     /// Whether the advertised address of the member leads to it.
@@ -148,8 +151,10 @@ impl Start {
         ids: Ids,
         survey: &Survey,
     ) -> Step {
-        if !ids.is_founder || survey.has_silent_holder || flags.is_auto && survey.has_silent_caller
-        {
+        // A member that does not reach itself may have made the failed call.
+        let is_called = survey.has_silent_caller
+            || flags.is_alone && survey.has_failed_call && survey.reaches_itself;
+        if !ids.is_founder || survey.has_silent_holder || is_called {
             return Step::Wait;
         }
         if survey.reaches_itself

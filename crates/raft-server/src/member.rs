@@ -11,6 +11,8 @@ mod cluster_flag;
 pub(crate) mod corruption_check;
 pub(crate) mod discovery;
 pub(crate) mod downgrade;
+#[cfg(test)]
+mod fixtures;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
 pub mod join;

@@ -63,14 +63,27 @@ fn a_single_member_waits_for_one_call_whatever_its_flags() {
 }
 
 #[test]
+fn a_failed_call_of_another_process_holds_up_a_single_member() {
+    let step = |is_alone, reaches_itself| {
+        let survey = Survey { has_failed_call: true, reaches_itself, ..Survey::default() };
+        steps(Flags { is_alone, ..AUTO }, &survey, [500, 999])[1]
+    };
+    assert_eq!(step(true, true), Step::Wait);
+    assert_eq!([step(true, false), step(false, true)], [Step::Bootstrap; 2]);
+}
+
+#[test]
 fn a_caller_with_data_forbids_a_bootstrap() {
     assert_eq!(decide(AUTO, Some(FOUNDER), &[caller(8, 2)]), (joiner(8, 2), Step::Wait));
     assert_eq!(decide(AUTO, Some(FOUNDER), &[caller(8, 0)]), (FOUNDER, ask(8)));
     assert_eq!(decide(AUTO, Some(FOUNDER), &[caller(OWN, 0)]), (FOUNDER, ask(OWN)));
     let silent = Survey { has_silent_caller: true, reaches_itself: true, ..Survey::default() };
     assert_eq!(steps(AUTO, &silent, [0, 999]), [Step::Wait; 2]);
-    assert_eq!(steps(NEW, &silent, [0]), [Step::Bootstrap]);
-    assert_eq!(steps(NEW, &Survey { has_silent_holder: true, ..silent }, [0]), [Step::Wait]);
+    assert_eq!(steps(NEW, &silent, [0]), [Step::Wait]);
+    assert_eq!(
+        steps(NEW, &Survey { has_silent_holder: true, ..Survey::default() }, [0]),
+        [Step::Wait]
+    );
 }
 
 #[test]

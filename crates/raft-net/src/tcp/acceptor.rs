@@ -144,6 +144,9 @@ pub(super) fn connected(local: &LocalNode, hello: &Hello, peer: &Peer) {
 }
 
 fn handshake_failed(local: &LocalNode, from: impl fmt::Display, error: &HandshakeError) {
+    if let Some(note) = local.others.on_caller.as_ref().filter(|_| error.is_tls_mismatch()) {
+        note(None);
+    }
     if let Some(fault) = error.fault() {
         local.acceptor_stats.lock().faults.add(fault);
     }
@@ -167,7 +170,7 @@ fn record_refusal(local: &LocalNode, hello: &Hello, from: impl fmt::Display, ref
         return;
     }
     if let Some(note) = local.others.on_caller.as_ref().filter(|_| !hello.address.is_empty()) {
-        note(hello.address.clone());
+        note(Some(hello.address.clone()));
     }
     local.warnings.warn(format_args!("{me} refused {dialer} at {from}: {refusal}"));
 }

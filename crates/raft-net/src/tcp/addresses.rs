@@ -15,15 +15,19 @@ pub(super) struct OtherAddresses {
     /// Addresses that belong to one node.
     pub(super) of_node: Option<Arc<dyn Fn(NodeId) -> Vec<String> + Send + Sync>>,
     /// Gets the address of each node that calls for another cluster or another node.
-    pub(super) on_caller: Option<Arc<dyn Fn(String) + Send + Sync>>,
+    pub(super) on_caller: Option<Arc<dyn Fn(Option<String>) + Send + Sync>>,
 }
 
 impl TcpTransport {
     /// Passes on the advertised address of each node that calls for another cluster or another
-    /// node. An empty node learns from such calls that its ids are outdated.
+    /// node, and `None` if its TLS does not fit. An empty node learns from such calls that a
+    /// cluster exists.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_refused_callers(mut self, note: impl Fn(String) + Send + Sync + 'static) -> Self {
+    pub fn with_refused_callers(
+        mut self,
+        note: impl Fn(Option<String>) + Send + Sync + 'static,
+    ) -> Self {
         self.others.on_caller = Some(Arc::new(note));
         self
     }

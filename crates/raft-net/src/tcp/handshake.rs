@@ -46,6 +46,16 @@ pub(super) enum HandshakeError {
 }
 
 impl HandshakeError {
+    /// Whether the other end may be a node with other settings of TLS.
+    pub(super) fn is_tls_mismatch(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if let Self::Tls(error) = self {
+            use crate::tls::TlsError::{Plaintext, Rejected, Untrusted};
+            return matches!(error, Plaintext | Untrusted { .. } | Rejected { .. });
+        }
+        matches!(self, Self::Encrypted)
+    }
+
     /// Whether it timed out: the path may drop large packets.
     pub(super) fn is_silence(&self) -> bool {
         #[cfg(feature = "tls")]

@@ -43,7 +43,7 @@ use crate::member::marker::{self, Marker};
 use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
-use crate::member::start::Starter;
+use crate::member::start::{Starter, allow_after_calls};
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
 use crate::member::writes::OVERLAP_VERSION;
@@ -95,7 +95,7 @@ async fn run_node(
     let keyring = keyring.map_err(ServeError::Keyring)?;
     let backups = config.backups.as_ref().map(Backups::open).transpose();
     let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
-    let Identified { storage, identity, is_empty } = tokio::select! {
+    let Identified { storage, identity, is_empty, is_restored_alone } = tokio::select! {
         biased;
         found = identify(&mut config, starter, opened) => found?,
         () = &mut stop => return Ok(End::Stopped),
@@ -107,13 +107,17 @@ async fn run_node(
     let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
-    let raft = if is_held { raft.with_founding(Founding::OnRequest) } else { raft };
+    let raft =
+        if is_held || is_restored_alone { raft.with_founding(Founding::OnRequest) } else { raft };
     let loading = Loading::begin();
     let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
     store_name(&member.config);
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, unseen.is_some());
+    if is_restored_alone {
+        background.spawn(allow_after_calls(Arc::clone(&member)));
+    }
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
     let raft = member.raft.clone();
     let ended = tokio::select! {

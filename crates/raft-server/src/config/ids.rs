@@ -9,6 +9,9 @@ use std::sync::Arc;
 use raft_runtime::Identity;
 use sha1::{Digest, Sha1};
 
+/// The token of a member whose flags have none.
+pub(crate) const DEFAULT_TOKEN: &str = "etcd-cluster";
+
 /// The id of a member in the API; the node id of its Raft node. Shown in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemberId(u64);

@@ -41,7 +41,8 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
     );
     let ports = ports(&mut parsed, &data_dir, &addresses, &initial_cluster);
     warnings.extend(tls::warnings(&ports, &addresses.listen_peer));
-    let initial_cluster_token = parsed.text("initial-cluster-token").unwrap_or("etcd-cluster");
+    let initial_cluster_token =
+        parsed.text("initial-cluster-token").unwrap_or(super::ids::DEFAULT_TOKEN);
     let initial_cluster_token = initial_cluster_token.to_owned();
     let preferred_leaders =
         preferred_leaders(&mut parsed, &initial_cluster, &initial_cluster_token);

@@ -33,7 +33,7 @@ pub(crate) async fn must_be_original(
     membership: &Membership,
 ) -> Result<(), JoinError> {
     let (mut peers, _) = survey(config, other_address(config, disk, membership), true).await;
-    peers.retain(|_, peer| peer.identity == disk && peer.answer.is_some() && !peer.is(process));
+    peers.retain(|_, peer| peer.identity == disk && peer.is_other_than(process));
     peers.into_keys().next().map_or(Ok(()), |address| Err(JoinError::Cloned { address }))
 }
 
@@ -58,5 +58,27 @@ pub(crate) fn store_name(config: &Config) {
         let file =
             fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
         _ = file.and_then(|mut file| file.write_all(config.name.as_bytes()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::fixtures::*;
+
+    #[test]
+    fn a_disk_is_refused_under_another_name_at_another_address_unless_it_has_no_peers() {
+        let starts = |name: &str, list, known| {
+            let dir = tempfile::tempdir().unwrap();
+            let config = Config { data_dir: dir.path().to_owned(), ..config("new", list) };
+            store_name(&Config { name: name.to_owned(), ..config.clone() });
+            must_have_its_name(&config, identity(1, 9), &members(known)).is_ok()
+        };
+        let moved = &[(1, "x:1"), (2, "a:1")][..];
+        assert!(
+            starts("b", TWO, moved) && starts("", TWO, moved) && starts("x", TWO, &[(1, "b:1")])
+        );
+        assert!(!starts("x", ALONE, moved) && !starts("x", TWO, &moved[..1]));
+        assert!(starts("x", ALONE, &moved[..1]));
     }
 }

@@ -21,12 +21,22 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Sets the initial members to those of the records. With `auto`, a member without a record joins
 /// them.
 pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result<(), JoinError> {
+    let lookup =
+        || async { Ok(srv_urls("etcd-server", &records.name, &records.domain).await?.urls) };
+    discover_with(config, records, lookup).await
+}
+
+async fn discover_with<F: Future<Output = Result<Vec<String>, String>>>(
+    config: &mut Config,
+    records: &Discovery,
+    lookup: impl Fn() -> F,
+) -> Result<(), JoinError> {
     let (began, mut logged) = (Instant::now(), String::new());
     loop {
-        let cause = match srv_urls("etcd-server", &records.name, &records.domain).await {
-            Ok(found) => match adopt(config, &found.urls, began.elapsed() < NAME_TIME_MAX).await {
+        let cause = match lookup().await {
+            Ok(found) => match adopt(config, &found, began.elapsed() < NAME_TIME_MAX).await {
                 Ok(()) => {
-                    let members = found.urls.join(",");
+                    let members = found.join(",");
                     tracing::info!(members, "found the initial members in SRV records");
                     return Ok(());
                 }
@@ -52,8 +62,12 @@ pub(super) async fn has_new_records(config: &Config) -> bool {
     let Ok(found) = srv_urls("etcd-server", &records.name, &records.domain).await else {
         return false;
     };
+    has_new_member(config, &found.urls).await
+}
+
+async fn has_new_member(config: &Config, found: &[String]) -> bool {
     let mut now = config.clone();
-    adopt(&mut now, &found.urls, false).await.is_ok()
+    adopt(&mut now, found, false).await.is_ok()
         && now.initial_cluster.keys().any(|name| !config.initial_cluster.contains_key(name))
 }
 
@@ -127,6 +141,33 @@ mod tests {
         let mut config = Config::parse(&flags.map(str::to_owned), &[]).unwrap();
         let records: Vec<String> = records.iter().map(ToString::to_string).collect();
         adopt(&mut config, &records, true).await.map(|()| config)
+    }
+
+    #[tokio::test]
+    async fn only_a_further_record_is_new_and_not_a_missing_one_or_another_case() {
+        let known = ["http://127.0.0.1:1", "http://b:2", "http://c:2"];
+        let config = adopted("--initial-cluster-state=auto", &known).await.unwrap();
+        for (record, is_new) in [("http://B:2", false), ("http://d:2", true)] {
+            assert_eq!(
+                has_new_member(&config, &[known[0], record].map(str::to_owned)).await,
+                is_new
+            );
+        }
+        assert!(!has_new_records(&Config { discovery: None, ..config }).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_waits_briefly_for_a_dead_target_and_longer_for_any_record() {
+        // The resolver refuses so long a label without asking a server.
+        let dead = vec![format!("http://{}.invalid:1", "x".repeat(70))];
+        let mut config = adopted("--initial-cluster-state=auto", &["http://b:2"]).await.unwrap();
+        let records = config.discovery.clone().unwrap();
+        for (found, seconds) in [(Ok(dead), 15..30), (Err("none".to_owned()), 121..122)] {
+            let began = Instant::now();
+            let result = discover_with(&mut config, &records, || async { found.clone() }).await;
+            assert_eq!(result.is_ok(), found.is_ok());
+            assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+        }
     }
 
     /// A target is not even looked up unless it has the port of this member.

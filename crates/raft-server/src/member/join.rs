@@ -15,12 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::{
-    ClusterId, Identity, Membership, Protection, RefusalCode, Restored, probe, wanted_node_at_any,
+    ClusterId, Identity, Membership, Protection, Restored, probe, wanted_node_at_any,
 };
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::clock;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
 use crate::member::survey::{Peer, survey};
@@ -250,9 +249,7 @@ async fn learn_member(
     let wanted = async {
         loop {
             match wanted_node_at_any(&listen, &config.ports.peers, cluster).await {
-                // A member that is behind still looks here for one that has moved away.
-                Ok(node) if must_be_free(node.get().into(), found).is_err() => {}
-                Ok(node) if node.get() != guess.get() && others.contains(&node.get()) => {}
+                Ok(node) if is_of_another(node.get(), guess, &others, found) => {}
                 wanted => return wanted,
             }
         }
@@ -268,6 +265,11 @@ async fn learn_member(
     }
 }
 
+/// Whether a call is for another member. One that is behind still looks here for one that has moved.
+fn is_of_another(wanted: u64, guess: MemberId, others: &[u64], found: &Found) -> bool {
+    must_be_free(wanted.into(), found).is_err() || wanted != guess.get() && others.contains(&wanted)
+}
+
 /// Asks the other listed members for their cluster, and retries up to a time limit. Also returns
 /// their answers, and how long the slowest round of probes took.
 async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), JoinError> {
@@ -275,11 +277,11 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
     if addresses.is_empty() {
         return Err(JoinError::Alone);
     }
-    let began = clock::now();
-    let mut logged_at: Option<std::time::Instant> = None;
+    let began = Instant::now();
+    let mut logged_at: Option<Instant> = None;
     let mut slowest = Duration::ZERO;
     loop {
-        let asked = clock::now();
+        let asked = Instant::now();
         let (mut found, mut last) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         slowest = slowest.max(asked.elapsed());
         let (peers, _) = survey(config, found.clone().into_keys(), false).await;
@@ -298,7 +300,7 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
             return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });
         }
         if logged_at.is_none_or(|logged_at| logged_at.elapsed() > LEARN_LOG_INTERVAL) {
-            logged_at = Some(clock::now());
+            logged_at = Some(Instant::now());
             tracing::info!(
                 answers = last.join("; "),
                 "asking the members of --initial-cluster which cluster to join"
@@ -383,15 +385,6 @@ pub async fn wait_to_be_added(member: &Arc<Member>) {
         {
             continue;
         }
-        let refused = member.raft.metrics().network().refused.into_values();
-        let wrong = refused.map(|count| count.last).find(|it| it.code == RefusalCode::WrongNode);
-        if let Some(refusal) = wrong {
-            tracing::error!(
-                refusal = refusal.sentence,
-                "this member was started before it was added, and the cluster gave it another id: \
-                 stop it, move its data directory away, and start it again"
-            );
-        }
         let config = &member.config;
         let urls: Vec<String> =
             config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
@@ -435,32 +428,12 @@ const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
-    use raft_runtime::{Incarnation, NodeId, Peer};
-
     use super::*;
-
-    fn config(state: &str, cluster: &str) -> Config {
-        let arguments = [
-            "--name=b".to_owned(),
-            "--initial-advertise-peer-urls=http://b:1".to_owned(),
-            format!("--initial-cluster={cluster}"),
-            format!("--initial-cluster-state={state}"),
-        ];
-        Config::parse(&arguments, &[]).unwrap()
-    }
-
-    fn identity(node: u64, cluster: u128) -> Identity {
-        let peer = Peer { node: NodeId::new(node).unwrap(), incarnation: Incarnation::new(1) };
-        Identity { cluster: ClusterId::new(cluster), peer }
-    }
+    use crate::member::fixtures::*;
 
     /// A disk with these members at these addresses.
-    fn restored(members: &[(u64, &'static str)]) -> Restored {
-        let member = |(node, address): &(u64, &'static str)| {
-            let member = raft_runtime::Member { address: (*address).into(), incarnation: None };
-            (NodeId::new(*node).unwrap(), member)
-        };
-        let created = Some(Membership::bootstrap(members.iter().map(member).collect()));
+    fn restored(known: &[(u64, &'static str)]) -> Restored {
+        let created = Some(members(known));
         Restored { created, ..Restored::default() }
     }
 
@@ -494,6 +467,43 @@ mod tests {
             assert_ne!(of("new").member.get(), 77, "{members:?}");
             assert_eq!(of("existing").member.get(), 77, "members may exchange their addresses");
         }
+    }
+
+    #[test]
+    fn the_disk_of_a_listed_member_starts_here_only_if_that_member_has_moved_here() {
+        let config = config("new", TWO);
+        let keeps = |owner: MemberId, address| {
+            let disk = restored(&[(owner.get(), address)]);
+            MemberIdentity::of_disk(&config, identity(owner.get(), 9), &disk).cluster.get() == 9
+        };
+        let other = config.initial_member_ids()["a"];
+        assert!(keeps(other, "b:1") && !keeps(other, "x:1") && keeps(config.member_id(), "x:1"));
+    }
+
+    #[test]
+    fn only_a_listed_member_without_existing_is_a_founder() {
+        let flags = [("new", TWO), ("existing", TWO), ("auto", "a=http://a:1")];
+        let ids = flags.map(|(state, list)| MemberIdentity::of_flags(&config(state, list)));
+        assert_eq!(ids.map(|ids| ids.is_founder), [true, false, false]);
+        assert_eq!(ids[0].cluster_id(), config("new", TWO).cluster_id());
+    }
+
+    #[test]
+    fn a_call_for_a_known_member_gives_no_id() {
+        let found = [("a:1".to_owned(), identity(1, 9))].into();
+        let is_other = |wanted| is_of_another(wanted, 3.into(), &[2, 3], &found);
+        assert_eq!([1, 2, 3, 4].map(is_other), [true, true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_search_for_a_silent_cluster_ends_after_two_minutes() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let config =
+            config("existing", &format!("a=http://{},{ALONE}", silent.local_addr().unwrap()));
+        let began = Instant::now();
+        let error = MemberIdentity::learned(&config).await.unwrap_err().to_string();
+        assert!(began.elapsed() > LEARN_TIME_MAX && error.contains("a at 127.0.0.1"), "{error}");
+        assert!(!has_running_peer(&config).await);
     }
 
     /// All members that answer must be in one cluster, and none may have the id of this one.

@@ -289,7 +289,10 @@ impl Member {
             Kind::Add(add) => {
                 let urls = peer_urls(&add.peer_urls)?;
                 self.check_urls(&urls, membership, None)?;
-                let id = self.free_id(membership, &urls).ok_or(EtcdError::MemberExist)?;
+                let id = self
+                    .join_rules(membership.clone())
+                    .free_id(&urls)
+                    .ok_or(EtcdError::MemberExist)?;
                 let promotion = match (add.promotion(), add.replaces) {
                     (_, old @ 1..) => Promotion::Replaces(node(old)?),
                     (own::Promotion::Automatic, 0) => Promotion::Automatic,

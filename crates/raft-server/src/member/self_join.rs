@@ -6,6 +6,10 @@
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` deletes the announcement.
 
+mod rules;
+#[cfg(test)]
+mod tests;
+
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -14,14 +18,14 @@ use raft_api::etcdserverpb as pb;
 use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_runtime::{
-    Change, ChangeRequest, ClusterId, Membership, NodeId, Promotion, Protection, Tls, Trouble,
-    Trust, request_as_guest,
+    Change, ChangeRequest, ClusterId, Membership, NodeId, Promotion, Trouble, request_as_guest,
 };
 use tokio::time::{sleep, timeout};
 
+use self::rules::Rules;
+use super::Member;
 use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
-use super::{Member, transport};
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
 use crate::store::proposer::{partly_applied, write_refused};
@@ -83,6 +87,11 @@ fn signed(cluster: ClusterId, member: &pb::Member) -> Vec<u8> {
 }
 
 impl Request {
+    /// Another cluster may still list the address of an empty member, which is no reason to wait.
+    const fn is_worth_a_survey(&self, has_token: bool) -> bool {
+        self.is_lookup && (has_token || !self.has_data)
+    }
+
     fn lookup(config: &Config) -> Self {
         Self { is_lookup: true, flags_id: 0, ..Self::new(config, config.member_id()) }
     }
@@ -156,12 +165,11 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
     loop {
         sleep(ASK_INTERVAL).await;
         let (membership, troubles) = (member.raft.membership().await, member.raft.troubles());
-        let seems_out = |it: &Trouble| matches!(it, Trouble::Removed | Trouble::NotAdmitted { .. });
         let is_listed = membership.members().contains_key(&member.raft.id());
         if is_listed && member.raft.leader().is_some() {
             return;
         }
-        if is_listed && troubles.is_empty() || !troubles.iter().all(seems_out) {
+        if !seems_left_out(is_listed, &troubles) {
             continue;
         }
         let mut addresses = other_addresses(config);
@@ -176,6 +184,12 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
             log_refusals(reasons, &mut logged);
         }
     }
+}
+
+/// Whether a member without a leader may have to be added, and has no trouble that forbids it.
+fn seems_left_out(is_listed: bool, troubles: &[Trouble]) -> bool {
+    let is_out = |it: &Trouble| matches!(it, Trouble::Removed | Trouble::NotAdmitted { .. });
+    (!is_listed || !troubles.is_empty()) && troubles.iter().all(is_out)
 }
 
 /// Logs why this member is not added, unless that is the same as the last time.
@@ -207,6 +221,11 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
 }
 
 impl Member {
+    pub(super) fn join_rules(&self, membership: Membership) -> Rules<'_> {
+        let Self { config, announced, raft_cluster, .. } = self;
+        Rules { config, own_id: self.id(), raft_cluster: *raft_cluster, membership, announced }
+    }
+
     /// Adds a member, unless it is one. Returns its id.
     async fn admit(&self, request: &Request) -> Result<Answer, String> {
         let new = &request.member;
@@ -215,34 +234,38 @@ impl Member {
         let (Some(first), Some(node)) = (urls.first(), NodeId::new(new.id)) else {
             return Err("the request has no id or no peer URL".to_owned());
         };
-        let has_token = self.has_token(request, &urls, &self.raft.membership().await);
-        // Another cluster may still list this address, which is no reason to wait.
-        if request.is_lookup && self.is_empty() && (has_token || !request.has_data) {
+        let rules = self.join_rules(self.raft.membership().await);
+        let has_token = rules.has_token(request, &urls);
+        if self.is_empty() && request.is_worth_a_survey(has_token) {
             self.process.note_caller(first.authority(), Some(request.has_data));
         }
         if !has_token {
             return Err("the cluster has another --initial-cluster-token".to_owned());
         }
         if request.is_lookup {
-            return self.answer_lookup(new, &urls).await;
+            if self.leader() != 0 {
+                // The membership may just have changed. Without a quorum, the known one has to do.
+                _ = timeout(LOOKUP_TIME_MAX / 4, self.log.linearizable()).await;
+            }
+            return self.join_rules(self.raft.membership().await).answer_lookup(new, &urls);
         }
         // A member that has lost its disk gets its id without a quorum, so that it can start and
         // the others see that it is empty.
-        if let Some(answer) = self.listed(&self.raft.membership().await, new) {
+        if let Some(answer) = rules.listed(new) {
             return Ok(answer);
         }
         let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
-        let proof = self.check_proof(request).inspect_err(|cause| {
+        let proof = rules.check_proof(request).inspect_err(|cause| {
             self.decisions.record(format!("not adding a member at {first}: {cause}"));
         })?;
         let failed =
             |error: &dyn std::fmt::Display| format!("the cluster cannot add it now: {error}");
         self.log.linearizable().await.map_err(|status| failed(&status.message()))?;
-        let membership = self.raft.membership().await;
-        if let Some(answer) = self.listed(&membership, new) {
+        let rules = self.join_rules(self.raft.membership().await);
+        if let Some(answer) = rules.listed(new) {
             return Ok(answer);
         }
-        if !self.former_members(&membership, new).is_empty() {
+        if !rules.former_members(new).is_empty() {
             self.decisions.record(format!("not adding {name} at {peer_urls}: it was removed"));
             return Err(format!(
                 "it was removed from the cluster; to bring it back, run raftctl member add {name} \
@@ -253,7 +276,7 @@ impl Member {
         // The change fails if the member was added and removed since the check above.
         let add = ChangeRequest::new([Change::AddLearner { node, address, promotion }]);
         self.raft
-            .reconfigure(add.with_expected(membership.id()))
+            .reconfigure(add.with_expected(rules.membership.id()))
             .await
             .map_err(|it| failed(&it))?;
         self.decisions
@@ -263,105 +286,11 @@ impl Member {
         Ok(Answer { id: new.id, ..Answer::default() })
     }
 
-    /// Whether the token of the asking member fits this cluster. `member add` prints no token, so
-    /// the flags of this member, or of one that was just added, may lack it.
-    fn has_token(&self, request: &Request, urls: &[Url], membership: &Membership) -> bool {
-        let flags_id = if request.is_lookup { request.member.id } else { request.flags_id };
-        let member = |id| membership.members().get(&NodeId::new(id)?);
-        let listed = self.listed(membership, &request.member).and_then(|it| member(it.id));
-        MemberId::of(urls, &self.config.initial_cluster_token).get() == flags_id
-            || member(flags_id).is_some()
-            || !request.is_lookup && listed.is_some_and(|it| it.incarnation.is_none())
-    }
-
-    /// Checks that a new member belongs, and returns how it has shown that.
-    fn check_proof(&self, request: &Request) -> Result<&'static str, String> {
-        let config = &self.config;
-        let is_verified =
-            matches!(config.ports.peers, Protection::Tls(Tls { trust: Trust::SignedBy(_), .. }));
-        let message = signed(self.raft_cluster, &request.member);
-        let refusal = match &config.join_secret {
-            _ if config.initial_cluster_state != ClusterState::Auto => {
-                "the cluster does not run with --initial-cluster-state=auto"
-            }
-            Some(secret) if secret.has_signed(&message, &request.proof) => {
-                return Ok("the join secret");
-            }
-            Some(_) => "it lacks the --join-secret of the cluster",
-            None if is_verified => match config.ports.takes_clients_for_peers() {
-                Ok(false) => return Ok("a peer certificate"),
-                Ok(true) => "clients and peers share a CA, and the cluster has no --join-secret",
-                Err(_) => "the member that was asked cannot read its CA files",
-            },
-            None => "the cluster has neither --join-secret nor --peer-trusted-ca-file",
-        };
-        let pb::Member { name, peer_urls, .. } = &request.member;
-        let command = format!("raftctl member add {name} --peer-urls={}", peer_urls.join(","));
-        Err(format!("{refusal}; correct that, or run {command}"))
-    }
-
-    /// The id that a member has, or else the one that `member add` would give it.
-    async fn answer_lookup(&self, new: &pb::Member, urls: &[Url]) -> Result<Answer, String> {
-        if self.leader() != 0 {
-            // The membership may just have changed. Without a quorum, the known one has to do.
-            _ = timeout(LOOKUP_TIME_MAX / 4, self.log.linearizable()).await;
-        }
-        let membership = self.raft.membership().await;
-        if membership.members().is_empty() {
-            return Err("this member knows no members yet".to_owned());
-        }
-        let listed = self.listed(&membership, new).filter(|listed| !listed.is_taken);
-        let is_guess = listed.is_none();
-        let others = membership.members().keys().map(|node| node.get());
-        let is_other =
-            |id: &u64| self.announced.get(*id).is_some_and(|known| known.name != new.name);
-        let id = listed.map(|listed| listed.id).or_else(|| self.free_id(&membership, urls));
-        Ok(Answer {
-            id: id.ok_or("other members have all ids for its peer URLs")?,
-            is_guess,
-            others: others.filter(is_other).collect(),
-            ..Answer::default()
-        })
-    }
-
-    /// The first id for these peer URLs that no member has.
-    pub(super) fn free_id(&self, membership: &Membership, urls: &[Url]) -> Option<u64> {
-        let mut ids = ids_at(urls, &self.config.initial_cluster_token).map(MemberId::get);
-        ids.find(|id| membership.members().keys().all(|node| node.get() != *id))
-    }
-
-    /// The id of the member that has one of these peer URLs, or else this id.
-    fn listed(&self, membership: &Membership, new: &pb::Member) -> Option<Answer> {
-        let urls: Vec<Url> = new.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        let addresses = transport::addresses(&urls);
-        let mut members = membership.members().iter();
-        if let Some((node, _)) = members.find(|(_, it)| {
-            addresses.iter().any(|own| it.address.eq_ignore_ascii_case(own.as_bytes()))
-        }) {
-            return Some(Answer { id: node.get(), ..Answer::default() });
-        }
-        membership.members().get(&NodeId::new(new.id)?)?;
-        // Under the same name it is the member itself, whose flags do not have its new URLs.
-        let is_taken = self.announced.get(new.id).is_some_and(|known| known.name != new.name);
-        Some(Answer { id: new.id, is_taken, ..Answer::default() })
-    }
-
-    /// The ids of the removed members that had this id or one of these peer URLs.
-    fn former_members(&self, membership: &Membership, new: &pb::Member) -> Vec<u64> {
-        self.announced.ids_where(|old| {
-            let is_same =
-                old.id == new.id || old.peer_urls.iter().any(|url| new.peer_urls.contains(url));
-            is_same
-                && !old.is_learner
-                && membership.members().keys().all(|node| node.get() != old.id)
-        })
-    }
-
     /// Forgets that a member was removed, so that it may join again by itself.
     pub(crate) async fn forget(&self, id: u64) -> Result<(), Status> {
         self.log.linearizable().await.map_err(partly_applied)?;
         let removed = self.announced.get(id).unwrap_or_default();
-        for id in self.former_members(&self.raft.membership().await, &removed) {
+        for id in self.join_rules(self.raft.membership().await).former_members(&removed) {
             let clearing = pb::Member { id, is_learner: true, ..pb::Member::default() };
             let cleared = self.raft.propose(announcement(&clearing)).await;
             cleared.map_err(|error| partly_applied(write_refused(&error)))?;

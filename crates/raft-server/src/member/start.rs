@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use raft_runtime::start::{Answer, CALL_INTERVAL, Flags, Ids, NO_CLUSTER, Start, Step, Survey};
 use raft_runtime::{ClusterId, NodeId};
@@ -17,6 +17,15 @@ use super::survey::{Peer, Process, survey};
 use super::{Member, transport};
 use crate::clock;
 use crate::config::{ClusterState, Config};
+
+/// A call that failed in TLS counts for this long. Members of every version call again sooner.
+const FAILED_CALL_TIME: Duration = Duration::from_secs(5);
+
+/// Lets a restored single member begin once its cluster, if that has grown, has had time to call.
+pub(crate) async fn allow_after_calls(member: Arc<Member>) {
+    sleep(CALL_INTERVAL).await;
+    member.raft.allow_founding();
+}
 
 /// The decisions of this process.
 pub(crate) struct Starter {
@@ -68,9 +77,7 @@ impl Starter {
         while member.is_empty() {
             let has_other_list = has_new_records(config).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
-            // A node cannot take its permission back, and a majority needs it from its start.
-            let is_unanimous = config.healing.is_some() || config.initial_cluster.len() == 1;
-            let has_other_rule = is_allowed != self.is_clear && (is_allowed || !is_unanimous);
+            let has_other_rule = needs_other_rule(config, is_allowed, self.is_clear);
             if (has_other_list || decided != identity || has_other_rule) && member.is_empty() {
                 return Ok(());
             }
@@ -136,7 +143,7 @@ impl Starter {
         self.is_clear = step == Step::Bootstrap;
         log_refusals(reasons, &mut self.logged);
         *self.process.objection.lock() =
-            objection(config, ids, step, holders.keys().chain(&silent));
+            objection(config, ids, step, &seen, holders.keys().chain(&silent));
         Ok((ids.into(), step))
     }
 
@@ -156,6 +163,11 @@ impl Starter {
         let mut seen = Survey {
             answers: Vec::new(),
             has_silent_caller: !silent.is_empty(),
+            has_failed_call: self
+                .process
+                .tls_failed_at
+                .lock()
+                .is_some_and(|at| at.elapsed() < FAILED_CALL_TIME),
             has_silent_holder: !self.holders.is_empty(),
             reaches_itself: peers.values().any(|peer| peer.is(&self.process)),
         };
@@ -181,6 +193,12 @@ impl Starter {
         }
         silent
     }
+}
+
+/// A node cannot take its permission to bootstrap back, and a majority needs it from its start.
+fn needs_other_rule(config: &Config, was_allowed: bool, is_allowed: bool) -> bool {
+    let is_unanimous = config.healing.is_some() || config.initial_cluster.len() == 1;
+    was_allowed != is_allowed && (was_allowed || !is_unanimous)
 }
 
 /// The answer of a peer to a member that runs under the id `own`.
@@ -211,6 +229,7 @@ fn objection<'a>(
     config: &Config,
     ids: Ids,
     step: Step,
+    seen: &Survey,
     holders: impl Iterator<Item = &'a String>,
 ) -> Option<String> {
     let holders = holders.cloned().collect::<Vec<_>>().join(", ");
@@ -234,6 +253,11 @@ fn objection<'a>(
              start its members; if it is gone for good, start this one with an empty directory",
             ids.cluster
         )),
+        Step::Wait if seen.has_failed_call => Some(
+            "this member is empty, and calls at its peer port fail in TLS, so it bootstraps no new \
+             cluster: give it the certificates of the cluster that calls, or stop the callers, \
+             which the log names".to_owned()
+        ),
         Step::WaitForAddress | Step::Wait | Step::Ask(_) | Step::Refuse | Step::Bootstrap => None,
     }
 }
@@ -250,3 +274,6 @@ impl From<Ids> for MemberIdentity {
         Self { member: node.get().into(), cluster, is_founder }
     }
 }
+
+#[cfg(test)]
+mod tests;

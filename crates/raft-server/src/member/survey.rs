@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use raft_api::prost::Message as _;
@@ -24,6 +25,8 @@ pub(crate) struct Process {
     pub(super) number: u64,
     /// The address of each caller, and whether it may have data.
     pub(super) callers: Mutex<BTreeMap<String, bool>>,
+    /// When the TLS of a caller last failed, which hides its address.
+    pub(super) tls_failed_at: Mutex<Option<Instant>>,
     /// Why this empty member bootstraps no cluster, if its survey is the reason.
     pub(super) objection: Mutex<Option<String>>,
 }
@@ -31,7 +34,12 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn new() -> Arc<Self> {
         let number = RandomState::new().hash_one(()) | 1;
-        Arc::new(Self { number, callers: Mutex::default(), objection: Mutex::default() })
+        Arc::new(Self {
+            number,
+            callers: Mutex::default(),
+            tls_failed_at: Mutex::default(),
+            objection: Mutex::default(),
+        })
     }
 
     /// Notes a caller, and whether it has data if it says so.
@@ -59,6 +67,11 @@ impl Peer {
 
     pub(super) fn is(&self, process: &Process) -> bool {
         self.answer.as_ref().is_some_and(|answer| answer.process == process.number)
+    }
+
+    /// Whether it is certainly another process, which version 0.1 does not show.
+    pub(super) fn is_other_than(&self, process: &Process) -> bool {
+        self.answer.is_some() && !self.is(process)
     }
 }
 

@@ -40,7 +40,10 @@ pub(crate) fn transport(
         .with_guest_handler(Arc::new(move |request| {
             Box::pin(answer(Arc::clone(&doorkeeper), request))
         }))
-        .with_refused_callers(move |address| process.note_caller(address, None))
+        .with_refused_callers(move |address| match address {
+            Some(address) => process.note_caller(address, None),
+            None => *process.tls_failed_at.lock() = Some(crate::clock::now()),
+        })
         .with_listen_addresses(listen.collect())
         .with_fallback_addresses(
             config.initial_cluster.values().flatten().map(Url::authority).collect(),

@@ -5,9 +5,10 @@ use std::fs;
 
 use raft_api::etcdserverpb as pb;
 use raft_runtime::{ClusterId, Identity, Incarnation, NodeId, Peer};
+use raft_server::tls::{AUTHORITY, found, node};
 use raft_storage::disk::RealDisk;
 use raft_storage::{FileStorage, Storage as _, inspect};
-use raft_tests::{Cluster, Settings, ended, eventually, http, run};
+use raft_tests::{Cluster, Settings, ended, eventually, http, raftctl, run};
 
 use crate::self_operation::{SECRET, start_spare, voters_are};
 
@@ -262,4 +263,54 @@ async fn a_member_that_was_added_joins_with_auto_and_without_the_token() {
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: false };
     cluster.client(0).member_add(request).await.unwrap();
     cluster.ready(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_member_bootstraps_nothing_while_its_new_certificates_fail_the_others() {
+    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    for dir in [&old, &new] {
+        found(dir.path(), &["127.0.0.1".to_owned()], 1).unwrap();
+    }
+    let mut cluster =
+        Cluster::start(Settings { certificates: Some(old.path().to_owned()), ..settings(&[]) })
+            .await;
+    cluster.kill(0).await;
+    cluster.wipe(0);
+    let own = node(new.path());
+    let flags = [
+        cluster.list_of(&[0]),
+        format!("--peer-cert-file={}", own.certificate.display()),
+        format!("--peer-key-file={}", own.key.display()),
+        format!("--peer-trusted-ca-file={}", new.path().join(AUTHORITY).display()),
+    ];
+    cluster.set_flags(0, &flags);
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "calls at its peer port fail in TLS").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_began() {
+    let mut cluster = Cluster::start(Settings { members: 1, spares: 2, ..settings(&[]) }).await;
+    let file = cluster.dir().join("backup").display().to_string();
+    let mut save = tokio::process::Command::new(raftctl());
+    save.args(["--endpoints", &cluster.url(0), "snapshot", "save", &file]);
+    assert!(save.output().await.unwrap().status.success());
+    let mut flags = cluster.arguments(0);
+    let shared =
+        ["--name", "--data-dir", "--initial-cluster=", "--initial-cluster-t", "--initial-a"];
+    flags.retain(|flag| shared.iter().any(|it| flag.starts_with(it)));
+    let command = [vec!["restore".to_owned(), file], flags].concat();
+    let restore = async |cluster: &mut Cluster| {
+        cluster.kill(0).await;
+        cluster.wipe(0);
+        assert!(run(&command, &[]).await.status.success());
+    };
+    restore(&mut cluster).await;
+    (0..3).for_each(|member| cluster.launch(member));
+    voters_are(&cluster, &[0, 1, 2]).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    restore(&mut cluster).await;
+    cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
+    cluster.launch(0);
+    has_the_key(&cluster, 0).await;
 }

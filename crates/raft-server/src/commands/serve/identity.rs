@@ -19,6 +19,8 @@ pub(super) struct Identified {
     pub(super) identity: MemberIdentity,
     /// Whether it has nothing from a leader, so that the ids may still change.
     pub(super) is_empty: bool,
+    /// Whether it was restored for a single member, and has had no leader since.
+    pub(super) is_restored_alone: bool,
 }
 
 /// Finds the ids of this member and its cluster, and for an empty disk the initial members.
@@ -38,20 +40,20 @@ pub(super) async fn identify(
                 .map_err(ServeError::Join)?;
             must_have_its_name(config, disk, membership).map_err(ServeError::Join)?;
         }
-        return Ok(Identified { storage, identity, is_empty });
+        let is_restored_alone = newest_membership(&restored)
+            .is_some_and(|it| (it.id(), it.members().len()) == (EntryId::ZERO, 1));
+        return Ok(Identified { storage, identity, is_empty, is_restored_alone });
     }
     if let Some(records) = config.discovery.clone() {
         discover(config, &records).await.map_err(ServeError::Join)?;
     }
     let disk = storage.identity().map(|disk| {
-        let flags = MemberIdentity::of_flags(config);
         let (member, cluster) = (disk.peer.node.get().into(), disk.cluster);
-        let has_flags_ids = flags.is_founder && (member, cluster) == (flags.member, flags.cluster);
-        MemberIdentity { member, cluster, is_founder: restored.created.is_some() || has_flags_ids }
+        MemberIdentity { member, cluster, is_founder: restored.created.is_some() }
     });
     // A crash between the ids and the initial membership leaves what a joining member has, too.
     let has_joined = config.data_dir.join(marker::JOINED).exists();
-    let binding = disk.filter(|disk| disk.is_founder || has_joined || !restored.is_blank());
+    let binding = disk.filter(|_| has_joined || !restored.is_blank());
     let identity = starter.identify(config, binding).await.map_err(ServeError::Join)?;
     if disk.is_some_and(|disk| (disk.member, disk.cluster) != (identity.member, identity.cluster)) {
         let path = config.data_dir.display().to_string();
@@ -61,7 +63,7 @@ pub(super) async fn identify(
     marker::remove_all(&config.data_dir)
         .and_then(|()| marker::write(&config.data_dir, marker::JOINED, !identity.is_founder))
         .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
-    Ok(Identified { storage, identity, is_empty })
+    Ok(Identified { storage, identity, is_empty, is_restored_alone: false })
 }
 
 /// Returns when the data directory has gone, or turns out to be a copy of a member that runs.

@@ -178,6 +178,7 @@ impl Simulation {
             has_silent_caller: callers.iter().any(|caller| !self.reaches(machine, *caller)),
             // With `auto`, the node itself waits for a listed peer.
             has_silent_holder: false,
+            has_failed_call: false,
             reaches_itself: self.reaches(machine, machine),
         }
     }

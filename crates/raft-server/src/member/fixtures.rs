@@ -1,0 +1,64 @@
+//! The member `b` at `b:1` and its peers, for the tests of joining.
+
+use raft_api::etcdserverpb as pb;
+use raft_runtime::{ClusterId, Identity, Incarnation, Member, Membership, NodeId};
+
+use super::self_join::Answer;
+use super::state_machine::Announced;
+use super::survey::Peer;
+use crate::config::Config;
+
+pub(super) const ALONE: &str = "b=http://b:1";
+pub(super) const TWO: &str = "a=http://a:1,b=http://b:1";
+
+pub(super) fn config(state: &str, cluster: &str) -> Config {
+    let arguments = [
+        "--name=b".to_owned(),
+        "--initial-advertise-peer-urls=http://b:1".to_owned(),
+        format!("--initial-cluster={cluster}"),
+        format!("--initial-cluster-state={state}"),
+    ];
+    Config::parse(&arguments, &[]).unwrap()
+}
+
+pub(super) fn identity(node: u64, cluster: u128) -> Identity {
+    let peer =
+        raft_runtime::Peer { node: NodeId::new(node).unwrap(), incarnation: Incarnation::new(1) };
+    Identity { cluster: ClusterId::new(cluster), peer }
+}
+
+pub(super) fn node(id: u64) -> NodeId {
+    NodeId::new(id).unwrap()
+}
+
+pub(super) fn members(addresses: &[(u64, &'static str)]) -> Membership {
+    let member = |address: &'static str| Member { address: address.into(), incarnation: None };
+    Membership::bootstrap(addresses.iter().map(|(id, at)| (node(*id), member(at))).collect())
+}
+
+/// A member whose host has its name.
+pub(super) fn named(id: u64, name: &str) -> pb::Member {
+    let peer_urls = vec![format!("http://{name}:1")];
+    pb::Member { id, name: name.to_owned(), peer_urls, ..pb::Member::default() }
+}
+
+pub(super) fn announced(names: &[(u64, &str)]) -> Announced {
+    let announced = Announced::default();
+    for (id, name) in names {
+        announced.insert(named(*id, name));
+    }
+    announced
+}
+
+/// A peer with data, which knows the asking member as 5.
+pub(super) fn holder(node: u64, cluster: u128) -> Peer {
+    let peer = Peer { identity: identity(node, cluster), answer: Some(Answer::default()) };
+    peer.with(|answer| (answer.id, answer.process) = (5, 2))
+}
+
+impl Peer {
+    pub(super) fn with(mut self, change: impl FnOnce(&mut Answer)) -> Self {
+        change(self.answer.as_mut().unwrap());
+        self
+    }
+}
