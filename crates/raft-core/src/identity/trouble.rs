@@ -271,12 +271,18 @@ impl ServerState {
             || self.now.since(known.heard_at) < SILENT_TIMEOUTS * self.config.election_timeout_max
     }
 
-    /// Why an empty initial member does not found. The trouble is reported only after the longest
+    /// Why an empty member takes no part yet. The trouble is reported only after the longest
     /// election timeout.
     fn founding_trouble(&self) -> Option<Trouble> {
         let waited = self.now.since(self.replica.founder.started_at);
-        if !self.is_founder() || self.may_found() || waited < self.config.election_timeout_max {
+        if waited < self.config.election_timeout_max {
             return None;
+        }
+        if !self.is_founder() || self.may_found() {
+            // A member that was added later has no founding to wait for, but may lose its disk too.
+            let has_other = |it: &PeerView| it.records.is_some_and(|it| it != self.me.incarnation);
+            let (holder, _) = self.replica.known.iter().find(|(_, known)| has_other(known))?;
+            return self.is_empty().then_some(Trouble::NotAdmitted { holder: *holder });
         }
         if let Some(holder) = self.holder_of_data() {
             return Some(Trouble::NotAdmitted { holder });

@@ -58,7 +58,7 @@ impl Member {
             Trouble::NotAdmitted { holder } if self.config.healing.is_some() => format!(
                 "this member is empty, but {} has data of the cluster, so it founds no new one: \
                  the leader readmits it once the other members are a quorum, so start those that \
-                 are down",
+                 are down; if they serve and nothing happens, run raftctl member readmit {id:x}",
                 self.name(*holder)
             ),
             Trouble::NotAdmitted { holder } => format!(

@@ -84,3 +84,14 @@ fn a_text_names_only_what_is_known() {
     assert_eq!(extent(0), "a history without an id with 0 entries");
     assert!(extent(9).ends_with("begun at Unix time 9"));
 }
+
+#[test]
+fn a_later_member_that_has_lost_its_disk_says_that_it_is_not_admitted() {
+    let says_at = |recorded| {
+        let mut state = founder();
+        state.membership = Membership::default();
+        state.hears(peer(2), &member_of(group(3).recording(1, recorded)).report());
+        changes_at(state)
+    };
+    assert_eq!([Some(new_disk(1)), Some(peer(1)), None].map(says_at), [Some(1000), None, None]);
+}
