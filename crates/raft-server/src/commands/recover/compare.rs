@@ -115,9 +115,9 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .filter_map(|report| Some((report.node(), *report, report.log.as_ref().ok()?)))
         .filter(|(_, _, other)| log.is_comparable_with(other))
         .collect();
-    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
+    let commit = committed(&logs);
     // A later term is worth nothing in a log that lacks a committed entry.
-    let rank = |log: &LogFacts| (log.last.index >= commit, log.last);
+    let rank = |log: &LogFacts| (reaches(log, commit), log.last);
     let mut best = (own, log);
     for (_, report, log) in &logs {
         if rank(log) > rank(best.1) {
@@ -142,7 +142,7 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
     });
     Comparison {
         refusals,
-        commit,
+        commit: commit.index,
         last: log.last,
         shared: shared.collect(),
         loss: loss(&membership, &fates, &logs),
@@ -150,6 +150,17 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         fates,
         membership,
     }
+}
+
+/// The last entry that any survivor knows to be committed.
+fn committed(logs: &[(NodeId, &Report, &LogFacts)]) -> EntryId {
+    let id = |log: &LogFacts| EntryId::new(log.term_at(log.commit).unwrap_or_default(), log.commit);
+    logs.iter().map(|(_, _, log)| id(log)).max_by_key(|id| id.index).unwrap_or_default()
+}
+
+/// Whether a log has this committed entry, also in its snapshot.
+fn reaches(log: &LogFacts, entry: EntryId) -> bool {
+    log.covered.index >= entry.index || log.term_at(entry.index) == Some(entry.term)
 }
 
 /// What may be lost if the cluster continues from one of the survivors.
@@ -166,8 +177,8 @@ fn loss(
     let is_synced =
         |node: NodeId| logs.iter().any(|(of, _, log)| *of == node && log.unsynced.is_none());
     // A quorum that lacks a committed entry has gone back, and may have lost later ones.
-    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
-    let is_behind = |node| logs.iter().any(|(of, _, log)| *of == node && log.last.index < commit);
+    let commit = committed(logs);
+    let is_behind = |node| logs.iter().any(|(of, _, log)| *of == node && !reaches(log, commit));
     // Either half of a joint membership may have gone on without the other.
     let may_commit = |is_lost: &dyn Fn(NodeId) -> bool| {
         let halves = [membership.voters(), membership.outgoing()];
@@ -358,9 +369,9 @@ fn quorum_refused(
         refusal("quorum-lives", sentence)
     };
     // If the disks of the voters went back, only a learner may have the last acknowledged writes.
-    let commit = logs.iter().map(|(_, _, log)| log.commit).max().unwrap_or_default();
+    let commit = committed(logs);
     let is_whole = |(node, _, log): &(NodeId, &Report, &LogFacts)| {
-        log.last.index >= commit && membership.is_voter(*node)
+        reaches(log, commit) && membership.is_voter(*node)
     };
     let has_reported = |node| logs.iter().any(|(of, ..)| *of == node);
     let is_running = fates.iter().any(|(_, fate)| matches!(fate, Fate::Answers));
@@ -368,7 +379,7 @@ fn quorum_refused(
         return None;
     }
     // An old copy may be a quorum of the members that it knows.
-    for (_, _, candidate) in logs.iter().filter(|(_, _, log)| log.last.index >= commit) {
+    for (_, _, candidate) in logs.iter().filter(|(_, _, log)| reaches(log, commit)) {
         let theirs = &candidate.membership;
         let votes = |node: NodeId| {
             logs.iter().any(|(of, report, log)| {

@@ -156,13 +156,13 @@ fn a_lone_survivor_of_three_goes_on() {
 /// the two is known. What the other has behind the point where they part is dropped.
 #[test]
 fn the_best_log_is_the_one_an_election_would_choose() {
-    let short = log(&[(1, 1), (3, 3)], 4, 2, FIVE);
-    let long = log(&[(1, 1), (3, 2)], 90, 3, FIVE);
+    let short = log(&[(1, 1), (3, 3)], 4, 1, FIVE);
+    let long = log(&[(1, 1), (3, 2)], 90, 2, FIVE);
     let found = compared(&short, &[report(2, Ok(long.clone()))], &[], &[]);
     assert_eq!(codes(&found), [""; 0]);
     assert_eq!(
         (found.commit, &found.shared[..]),
-        (Index::new(3), &[Some((Index::new(2), 88))][..])
+        (Index::new(2), &[Some((Index::new(2), 88))][..])
     );
     assert_eq!(found.loss, Loss::Gone);
     let found = compared(&long, &[report(2, Ok(short.clone()))], &[], &[]);
@@ -535,4 +535,17 @@ fn a_copy_from_before_the_growth_is_neither_a_quorum_nor_the_better_log() {
         refusals(LogFacts { leaders, ..log(&[(1, 1), (4, 2)], 5, 5, &[2]) }),
         ["other-history"]
     );
+}
+
+#[test]
+fn uncommitted_entries_of_a_voter_do_not_stand_for_the_commit_of_a_learner() {
+    let all = membership(&[1, 2, 3, 4], &[]).members().clone();
+    let members = Membership::from_parts(entry(1, 1), all, [2, 3, 4].map(node).into(), [].into());
+    let of = |runs, last, commit| LogFacts {
+        membership: members.clone().unwrap(),
+        ..log(runs, last, commit, FIVE)
+    };
+    let voters = [report(2, Ok(of(&[(1, 2)], 10, 10))), report(3, Ok(of(&[(1, 2)], 18, 10)))];
+    let found = compared(&of(&[(1, 2), (11, 3)], 13, 13), &voters, &[], &[]);
+    assert_eq!((codes(&found), found.loss), (vec![], Loss::Gone));
 }
