@@ -48,6 +48,13 @@ pub struct Flags {
     pub timeout: Duration,
 }
 
+impl Flags {
+    /// Whether a process of this age still tries to reach its own address.
+    pub fn seeks_itself(&self, now: Duration) -> bool {
+        now < UNREACHED_TIMEOUTS * self.timeout
+    }
+}
+
 /// The answer of a peer.
 #[derive(Clone, Copy, Debug)]
 pub struct Answer {
@@ -77,6 +84,13 @@ pub struct Survey {
     pub has_silent_holder: bool,
     /// Whether the advertised address of the member leads to it.
     pub reaches_itself: bool,
+}
+
+impl Survey {
+    /// Whether a restored single member would serve beside a cluster that still counts on it.
+    pub fn forbids_restored_start(&self) -> bool {
+        self.has_failed_call || self.answers.iter().any(|it| it.has_data && it.has_our_token)
+    }
 }
 
 /// What a member does until its next survey.
@@ -130,7 +144,10 @@ impl Start {
             && holders.iter().all(|holder| holder.is_listed)
         {
             // The node asks these peers itself, and may have to help them finish their founding.
-            return (present, Step::Bootstrap);
+            // But those of earlier versions may be empty, so they outrank no other holder.
+            let is_rival = |it: &Answer| it.cluster != cluster && is_holder(flags, present, it);
+            let has_rival = survey.has_silent_holder || survey.answers.iter().any(is_rival);
+            return (present, if has_rival { Step::Wait } else { Step::Bootstrap });
         }
         let unknown = if flags.is_auto { Step::Ask(cluster) } else { Step::Wait };
         let joining = |node| match disk {
@@ -151,15 +168,13 @@ impl Start {
         ids: Ids,
         survey: &Survey,
     ) -> Step {
-        // A member that does not reach itself may have made the failed call.
-        let is_called = survey.has_silent_caller
-            || flags.is_alone && survey.has_failed_call && survey.reaches_itself;
+        let is_called = survey.has_silent_caller || flags.is_alone && survey.has_failed_call;
         if !ids.is_founder || survey.has_silent_holder || is_called {
             return Step::Wait;
         }
         if survey.reaches_itself
             || survey.answers.iter().any(|answer| answer.is_listed)
-            || now >= UNREACHED_TIMEOUTS * flags.timeout
+            || !flags.seeks_itself(now)
         {
             self.reached_at.get_or_insert(now);
         }
@@ -175,12 +190,18 @@ impl Start {
     }
 }
 
-/// The peers whose data may be that of this member's cluster.
+/// Whether the data of a peer may be that of this member's cluster.
+fn is_holder(flags: Flags, present: Ids, peer: &Answer) -> bool {
+    // Without `auto`, the operator may begin a new cluster under another token, as with etcd.
+    peer.has_data
+        && (flags.is_auto || are_related(peer.cluster, present.cluster) || peer.has_our_token)
+}
+
+/// The holders that are most likely of this member's cluster.
 fn holders(flags: Flags, present: Ids, survey: &Survey) -> Vec<Answer> {
     let is_related = |answer: &Answer| are_related(answer.cluster, present.cluster);
     let mut holders = survey.answers.clone();
-    // Without `auto`, the operator may begin a new cluster under another token, as with etcd.
-    holders.retain(|it| it.has_data && (flags.is_auto || is_related(it) || it.has_our_token));
+    holders.retain(|answer| is_holder(flags, present, answer));
     let mut prefer = |is_better: &dyn Fn(&Answer) -> bool| {
         if holders.iter().any(is_better) {
             holders.retain(is_better);

@@ -63,13 +63,13 @@ fn a_single_member_waits_for_one_call_whatever_its_flags() {
 }
 
 #[test]
-fn a_failed_call_of_another_process_holds_up_a_single_member() {
+fn a_failed_call_holds_up_a_single_member() {
     let step = |is_alone, reaches_itself| {
         let survey = Survey { has_failed_call: true, reaches_itself, ..Survey::default() };
         steps(Flags { is_alone, ..AUTO }, &survey, [500, 999])[1]
     };
-    assert_eq!(step(true, true), Step::Wait);
-    assert_eq!([step(true, false), step(false, true)], [Step::Bootstrap; 2]);
+    assert_eq!([step(true, true), step(true, false)], [Step::Wait; 2]);
+    assert_eq!(step(false, true), Step::Bootstrap);
 }
 
 #[test]
@@ -120,7 +120,16 @@ fn of_several_clusters_a_member_joins_only_one_that_stands_out() {
     let choice = |one, other| decide(AUTO, None, &[one, other]);
     assert_eq!(choice(holder(8, 1), holder(9, 1)), (FOUNDER, Step::Refuse));
     assert_eq!(choice(holder(8, 1), holder(1 << 64 | 9, 1)), (FOUNDER, Step::Refuse));
-    assert_eq!(choice(holder(8, 1), holder(OWN, 1)).0, FOUNDER);
+    assert_eq!(choice(holder(8, 1), holder(OWN, 1)), (FOUNDER, Step::Wait));
     assert_eq!(choice(caller(8, 1), holder(9, 1)).0, joiner(9, 1));
     assert_eq!(choice(holder(OWN, 1), holder(RESTORED, 1)).0, joiner(RESTORED, 1));
+}
+
+#[test]
+fn a_restored_member_waits_while_a_caller_has_data_and_its_token() {
+    let waits =
+        |answer| Survey { answers: vec![answer], ..Survey::default() }.forbids_restored_start();
+    assert!(waits(caller(8, 1)));
+    assert!(!waits(Answer { has_data: false, ..caller(8, 1) }));
+    assert!(!waits(Answer { has_our_token: false, ..caller(8, 1) }));
 }

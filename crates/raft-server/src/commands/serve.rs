@@ -43,7 +43,7 @@ use crate::member::marker::{self, Marker};
 use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
-use crate::member::start::{Starter, allow_after_calls};
+use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
 use crate::member::writes::OVERLAP_VERSION;
@@ -102,7 +102,7 @@ async fn run_node(
     };
     let only_joins = is_empty && !may_bootstrap(&config, identity).await?;
     let is_auto = is_empty && config.healing.is_some();
-    let is_held = only_joins || is_auto || is_empty && identity.is_founder && !starter.is_clear;
+    let is_held = only_joins || is_auto || is_empty && !starter.is_clear;
     let unseen = backups.clone().filter(|_| is_auto && !only_joins);
     let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
     log_start(&config, identity);
@@ -116,7 +116,7 @@ async fn run_node(
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, unseen.is_some());
     if is_restored_alone {
-        background.spawn(allow_after_calls(Arc::clone(&member)));
+        background.spawn(Starter::watch_restored(Arc::clone(&member)));
     }
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
     let raft = member.raft.clone();

@@ -65,6 +65,19 @@ pub(crate) fn store_name(config: &Config) {
 mod tests {
     use super::*;
     use crate::member::fixtures::*;
+    use crate::member::self_join::Answer;
+
+    #[tokio::test]
+    async fn only_the_same_disk_at_the_recorded_address_makes_a_copy() {
+        let (address, running) = running_peer(|_| Answer::default()).await.pop_first().unwrap();
+        let (config, known) = (config("new", TWO), members(&[(1, address.leak())]));
+        for (disk, starts) in [(running, false), (identity(1, 9), true)] {
+            assert_eq!(
+                must_be_original(&config, &Process::new(), disk, &known).await.is_ok(),
+                starts
+            );
+        }
+    }
 
     #[test]
     fn a_disk_is_refused_under_another_name_at_another_address_unless_it_has_no_peers() {

@@ -1,10 +1,18 @@
 //! The member `b` at `b:1` and its peers, for the tests of joining.
 
-use raft_api::etcdserverpb as pb;
-use raft_runtime::{ClusterId, Identity, Incarnation, Member, Membership, NodeId};
+use std::sync::Arc;
 
+use bytes::Bytes;
+use raft_api::etcdserverpb as pb;
+use raft_api::prost::Message as _;
+use raft_runtime::{
+    ClusterId, Identity, Incarnation, Member, Membership, MemoryStorage, NodeId, Raft, RaftConfig,
+    TcpConfig, TcpTransport,
+};
+
+use super::join::{Found, PROBE_TIME_MAX, probe_all};
 use super::self_join::Answer;
-use super::state_machine::Announced;
+use super::state_machine::{Announced, Machine};
 use super::survey::Peer;
 use crate::config::Config;
 
@@ -61,4 +69,32 @@ impl Peer {
         change(self.answer.as_mut().unwrap());
         self
     }
+}
+
+pub(super) fn free_address() -> String {
+    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+}
+
+pub(super) fn run_node(config: RaftConfig, transport: TcpTransport) {
+    let node = Raft::builder(config.with_cluster_id(ClusterId::new(9)))
+        .storage(MemoryStorage::new())
+        .transport(transport)
+        .state_machine(Machine::default());
+    tokio::spawn(node.build().unwrap().run());
+}
+
+/// Starts node 1 of cluster 9, which gives these answers to guests until the test ends.
+pub(super) async fn running_peer(
+    answer: impl Fn(Bytes) -> Answer + Send + Sync + 'static,
+) -> Found {
+    let free = free_address();
+    let tcp = TcpConfig {
+        strangers: raft_runtime::UnknownPeerPolicy::Welcome,
+        ..TcpConfig::listening(&free)
+    };
+    let transport = TcpTransport::new(tcp).with_guest_handler(Arc::new(move |request| {
+        Box::pin(std::future::ready(answer(request).encode_to_vec().into()))
+    }));
+    run_node(RaftConfig::join(1), transport);
+    probe_all(&[(String::new(), free)], &config("new", TWO).ports.peers, PROBE_TIME_MAX).await.0
 }

@@ -428,6 +428,8 @@ const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
+    use raft_runtime::{RaftConfig, TcpConfig, TcpTransport};
+
     use super::*;
     use crate::member::fixtures::*;
 
@@ -493,6 +495,28 @@ mod tests {
         let found = [("a:1".to_owned(), identity(1, 9))].into();
         let is_other = |wanted| is_of_another(wanted, 3.into(), &[2, 3], &found);
         assert_eq!([1, 2, 3, 4].map(is_other), [true, true, false, false]);
+    }
+
+    /// Member 3 calls for member 7, which the peer that is asked knows as 5 or takes for another.
+    #[tokio::test]
+    async fn a_call_gives_the_id_only_if_the_peer_has_guessed_and_knows_no_such_member() {
+        for (is_guess, other, id) in [(true, 2, 7), (true, 7, 5), (false, 2, 5)] {
+            let peer = move |_| {
+                holder(1, 9)
+                    .with(|it| (it.is_guess, it.others) = (is_guess, vec![other]))
+                    .answer
+                    .unwrap()
+            };
+            let (found, own, cluster) =
+                (running_peer(peer).await, free_address(), ClusterId::new(9));
+            let listen_peer_urls = vec![Url::parse(&format!("http://{own}")).unwrap()];
+            let config = Config { listen_peer_urls, ..config("existing", TWO) };
+            let known = members(&[(3, "127.0.0.1:0"), (7, own.leak())]).members().clone();
+            let caller = TcpTransport::new(TcpConfig::listening("127.0.0.1:0"));
+            run_node(RaftConfig::new(3, Vec::new()).with_members(known), caller);
+            let limit = Duration::from_secs(if id == 7 { 60 } else { 1 });
+            assert_eq!(learn_member(&config, cluster, &found, limit).await.get(), id);
+        }
     }
 
     #[tokio::test(start_paused = true)]

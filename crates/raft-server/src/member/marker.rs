@@ -16,7 +16,7 @@ pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
 /// The data of the member differs from that of the others.
 pub(crate) const CORRUPT: &str = "CORRUPT";
 
-/// The member did not begin as an initial member, so its flags do not decide its ids.
+/// The member has learned that its cluster exists, so its flags no longer decide its ids.
 pub(crate) const JOINED: &str = "JOINED";
 
 /// One such flag, with its value in memory.

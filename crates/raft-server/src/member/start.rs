@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_runtime::start::{Answer, CALL_INTERVAL, Flags, Ids, NO_CLUSTER, Start, Step, Survey};
-use raft_runtime::{ClusterId, NodeId};
+use raft_runtime::{ClusterId, NodeId, Trouble};
 use tokio::time::sleep;
 
 use super::discovery::has_new_records;
 use super::join::{Found, JoinError, MemberIdentity, agreed, must_be_free, other_addresses};
+use super::marker::{JOINED, Marker};
 use super::self_join::{ASK_INTERVAL, ask_for_id, log_refusals};
 use super::survey::{Peer, Process, survey};
 use super::{Member, transport};
@@ -20,12 +21,6 @@ use crate::config::{ClusterState, Config};
 
 /// A call that failed in TLS counts for this long. Members of every version call again sooner.
 const FAILED_CALL_TIME: Duration = Duration::from_secs(5);
-
-/// Lets a restored single member begin once its cluster, if that has grown, has had time to call.
-pub(crate) async fn allow_after_calls(member: Arc<Member>) {
-    sleep(CALL_INTERVAL).await;
-    member.raft.allow_founding();
-}
 
 /// The decisions of this process.
 pub(crate) struct Starter {
@@ -59,7 +54,7 @@ impl Starter {
         disk: Option<MemberIdentity>,
     ) -> Result<MemberIdentity, JoinError> {
         let is_existing = config.initial_cluster_state == ClusterState::Existing;
-        if is_existing && disk.is_none_or(|disk| disk.is_founder || disk.cluster == NO_CLUSTER) {
+        if is_existing && disk.is_none_or(|disk| disk.cluster == NO_CLUSTER) {
             return MemberIdentity::learned(config).await;
         }
         Ok(self.decide(config, disk, false).await?.0)
@@ -74,7 +69,13 @@ impl Starter {
         may_bootstrap: impl Fn() -> bool,
     ) -> Result<(), JoinError> {
         let (config, mut is_allowed) = (&member.config, self.is_clear);
+        let joined = Marker::read(&config.data_dir, JOINED);
         while member.is_empty() {
+            if !joined.is_set()
+                && member.raft.troubles().iter().any(|it| proves_cluster(config, it))
+            {
+                joined.set(true).await;
+            }
             let has_other_list = has_new_records(config).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
             let has_other_rule = needs_other_rule(config, is_allowed, self.is_clear);
@@ -93,6 +94,29 @@ impl Starter {
         pending().await
     }
 
+    /// Lets a restored single member begin, unless the cluster that has grown from it calls.
+    pub(crate) async fn watch_restored(member: Arc<Member>) {
+        let mut starter = Self { process: Arc::clone(&member.process), ..Self::new() };
+        let (config, process) = (&member.config, &member.process);
+        loop {
+            sleep(CALL_INTERVAL).await;
+            let callers: Vec<String> = process.callers.lock().keys().cloned().collect();
+            let (peers, _) = survey(config, callers, true).await;
+            let (seen, _) =
+                starter.evaluate(&peers, &BTreeSet::new(), flags(config), member.raft.id());
+            if member.leader() != 0 || !seen.forbids_restored_start() {
+                *process.objection.lock() = None;
+                return member.raft.allow_founding();
+            }
+            *process.objection.lock() = Some(
+                "this member was restored, but members with other data call it, which the log \
+                 names: stop them to go on from the backup, or start this one with an empty \
+                 directory to join them"
+                    .to_owned(),
+            );
+        }
+    }
+
     /// Surveys the peers, decides, and asks to be added if that is the decision.
     async fn decide(
         &mut self,
@@ -100,12 +124,7 @@ impl Starter {
         disk: Option<MemberIdentity>,
         is_listening: bool,
     ) -> Result<(MemberIdentity, Step), JoinError> {
-        let flags = Flags {
-            ids: MemberIdentity::of_flags(config).into(),
-            is_auto: config.initial_cluster_state == ClusterState::Auto,
-            is_alone: config.initial_cluster.len() == 1,
-            timeout: 2 * config.election_timeout,
-        };
+        let flags = flags(config);
         let listed: BTreeSet<String> = other_addresses(config).into_iter().map(|it| it.1).collect();
         // A member whose record vanishes may have data all the same.
         for address in listed.iter().filter(|_| config.discovery.is_some()) {
@@ -113,7 +132,12 @@ impl Starter {
         }
         let mut addresses = listed.clone();
         addresses.extend(self.process.callers.lock().keys().cloned());
-        if is_listening && flags.is_auto && listed.is_empty() {
+        // These calls have to end, because they may be the ones that fail in TLS.
+        if is_listening
+            && flags.is_auto
+            && listed.is_empty()
+            && flags.seeks_itself(self.began.elapsed())
+        {
             addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
         }
         let (peers, errors) = survey(config, addresses, false).await;
@@ -193,6 +217,23 @@ impl Starter {
         }
         silent
     }
+}
+
+fn flags(config: &Config) -> Flags {
+    Flags {
+        ids: MemberIdentity::of_flags(config).into(),
+        is_auto: config.initial_cluster_state == ClusterState::Auto,
+        is_alone: config.initial_cluster.len() == 1,
+        timeout: 2 * config.election_timeout,
+    }
+}
+
+/// Whether the node has heard of a cluster that has worked, and not only of a failed founding.
+fn proves_cluster(config: &Config, trouble: &Trouble) -> bool {
+    let is_later =
+        |node: &NodeId| config.initial_member_ids().values().all(|id| id.get() != node.get());
+    matches!(trouble, Trouble::MajorityEmpty { .. })
+        || matches!(trouble, Trouble::NotAdmitted { holder } if is_later(holder))
 }
 
 /// A node cannot take its permission to bootstrap back, and a majority needs it from its start.

@@ -213,7 +213,7 @@ async fn an_empty_member_remembers_across_a_restart_that_its_cluster_exists() {
     cluster.kill(2).await;
     cluster.wipe(2);
     cluster.launch(2);
-    cluster.log(2).wait_for(0, "so it bootstraps no new one").await;
+    shows(&cluster, 2, "kind=\"not_admitted\"} 1").await;
     cluster.kill_all().await;
     cluster.set_flags(2, &[cluster.list_of(&[2])]);
     cluster.launch(2);
@@ -313,4 +313,28 @@ async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_be
     cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
     cluster.launch(0);
     has_the_key(&cluster, 0).await;
+
+    // A newer backup gives the member another cluster id.
+    assert!(save.output().await.unwrap().status.success());
+    restore(&mut cluster).await;
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "members with other data call it").await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    has_the_key(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_empty_first_member_remembers_a_survivor_that_has_its_ids() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill(2).await;
+    cluster.kill(0).await;
+    cluster.wipe(0);
+    cluster.set_flags(0, &[cluster.list_of(&[0])]);
+    cluster.launch(0);
+    let marker = cluster.data_dir(0).join("JOINED");
+    eventually("it has heard the survivor", || async { marker.metadata() }).await;
+    cluster.kill_all().await;
+    cluster.launch(0);
+    shows(&cluster, 0, "kind=\"waiting_for_founders\"} 1").await;
 }

@@ -49,11 +49,10 @@ pub(super) async fn identify(
     }
     let disk = storage.identity().map(|disk| {
         let (member, cluster) = (disk.peer.node.get().into(), disk.cluster);
-        MemberIdentity { member, cluster, is_founder: restored.created.is_some() }
+        MemberIdentity { member, cluster, is_founder: false }
     });
-    // A crash between the ids and the initial membership leaves what a joining member has, too.
-    let has_joined = config.data_dir.join(marker::JOINED).exists();
-    let binding = disk.filter(|_| has_joined || !restored.is_blank());
+    // Ids that came from earlier flags bind no member.
+    let binding = disk.filter(|_| config.data_dir.join(marker::JOINED).exists());
     let identity = starter.identify(config, binding).await.map_err(ServeError::Join)?;
     if disk.is_some_and(|disk| (disk.member, disk.cluster) != (identity.member, identity.cluster)) {
         let path = config.data_dir.display().to_string();

@@ -4,6 +4,7 @@ use super::*;
 use crate::config::ids::DEFAULT_TOKEN;
 use crate::member::fixtures::*;
 use crate::member::state_machine::Announced;
+use crate::member::survey::survey;
 
 fn rules<'a>(
     config: &'a Config,
@@ -115,4 +116,23 @@ fn a_round_without_refusals_does_not_make_the_last_ones_news_again() {
 async fn a_member_says_so_if_it_does_not_run_yet() {
     let said = Answer::decode(answer(Doorkeeper::default(), Bytes::new()).await).unwrap();
     assert_eq!(said.refusal, NOT_RUNNING);
+}
+
+#[tokio::test]
+async fn a_peer_that_does_not_run_yet_counts_as_silent() {
+    let found =
+        running_peer(|_| Answer { refusal: NOT_RUNNING.to_owned(), ..Answer::default() }).await;
+    assert_eq!(survey(&config("new", TWO), found.into_keys(), false).await.1, [NOT_RUNNING]);
+}
+
+#[tokio::test]
+async fn a_member_asks_for_the_next_id_if_its_first_one_is_taken() {
+    let config = config("auto", TWO);
+    let first = config.member_id().get();
+    let found = running_peer(move |request| {
+        let id = Request::decode(request).unwrap().member.id;
+        Answer { id, is_taken: id == first, ..Answer::default() }
+    });
+    let second = ids_at(&config.initial_advertise_peer_urls, DEFAULT_TOKEN).nth(1);
+    assert_eq!(ask_for_id(&config, &found.await).await.ok(), second);
 }

@@ -99,7 +99,7 @@ fn an_objection_names_what_the_member_waits_for() {
 
 #[tokio::test]
 async fn existing_looks_for_its_cluster_unless_the_disk_has_learned_its_ids() {
-    for (disk, looks) in [(ids(9, true), true), (ids(0, false), true), (ids(9, false), false)] {
+    for (disk, looks) in [(ids(0, false), true), (ids(9, false), false)] {
         let found = Starter::new().identify(&config("existing", ALONE), Some(disk.into())).await;
         assert_eq!(found, if looks { Err(JoinError::Alone) } else { Ok(disk.into()) });
     }
@@ -115,4 +115,11 @@ async fn a_single_member_begins_to_wait_once_it_listens() {
         let decided = Starter::new().decide(&config(state, ALONE), None, is_listening).await;
         assert_eq!(decided.unwrap().1, step);
     }
+}
+
+#[test]
+fn the_data_of_a_later_member_proves_a_cluster_and_that_of_an_initial_one_does_not() {
+    let config = config("auto", TWO);
+    let proves = |id| proves_cluster(&config, &Trouble::NotAdmitted { holder: node(id) });
+    assert_eq!([7, config.initial_member_ids()["a"].get()].map(proves), [true, false]);
 }
