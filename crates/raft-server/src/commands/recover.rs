@@ -179,10 +179,14 @@ impl RecoverOptions {
             Task::Survey
         } else {
             let to = parsed.text("to").map(|to| Path::new(to).components().collect());
+            // The result belongs beside the directory, also if that is given as `.`.
+            let named = data_dir.canonicalize().ok().filter(|_| data_dir.file_name().is_none());
             Task::Recover {
                 survivors,
                 lost,
-                to: to.unwrap_or_else(|| with_suffix(&data_dir, ".recovered")),
+                to: to.unwrap_or_else(|| {
+                    with_suffix(named.as_ref().unwrap_or(&data_dir), ".recovered")
+                }),
                 is_json: parsed.is_on("json"),
                 is_act: parsed.is_on("unsafe-forget-lost-members"),
             }

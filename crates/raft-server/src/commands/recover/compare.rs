@@ -343,7 +343,8 @@ fn log_refused(
         );
         refusals.push(refusal("no-member", sentence));
     }
-    for node in lost.iter().filter(|node| !most.membership.members().contains_key(node)) {
+    let is_known = |node| logs.iter().any(|(.., log)| log.membership.members().contains_key(node));
+    for node in lost.iter().filter(|node| !is_known(*node)) {
         let node = MemberId::from(node.get());
         let sentence = format!("--lost {node}: no member has this id");
         refusals.push(refusal("unknown", sentence));
@@ -420,8 +421,8 @@ fn repair_refused(
     let (file, report) = damaged.next().filter(|_| is_quorum)?;
     let sentence = format!(
         "the survivors are a quorum with member {}, which may have later writes and can fetch \
-         copies of its damaged entries: start them; only if they elect no leader, survey them again \
-         and remove {file} from --survivors",
+         copies of its damaged entries: start them; only if they elect no leader, survey them \
+         again and remove {file} from --survivors",
         label(membership, report.node())
     );
     Some(refusal("may-repair", sentence))

@@ -549,3 +549,25 @@ fn uncommitted_entries_of_a_voter_do_not_stand_for_the_commit_of_a_learner() {
     let found = compared(&of(&[(1, 2), (11, 3)], 13, 13), &voters, &[], &[]);
     assert_eq!((codes(&found), found.loss), (vec![], Loss::Gone));
 }
+
+#[test]
+fn a_target_that_cannot_be_replaced_leaves_the_survivor_unfenced() {
+    let (directory, empty) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let options = survivor(directory.path());
+    std::os::unix::fs::symlink(empty.path(), directory.path().join("n1.recovered")).unwrap();
+    assert!(chain(&recover(&options).unwrap_err()).contains("name a directory inside it"));
+    assert!(!options.data_dir.join(FENCE).exists());
+}
+
+#[test]
+fn a_member_that_only_another_survivor_lists_may_be_given_up() {
+    let behind = report(2, Ok(log(&[(1, 1)], 5, 5, FIVE)));
+    assert_eq!(codes(&compared(&log(&[(1, 1)], 9, 9, &FIVE[..4]), &[behind], &[], &[5])), [""; 0]);
+}
+
+#[test]
+fn the_current_directory_is_recovered_beside_itself() {
+    let options = RecoverOptions::parse(&["--data-dir=.".to_owned()]).unwrap();
+    let beside = with_suffix(&std::env::current_dir().unwrap(), ".recovered");
+    assert!(matches!(options.task, Task::Recover { to, .. } if to == beside));
+}

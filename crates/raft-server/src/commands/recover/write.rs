@@ -118,6 +118,13 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     let cluster = next_cluster(old, number, plan.now);
     let part = with_suffix(plan.to, ".part");
     clear(&part)?;
+    // A target that exists beside the fence counts as finished, and no rename replaces a mount.
+    if plan.to.symlink_metadata().is_ok() {
+        fs::remove_dir(plan.to).map_err(|error| {
+            let text = format!("{error}; for a link or a mount point, name a directory inside it");
+            failed(plan.to)(io::Error::new(error.kind(), text))
+        })?;
+    }
     let unfinished = |error| RecoverError::Refound { part: part.clone(), error: Box::new(error) };
     let mut target = FileStorage::open(&part)
         .map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
