@@ -86,13 +86,6 @@ pub struct Survey {
     pub reaches_itself: bool,
 }
 
-impl Survey {
-    /// Whether a restored single member would serve beside a cluster that still counts on it.
-    pub fn forbids_restored_start(&self) -> bool {
-        self.has_failed_call || self.answers.iter().any(|it| it.has_data && it.has_our_token)
-    }
-}
-
 /// What a member does until its next survey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -159,6 +152,21 @@ impl Start {
             None if are_related(cluster, present.cluster) => (joining(present.node), unknown),
             None => (disk.unwrap_or(present), unknown),
         }
+    }
+
+    /// The next step of a single member that was restored with these ids and has had no leader. It
+    /// waits as an empty one does, but cannot take other ids.
+    pub fn decide_restored(
+        &mut self,
+        now: Duration,
+        flags: Flags,
+        ids: Ids,
+        survey: &Survey,
+    ) -> Step {
+        if !holders(flags, ids, survey).is_empty() {
+            return Step::Wait;
+        }
+        self.step_without_holder(now, Flags { is_alone: true, ..flags }, ids, survey)
     }
 
     fn step_without_holder(

@@ -265,7 +265,7 @@ async fn learn_member(
     }
 }
 
-/// Whether a call is for another member. One that is behind still looks here for one that has moved.
+/// Whether a call is for another member. A peer that is behind may look here for a moved one.
 fn is_of_another(wanted: u64, guess: MemberId, others: &[u64], found: &Found) -> bool {
     must_be_free(wanted.into(), found).is_err() || wanted != guess.get() && others.contains(&wanted)
 }

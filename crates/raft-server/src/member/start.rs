@@ -98,23 +98,34 @@ impl Starter {
     pub(crate) async fn watch_restored(member: Arc<Member>) {
         let mut starter = Self { process: Arc::clone(&member.process), ..Self::new() };
         let (config, process) = (&member.config, &member.process);
-        loop {
+        let ids = Ids { cluster: member.raft_cluster, node: member.raft.id(), is_founder: true };
+        let (flags, listed) = (flags(config), BTreeSet::new());
+        while member.leader() == 0 {
+            let (peers, _) = survey(config, starter.addresses(config, &listed, true), true).await;
+            let (mut seen, _) = starter.evaluate(&peers, &listed, flags, ids.node);
+            seen.reaches_itself |= !flags.is_auto;
+            let objection = match starter.rules.decide_restored(
+                starter.began.elapsed(),
+                flags,
+                ids,
+                &seen,
+            ) {
+                Step::Bootstrap => break,
+                Step::WaitForAddress => {
+                    "its peer URL does not lead to it, so a cluster that exists could not call it: \
+                     correct the URL, or start it with --initial-cluster-state=new"
+                }
+                Step::Wait | Step::Ask(_) | Step::Refuse => {
+                    "members with other data call it, which the log names: to go on from the \
+                     backup, stop them and restart this one; to join them, start it with an empty \
+                     directory"
+                }
+            };
+            *process.objection.lock() = Some(format!("this member was restored, but {objection}"));
             sleep(CALL_INTERVAL).await;
-            let callers: Vec<String> = process.callers.lock().keys().cloned().collect();
-            let (peers, _) = survey(config, callers, true).await;
-            let (seen, _) =
-                starter.evaluate(&peers, &BTreeSet::new(), flags(config), member.raft.id());
-            if member.leader() != 0 || !seen.forbids_restored_start() {
-                *process.objection.lock() = None;
-                return member.raft.allow_founding();
-            }
-            *process.objection.lock() = Some(
-                "this member was restored, but members with other data call it, which the log \
-                 names: stop them to go on from the backup, or start this one with an empty \
-                 directory to join them"
-                    .to_owned(),
-            );
         }
+        *process.objection.lock() = None;
+        member.raft.allow_founding();
     }
 
     /// Surveys the peers, decides, and asks to be added if that is the decision.
@@ -130,17 +141,8 @@ impl Starter {
         for address in listed.iter().filter(|_| config.discovery.is_some()) {
             self.process.note_caller(address.clone(), None);
         }
-        let mut addresses = listed.clone();
-        addresses.extend(self.process.callers.lock().keys().cloned());
-        // These calls have to end, because they may be the ones that fail in TLS.
-        if is_listening
-            && flags.is_auto
-            && listed.is_empty()
-            && flags.seeks_itself(self.began.elapsed())
-        {
-            addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
-        }
-        let (peers, errors) = survey(config, addresses, false).await;
+        let (peers, errors) =
+            survey(config, self.addresses(config, &listed, is_listening), false).await;
         let disk = disk.map(Ids::from);
         let (mut seen, silent) =
             self.evaluate(&peers, &listed, flags, disk.unwrap_or(flags.ids).node);
@@ -171,6 +173,27 @@ impl Starter {
         Ok((ids.into(), step))
     }
 
+    /// The addresses of the next survey.
+    fn addresses(
+        &self,
+        config: &Config,
+        listed: &BTreeSet<String>,
+        is_listening: bool,
+    ) -> BTreeSet<String> {
+        let flags = flags(config);
+        let mut addresses = listed.clone();
+        addresses.extend(self.process.callers.lock().keys().cloned());
+        // These calls have to end, because they may be the ones that fail in TLS.
+        if is_listening
+            && flags.is_auto
+            && listed.is_empty()
+            && flags.seeks_itself(self.began.elapsed())
+        {
+            addresses.extend(transport::addresses(&config.initial_advertise_peer_urls));
+        }
+        addresses
+    }
+
     /// Sums up the answers to a member that runs under the id `own`. Also returns the silent peers
     /// that it waits for.
     fn evaluate(
@@ -196,7 +219,7 @@ impl Starter {
             reaches_itself: peers.values().any(|peer| peer.is(&self.process)),
         };
         silent.extend(self.holders.iter().cloned());
-        for (address, peer) in peers {
+        for (address, peer) in peers.iter().filter(|(_, peer)| !peer.is(&self.process)) {
             let answer = answer_of(peer, listed.contains(address), own);
             if answer.has_data && answer.has_our_token && answer.cluster != flags.ids.cluster {
                 self.holders.insert(address.clone());

@@ -319,8 +319,8 @@ async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_be
     restore(&mut cluster).await;
     cluster.launch(0);
     cluster.log(0).wait_for(0, "members with other data call it").await;
-    cluster.kill(1).await;
-    cluster.kill(2).await;
+    cluster.kill_all().await;
+    cluster.launch(0);
     has_the_key(&cluster, 0).await;
 }
 

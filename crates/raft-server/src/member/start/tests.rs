@@ -123,3 +123,14 @@ fn the_data_of_a_later_member_proves_a_cluster_and_that_of_an_initial_one_does_n
     let proves = |id| proves_cluster(&config, &Trouble::NotAdmitted { holder: node(id) });
     assert_eq!([7, config.initial_member_ids()["a"].get()].map(proves), [true, false]);
 }
+
+#[test]
+fn a_member_calls_itself_only_with_auto_and_without_peers_and_not_for_ever() {
+    let calls = |config: Config, is_listening| {
+        let listed = other_addresses(&config).into_iter().map(|it| it.1).collect();
+        Starter::new().addresses(&config, &listed, is_listening).contains("b:1")
+    };
+    assert!(calls(config("auto", ALONE), true) && !calls(config("auto", ALONE), false));
+    assert!(!calls(config("new", ALONE), true) && !calls(config("auto", TWO), true));
+    assert!(!calls(Config { election_timeout: Duration::ZERO, ..config("auto", ALONE) }, true));
+}
