@@ -358,7 +358,7 @@ impl ServerState {
             has_committed_history: self.has_committed_history(),
             accepts_history: self.accepts_history(),
             is_at_origin: self.is_at_origin() && !self.membership.is_empty(),
-            objects_to_founding: self.config.founding == Some(Founding::OnRequest),
+            objects_to_founding: self.awaits_permission(),
             lacks_quorum: self.lost_voters().is_some(),
             takes_you_for_foreign: self.replica.known.get(&to).is_some_and(PeerView::is_foreign),
             lists_you: settled.map(|settled| settled.members().contains_key(&to)),

@@ -138,8 +138,9 @@ impl RaftNode {
 
     /// Lets a node with [`Founding::OnRequest`](crate::Founding::OnRequest) found its group.
     pub fn allow_founding(&mut self) {
-        if let Some(rule @ Founding::OnRequest) = &mut self.state.server.config.founding {
-            *rule = Founding::Unanimous;
+        if self.state.server.awaits_permission() {
+            let rule = &mut self.state.server.config.founding;
+            *rule = rule.map(Founding::allowed);
             // A group of one has no rival to wait for.
             if self.state.server.is_lone_voter() && self.state.server.founding_at().is_some() {
                 self.review_admission();

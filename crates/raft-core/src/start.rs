@@ -57,11 +57,14 @@ impl Flags {
 
 /// The answer of a peer.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Answer {
     /// The cluster id that the peer runs under.
     pub cluster: ClusterId,
     /// Whether the peer has an entry, or does not say.
     pub has_data: bool,
+    /// Whether the peer says that it has a leader.
+    pub has_leader: bool,
     /// Whether the flags list the peer. Otherwise it has called.
     pub is_listed: bool,
     /// Whether the peer has the token of the flags, or is listed and does not say.
@@ -154,7 +157,7 @@ impl Start {
         }
     }
 
-    /// The next step of a single member that was restored with these ids and has had no leader. It
+    /// The next step of a member that was restored with these ids and has had no leader. It
     /// waits as an empty one does, but cannot take other ids.
     pub fn decide_restored(
         &mut self,
@@ -163,10 +166,10 @@ impl Start {
         ids: Ids,
         survey: &Survey,
     ) -> Step {
-        if !holders(flags, ids, survey).is_empty() {
+        if is_called(flags, survey) || !holders(flags, ids, survey).is_empty() {
             return Step::Wait;
         }
-        self.step_without_holder(now, Flags { is_alone: true, ..flags }, ids, survey)
+        self.wait_for_calls(now, flags, survey)
     }
 
     fn step_without_holder(
@@ -176,26 +179,36 @@ impl Start {
         ids: Ids,
         survey: &Survey,
     ) -> Step {
-        let is_called = survey.has_silent_caller || flags.is_alone && survey.has_failed_call;
-        if !ids.is_founder || survey.has_silent_holder || is_called {
-            return Step::Wait;
+        if !ids.is_founder || is_called(flags, survey) {
+            Step::Wait
+        } else if flags.is_auto || flags.is_alone {
+            self.wait_for_calls(now, flags, survey)
+        } else {
+            Step::Bootstrap
         }
+    }
+
+    /// The cluster may have grown, so its later members get time to call.
+    fn wait_for_calls(&mut self, now: Duration, flags: Flags, survey: &Survey) -> Step {
         if survey.reaches_itself
             || survey.answers.iter().any(|answer| answer.is_listed)
             || !flags.seeks_itself(now)
         {
             self.reached_at.get_or_insert(now);
         }
-        // The cluster may have grown, so its later members get time to call.
         let wait =
             CALL_INTERVAL.max(if flags.is_auto { 2 * flags.timeout } else { Duration::ZERO });
         match self.reached_at {
-            _ if !flags.is_auto && !flags.is_alone => Step::Bootstrap,
             None => Step::WaitForAddress,
             Some(at) if now < at + wait => Step::Wait,
             Some(_) => Step::Bootstrap,
         }
     }
+}
+
+/// Whether a peer that may have data has shown itself, and cannot be asked.
+const fn is_called(flags: Flags, survey: &Survey) -> bool {
+    survey.has_silent_holder || survey.has_silent_caller || flags.is_alone && survey.has_failed_call
 }
 
 /// Whether the data of a peer may be that of this member's cluster.
@@ -216,10 +229,16 @@ fn holders(flags: Flags, present: Ids, survey: &Survey) -> Vec<Answer> {
         }
     };
     prefer(&is_related);
+    prefer(&|answer| !survey.answers.iter().any(|other| replaces(other, answer)));
     prefer(&|answer| answer.is_listed);
-    // A member that was left out of a restore or a recovery still has the id of the flags.
-    prefer(&|answer| is_related(answer) && answer.cluster.get() >> 64 != 0);
     holders
+}
+
+/// Whether `old` seems to have been left out of a restore or a recovery that `new` took part in.
+/// Such a member has no leader any more, and may still have the id of the first start.
+fn replaces(new: &Answer, old: &Answer) -> bool {
+    let rank = |it: &Answer| (it.has_data, it.has_leader, it.cluster.get() >> 64 != 0);
+    new.cluster != old.cluster && are_related(new.cluster, old.cluster) && rank(new) > rank(old)
 }
 
 /// Whether two ids are equal for clients. A restore or a recovery changes only the upper half.

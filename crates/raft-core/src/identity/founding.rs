@@ -29,6 +29,18 @@ pub enum Founding {
     /// member with this rule: for one that first looks for signs of an earlier group, such as its
     /// backups.
     OnRequest,
+    /// As `Majority`, but this member counts only after the application has allowed it.
+    MajorityOnRequest,
+}
+
+impl Founding {
+    /// The rule after `allow_founding`.
+    pub(crate) const fn allowed(self) -> Self {
+        match self {
+            Self::Majority | Self::MajorityOnRequest => Self::Majority,
+            Self::Unanimous | Self::OnRequest => Self::Unanimous,
+        }
+    }
 }
 
 /// The progress of an empty initial member.
@@ -51,6 +63,11 @@ impl ServerState {
     /// Whether this replica is an empty or restored initial member that asks before it founds.
     pub(super) fn is_founder(&self) -> bool {
         self.is_at_origin() && self.config.founding.is_some() && !self.membership.is_empty()
+    }
+
+    /// Whether the application has yet to allow a founding.
+    pub(crate) fn awaits_permission(&self) -> bool {
+        self.config.founding.is_some_and(|rule| rule != rule.allowed())
     }
 
     /// Whether this empty replica may elect the first leader of its group.
@@ -132,7 +149,7 @@ impl ServerState {
         let waited = self.now.since(self.replica.founder.started_at);
         let has_waited = waited >= 2 * self.config.election_timeout_max;
         // A group that heals may have grown. Its later members get time to show their data.
-        if self.config.founding == Some(Founding::OnRequest)
+        if self.awaits_permission()
             || self.config.healing.is_some() && !has_waited && self.holder_of_data().is_none()
         {
             return None;

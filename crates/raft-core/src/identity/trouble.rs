@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::peer_view::{PeerView, Relation, Source};
 use crate::server_state::ServerState;
-use crate::{EntryId, Founding, History, HistoryId, Index, NodeId};
+use crate::{EntryId, History, HistoryId, Index, NodeId};
 
 /// Why a replica, or one of its peers, takes no part in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -296,7 +296,7 @@ impl ServerState {
         {
             return None;
         }
-        let is_held = self.config.founding == Some(Founding::OnRequest);
+        let is_held = self.awaits_permission();
         (is_held || !missing.is_empty()).then_some(Trouble::WaitingForFounders { missing })
     }
 

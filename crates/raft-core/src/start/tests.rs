@@ -19,7 +19,14 @@ const fn joiner(cluster: u128, node: u64) -> Ids {
 /// A listed peer with data, which has this id for the member, or none for zero.
 fn holder(cluster: u128, our_id: u64) -> Answer {
     let (cluster, our_id) = (ClusterId::new(cluster), NodeId::new(our_id));
-    Answer { cluster, has_data: true, is_listed: true, has_our_token: true, our_id }
+    Answer {
+        cluster,
+        has_data: true,
+        has_leader: false,
+        is_listed: true,
+        has_our_token: true,
+        our_id,
+    }
 }
 
 fn caller(cluster: u128, our_id: u64) -> Answer {
@@ -141,4 +148,16 @@ fn a_restored_member_waits_for_its_address_and_for_callers_as_an_empty_one_does(
     assert_eq!(steps(NEW, called(RESTORED)), [Wait; 2]);
     assert_eq!(steps(NEW, Survey { has_silent_caller: true, ..reached() }), [Wait; 2]);
     assert_eq!(steps(AUTO, Survey::default()), [WaitForAddress; 2]);
+}
+
+#[test]
+fn a_listed_member_that_a_recovery_has_left_out_does_not_mislead_an_empty_one() {
+    let choice = |one, other| decide(AUTO, None, &[one, other]);
+    let led = |answer| Answer { has_leader: true, ..answer };
+    let again = 2 << 64 | OWN;
+    assert_eq!(choice(holder(OWN, 1), caller(RESTORED, 1)).0, joiner(RESTORED, 1));
+    assert_eq!(choice(holder(RESTORED, 1), led(holder(again, 1))).0, joiner(again, 1));
+    assert_eq!(choice(holder(RESTORED, 1), holder(again, 1)).1, Step::Refuse);
+    assert_eq!(choice(led(holder(OWN, 1)), caller(RESTORED, 1)).0, FOUNDER);
+    assert_eq!(choice(holder(8, 1), led(caller(9, 1))).0, joiner(8, 1));
 }

@@ -95,7 +95,7 @@ async fn run_node(
     let keyring = keyring.map_err(ServeError::Keyring)?;
     let backups = config.backups.as_ref().map(Backups::open).transpose();
     let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
-    let Identified { storage, identity, is_empty, is_restored_alone } = tokio::select! {
+    let Identified { storage, identity, is_empty, is_restored } = tokio::select! {
         biased;
         found = identify(&mut config, starter, opened) => found?,
         () = &mut stop => return Ok(End::Stopped),
@@ -107,15 +107,18 @@ async fn run_node(
     let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
     log_start(&config, identity);
     let raft = raft_config(&config, identity);
-    let raft =
-        if is_held || is_restored_alone { raft.with_founding(Founding::OnRequest) } else { raft };
+    let raft = match config.initial_cluster_state {
+        _ if !is_held && !is_restored => raft,
+        ClusterState::New => raft.with_founding(Founding::MajorityOnRequest),
+        ClusterState::Auto | ClusterState::Existing => raft.with_founding(Founding::OnRequest),
+    };
     let loading = Loading::begin();
     let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
     store_name(&member.config);
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, unseen.is_some());
-    if is_restored_alone {
+    if is_restored {
         background.spawn(Starter::watch_restored(Arc::clone(&member)));
     }
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
@@ -382,7 +385,9 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
     raft.healing = config.healing;
-    raft.may_have_grown = config.initial_cluster.len() > 1;
+    // The first member may list only itself for ever, as with kubeadm.
+    raft.may_have_grown = config.initial_cluster.len() > 1
+        || config.initial_advertise_peer_urls.iter().any(|url| !url.is_local());
     raft.with_cluster_id(identity.cluster)
         .with_founding(founding)
         .with_heartbeat_interval(config.heartbeat_interval)
@@ -419,6 +424,16 @@ const CONNECTIONS_MAX: usize = 1 << 18;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_single_member_waits_for_calls_if_other_machines_can_have_joined_it() {
+        let waits = |host| {
+            let flag = format!("--initial-advertise-peer-urls=http://{host}:2380");
+            let config = Config::parse(&[flag], &[]).unwrap();
+            raft_config(&config, MemberIdentity::of_flags(&config)).may_have_grown
+        };
+        assert_eq!(["localhost", "10.0.0.1"].map(waits), [false, true]);
+    }
 
     /// Clients leave 512 descriptors to the member, or half of them where there are few.
     #[test]

@@ -18,7 +18,8 @@ use raft_api::etcdserverpb as pb;
 use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_runtime::{
-    Change, ChangeRequest, ClusterId, Membership, NodeId, Promotion, Trouble, request_as_guest,
+    Change, ChangeRequest, ClusterId, EntryId, Membership, NodeId, Promotion, Trouble,
+    request_as_guest,
 };
 use tokio::time::{sleep, timeout};
 
@@ -26,6 +27,7 @@ use self::rules::Rules;
 use super::Member;
 use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
+use super::transport::member_addresses;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
 use crate::store::proposer::{partly_applied, write_refused};
@@ -58,6 +60,7 @@ struct Request {
 
 #[derive(Message)]
 #[prost(prost_path = "prost")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field on the wire")]
 pub(super) struct Answer {
     /// The id that the member has in the cluster; zero if it was not added.
     #[prost(uint64, tag = "1")]
@@ -79,6 +82,12 @@ pub(super) struct Answer {
     /// The random number of the process that answers.
     #[prost(uint64, tag = "7")]
     pub(super) process: u64,
+    /// Whether the member that answers has a leader.
+    #[prost(bool, tag = "8")]
+    pub(super) has_leader: bool,
+    /// The addresses of its voters.
+    #[prost(string, repeated, tag = "9")]
+    pub(super) voters: Vec<String>,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -173,8 +182,7 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
             continue;
         }
         let mut addresses = other_addresses(config);
-        let known = membership.members().iter().filter(|(node, _)| **node != member.raft.id());
-        let known = known.map(|(_, known)| String::from_utf8_lossy(&known.address).into_owned());
+        let known = member_addresses(&membership, |node| node != member.raft.id()).into_iter();
         addresses.extend(known.map(|address| (String::new(), address)));
         addresses
             .extend(member.process.callers.lock().keys().map(|at| (String::new(), at.clone())));
@@ -217,7 +225,10 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
         Err(error) => refused(format!("the request is malformed: {error}")),
     };
     let (is_empty, process) = (member.is_empty(), member.process.number);
-    Answer { is_empty, process, ..answer }.encode_to_vec().into()
+    let membership = member.raft.metrics().status().membership;
+    let voters = member_addresses(&membership, |node| membership.voters().contains(&node));
+    let has_leader = member.raft.leader().is_some();
+    Answer { is_empty, process, has_leader, voters, ..answer }.encode_to_vec().into()
 }
 
 impl Member {
@@ -236,7 +247,7 @@ impl Member {
         };
         let rules = self.join_rules(self.raft.membership().await);
         let has_token = rules.has_token(request, &urls);
-        if self.is_empty() && request.is_worth_a_survey(has_token) {
+        if rules.membership.id() == EntryId::ZERO && request.is_worth_a_survey(has_token) {
             self.process.note_caller(first.authority(), Some(request.has_data));
         }
         if !has_token {

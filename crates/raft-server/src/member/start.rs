@@ -1,6 +1,8 @@
 //! Runs the rules of [`raft_runtime::start`] while this member has no entry: once before its node
 //! starts, and then again and again beside it.
 
+mod restored;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;
@@ -78,7 +80,8 @@ impl Starter {
             }
             let has_other_list = has_new_records(config).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
-            let has_other_rule = needs_other_rule(config, is_allowed, self.is_clear);
+            // A node cannot take its permission to bootstrap back.
+            let has_other_rule = is_allowed && !self.is_clear;
             if (has_other_list || decided != identity || has_other_rule) && member.is_empty() {
                 return Ok(());
             }
@@ -92,40 +95,6 @@ impl Starter {
         }
         *self.process.objection.lock() = None;
         pending().await
-    }
-
-    /// Lets a restored single member begin, unless the cluster that has grown from it calls.
-    pub(crate) async fn watch_restored(member: Arc<Member>) {
-        let mut starter = Self { process: Arc::clone(&member.process), ..Self::new() };
-        let (config, process) = (&member.config, &member.process);
-        let ids = Ids { cluster: member.raft_cluster, node: member.raft.id(), is_founder: true };
-        let (flags, listed) = (flags(config), BTreeSet::new());
-        while member.leader() == 0 {
-            let (peers, _) = survey(config, starter.addresses(config, &listed, true), true).await;
-            let (mut seen, _) = starter.evaluate(&peers, &listed, flags, ids.node);
-            seen.reaches_itself |= !flags.is_auto;
-            let objection = match starter.rules.decide_restored(
-                starter.began.elapsed(),
-                flags,
-                ids,
-                &seen,
-            ) {
-                Step::Bootstrap => break,
-                Step::WaitForAddress => {
-                    "its peer URL does not lead to it, so a cluster that exists could not call it: \
-                     correct the URL, or start it with --initial-cluster-state=new"
-                }
-                Step::Wait | Step::Ask(_) | Step::Refuse => {
-                    "members with other data call it, which the log names: to go on from the \
-                     backup, stop them and restart this one; to join them, start it with an empty \
-                     directory"
-                }
-            };
-            *process.objection.lock() = Some(format!("this member was restored, but {objection}"));
-            sleep(CALL_INTERVAL).await;
-        }
-        *process.objection.lock() = None;
-        member.raft.allow_founding();
     }
 
     /// Surveys the peers, decides, and asks to be added if that is the decision.
@@ -259,12 +228,6 @@ fn proves_cluster(config: &Config, trouble: &Trouble) -> bool {
         || matches!(trouble, Trouble::NotAdmitted { holder } if is_later(holder))
 }
 
-/// A node cannot take its permission to bootstrap back, and a majority needs it from its start.
-fn needs_other_rule(config: &Config, was_allowed: bool, is_allowed: bool) -> bool {
-    let is_unanimous = config.healing.is_some() || config.initial_cluster.len() == 1;
-    was_allowed != is_allowed && (was_allowed || !is_unanimous)
-}
-
 /// The answer of a peer to a member that runs under the id `own`.
 fn answer_of(peer: &Peer, is_listed: bool, own: NodeId) -> Answer {
     // A member keeps its id when it moves, so the next one at its URL needs a free one.
@@ -276,6 +239,7 @@ fn answer_of(peer: &Peer, is_listed: bool, own: NodeId) -> Answer {
     Answer {
         cluster: peer.identity.cluster,
         has_data: peer.may_have_data(),
+        has_leader: current.is_some_and(|answer| answer.has_leader),
         is_listed,
         has_our_token,
         our_id,
@@ -307,9 +271,10 @@ fn objection<'a>(
         Step::Wait | Step::Ask(_) | Step::Refuse if !holders.is_empty() => Some(format!(
             "this member is empty, but there is a cluster at {holders}, so it bootstraps no new \
              one: let it reach and join those members, with --initial-cluster-state=existing if \
-             they have an earlier version; if they were restored and wait for this one, restore it \
-             with the same options; if they are gone for good, start it again with an empty \
-             directory; to begin anew beside them, also give it another \
+             they have an earlier version; if they were restored and wait for this one, stop it, \
+             empty its directory and restore it with the same options; if they are gone for good, \
+             start it again with an empty directory; \
+             to begin anew beside them, also give it another \
              --initial-cluster-token and --initial-cluster-state=new"
         )),
         Step::Wait if !ids.is_founder && ids.cluster != NO_CLUSTER => Some(format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft_runtime::start::CALL_INTERVAL;
-use raft_runtime::{NodeId, TcpConfig, TcpTransport};
+use raft_runtime::{Membership, NodeId, TcpConfig, TcpTransport};
 
 use crate::config::ids::MemberId;
 use crate::config::{Config, Url};
@@ -58,6 +58,15 @@ pub(crate) fn transport(
 pub(crate) fn announced_addresses(announced: &Announced, node: NodeId) -> Vec<String> {
     let urls = announced.get(node.get()).unwrap_or_default().peer_urls;
     urls.iter().filter_map(|url| Some(Url::parse(url).ok()?.authority())).collect()
+}
+
+/// The addresses that a membership has for the chosen members.
+pub(super) fn member_addresses(
+    membership: &Membership,
+    is_chosen: impl Fn(NodeId) -> bool,
+) -> Vec<String> {
+    let chosen = membership.members().iter().filter(|(node, _)| is_chosen(**node));
+    chosen.map(|(_, member)| String::from_utf8_lossy(&member.address).into_owned()).collect()
 }
 
 /// Peer URLs as the transport takes them.

@@ -38,6 +38,24 @@ async fn shows(cluster: &Cluster, member: usize, line: &str) {
     .await;
 }
 
+async fn save(cluster: &Cluster) {
+    let mut save = tokio::process::Command::new(raftctl());
+    save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]);
+    assert!(save.arg(cluster.dir().join("backup")).output().await.unwrap().status.success());
+}
+
+/// Kills a member, and replaces its data by the backup.
+async fn restore(cluster: &mut Cluster, member: usize) {
+    cluster.kill(member).await;
+    cluster.wipe(member);
+    let mut flags = cluster.arguments(member);
+    let shared =
+        ["--name", "--data-dir", "--initial-cluster=", "--initial-cluster-t", "--initial-a"];
+    flags.retain(|flag| shared.iter().any(|it| flag.starts_with(it)));
+    let file = cluster.dir().join("backup").display().to_string();
+    assert!(run(&[vec!["restore".to_owned(), file], flags].concat(), &[]).await.status.success());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_member_that_starts_first_takes_the_cluster_id_of_the_others() {
     let mut cluster = grown(&[]).await;
@@ -291,32 +309,19 @@ async fn the_first_member_bootstraps_nothing_while_its_new_certificates_fail_the
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_began() {
     let mut cluster = Cluster::start(Settings { members: 1, spares: 2, ..settings(&[]) }).await;
-    let file = cluster.dir().join("backup").display().to_string();
-    let mut save = tokio::process::Command::new(raftctl());
-    save.args(["--endpoints", &cluster.url(0), "snapshot", "save", &file]);
-    assert!(save.output().await.unwrap().status.success());
-    let mut flags = cluster.arguments(0);
-    let shared =
-        ["--name", "--data-dir", "--initial-cluster=", "--initial-cluster-t", "--initial-a"];
-    flags.retain(|flag| shared.iter().any(|it| flag.starts_with(it)));
-    let command = [vec!["restore".to_owned(), file], flags].concat();
-    let restore = async |cluster: &mut Cluster| {
-        cluster.kill(0).await;
-        cluster.wipe(0);
-        assert!(run(&command, &[]).await.status.success());
-    };
-    restore(&mut cluster).await;
+    save(&cluster).await;
+    restore(&mut cluster, 0).await;
     (0..3).for_each(|member| cluster.launch(member));
     voters_are(&cluster, &[0, 1, 2]).await;
     cluster.client(0).write("k", "v").await.unwrap();
-    restore(&mut cluster).await;
+    restore(&mut cluster, 0).await;
     cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
     cluster.launch(0);
     has_the_key(&cluster, 0).await;
 
     // A newer backup gives the member another cluster id.
-    assert!(save.output().await.unwrap().status.success());
-    restore(&mut cluster).await;
+    save(&cluster).await;
+    restore(&mut cluster, 0).await;
     cluster.launch(0);
     cluster.log(0).wait_for(0, "members with other data call it").await;
     cluster.kill_all().await;
@@ -337,4 +342,30 @@ async fn the_empty_first_member_remembers_a_survivor_that_has_its_ids() {
     cluster.kill_all().await;
     cluster.launch(0);
     shows(&cluster, 0, "kind=\"waiting_for_founders\"} 1").await;
+}
+
+/// Two initial members, which are restored while `later` voters keep running.
+async fn restored_beside(later: usize) -> Cluster {
+    let mut cluster = Cluster::start(Settings { members: 2, spares: later, ..settings(&[]) }).await;
+    (2..2 + later).for_each(|member| cluster.launch(member));
+    voters_are(&cluster, &Vec::from_iter(0..2 + later)).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    save(&cluster).await;
+    for member in 0..2 {
+        restore(&mut cluster, member).await;
+    }
+    (0..2).for_each(|member| cluster.launch(member));
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_members_begin_no_second_cluster_beside_later_ones_with_a_quorum() {
+    let cluster = restored_beside(3).await;
+    cluster.log(0).wait_for(0, "members with other data call it").await;
+    assert!(cluster.client(0).write("k", "split").await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_member_without_a_quorum_does_not_hold_up_a_restore() {
+    has_the_key(&restored_beside(1).await, 0).await;
 }

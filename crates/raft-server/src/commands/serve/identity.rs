@@ -19,8 +19,8 @@ pub(super) struct Identified {
     pub(super) identity: MemberIdentity,
     /// Whether it has nothing from a leader, so that the ids may still change.
     pub(super) is_empty: bool,
-    /// Whether it was restored for a single member, and has had no leader since.
-    pub(super) is_restored_alone: bool,
+    /// Whether it was restored, and has had no leader since.
+    pub(super) is_restored: bool,
 }
 
 /// Finds the ids of this member and its cluster, and for an empty disk the initial members.
@@ -40,9 +40,9 @@ pub(super) async fn identify(
                 .map_err(ServeError::Join)?;
             must_have_its_name(config, disk, membership).map_err(ServeError::Join)?;
         }
-        let is_restored_alone = newest_membership(&restored)
-            .is_some_and(|it| (it.id(), it.members().len()) == (EntryId::ZERO, 1));
-        return Ok(Identified { storage, identity, is_empty, is_restored_alone });
+        let is_restored = newest_membership(&restored).is_some_and(|it| it.id() == EntryId::ZERO)
+            && restored.snapshot.as_ref().is_some_and(|it| it.last_included == restored.last);
+        return Ok(Identified { storage, identity, is_empty, is_restored });
     }
     if let Some(records) = config.discovery.clone() {
         discover(config, &records).await.map_err(ServeError::Join)?;
@@ -62,7 +62,7 @@ pub(super) async fn identify(
     marker::remove_all(&config.data_dir)
         .and_then(|()| marker::write(&config.data_dir, marker::JOINED, !identity.is_founder))
         .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
-    Ok(Identified { storage, identity, is_empty, is_restored_alone: false })
+    Ok(Identified { storage, identity, is_empty, is_restored: false })
 }
 
 /// Returns when the data directory has gone, or turns out to be a copy of a member that runs.

@@ -69,17 +69,6 @@ fn the_id_that_a_cluster_has_given_holds_for_that_cluster() {
 }
 
 #[test]
-fn a_node_starts_again_to_lose_its_permission_or_to_found_with_a_majority() {
-    for (state, list, for_majority) in
-        [("new", TWO, true), ("new", ALONE, false), ("auto", TWO, false)]
-    {
-        let restarts = |was, is| needs_other_rule(&config(state, list), was, is);
-        assert!(restarts(true, false) && !restarts(true, true) && !restarts(false, false));
-        assert_eq!(restarts(false, true), for_majority);
-    }
-}
-
-#[test]
 fn an_objection_names_what_the_member_waits_for() {
     let text = |list, ids, step, has_failed_call, holders: &[String]| {
         let seen = Survey { has_failed_call, ..Survey::default() };

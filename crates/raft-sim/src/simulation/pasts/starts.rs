@@ -169,6 +169,7 @@ impl Simulation {
         let answers = asked.filter(|other| self.reaches(machine, *other)).map(|other| Answer {
             cluster: self.machines[other].installation.cluster(),
             has_data: self.has_data(other),
+            has_leader: self.serving_leader() == Some(other),
             is_listed: self.names(machine, other),
             has_our_token: true,
             our_id: self.lists(other, node).then_some(node),
