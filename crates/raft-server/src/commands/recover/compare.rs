@@ -132,7 +132,9 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .collect();
     let mut refusals = reports_refused(evidence);
     refusals.extend(log_refused(evidence, best, &logs));
-    refusals.extend(quorum_refused(&logs, &membership, &fates));
+    if log.last != EntryId::ZERO {
+        refusals.extend(quorum_refused(&logs, &membership, &fates));
+    }
     refusals.extend(repair_refused(evidence, &membership, &fates));
     refusals.extend(living_refused(evidence, &membership, &fates));
     let shared = brought.iter().map(|(_, report)| {
@@ -171,8 +173,10 @@ fn loss(
 ) -> Loss {
     let has = |node: NodeId| {
         let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
-        let is_set_back = logs.iter().any(|(of, _, log)| *of == node && log.is_set_back);
-        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived)) && !is_set_back
+        let has_forgotten = logs
+            .iter()
+            .any(|(of, _, log)| *of == node && (log.is_set_back || log.has_had_no_leader()));
+        fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived)) && !has_forgotten
     };
     let is_synced =
         |node: NodeId| logs.iter().any(|(of, _, log)| *of == node && log.unsynced.is_none());
@@ -335,11 +339,15 @@ fn log_refused(
             ),
         ));
     }
-    if !most.membership.members().contains_key(&own.node()) {
+    if log.last == EntryId::ZERO {
+        let sentence = "this directory has no entry: recover from a member that has the data, or \
+                        restore a backup";
+        refusals.push(refusal("empty", sentence.to_owned()));
+    } else if !most.membership.members().contains_key(&own.node()) {
         let sentence = format!(
-            "this member, {}, is not in the newest membership of its cluster, {}",
-            MemberId::from(own.node().get()),
-            most.membership
+            "this member, {}, is not in the newest membership of its cluster: recover from one \
+             that is, without the report of this one",
+            MemberId::from(own.node().get())
         );
         refusals.push(refusal("no-member", sentence));
     }
@@ -361,9 +369,15 @@ fn quorum_refused(
     let start = |who: Vec<String>, membership: &Membership| {
         let voters = voters(membership);
         let sentence = match &who[..] {
+            all if logs.iter().all(|(.., log)| log.has_had_no_leader()) => format!(
+                "this directory was restored and has no later write: start {} to go on from the \
+                 backup, or recover from a member with later data",
+                listed(all)
+            ),
             [one] => format!("{one} alone is a quorum: nothing is lost, start it"),
             all => format!(
-                "{} are a quorum of the {voters}: nothing is lost, start them with their disks",
+                "{} are a quorum of the {voters}: nothing is lost, start them with their disks; \
+                 if one cannot start, leave out its report",
                 listed(all)
             ),
         };

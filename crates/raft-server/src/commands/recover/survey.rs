@@ -77,6 +77,11 @@ impl LogFacts {
         Some(self.runs[run].1)
     }
 
+    /// Whether the disk is empty or was just restored, so that it knows of no acknowledged write.
+    pub(super) fn has_had_no_leader(&self) -> bool {
+        self.membership.id() == EntryId::ZERO && self.last == self.covered
+    }
+
     /// Whether index and term mean the same in both logs.
     pub fn is_comparable_with(&self, other: &Self) -> bool {
         let are_two = self.history.zip(other.history).is_some_and(|(ours, theirs)| ours != theirs);

@@ -571,3 +571,15 @@ fn the_current_directory_is_recovered_beside_itself() {
     let beside = with_suffix(&std::env::current_dir().unwrap(), ".recovered");
     assert!(matches!(options.task, Task::Recover { to, .. } if to == beside));
 }
+
+#[test]
+fn empty_or_just_restored_disks_do_not_show_that_nothing_is_lost() {
+    let membership = Membership::bootstrap(membership(THREE, &[]).members().clone());
+    let empty = LogFacts { membership, ..LogFacts::default() };
+    assert_eq!(codes(&compared(&empty, &[], &[], &[])), ["empty"]);
+    for own in [LogFacts { last: entry(1, 1), covered: entry(1, 1), ..empty.clone() }, empty] {
+        let text = shown(&own, &report(2, Ok(own.clone())));
+        assert!(text.contains("at worst") && !text.contains("nothing is lost"), "{text}");
+        assert!(text.contains("restart the clients"), "{text}");
+    }
+}
