@@ -157,16 +157,10 @@ impl Start {
         }
     }
 
-    /// The next step of a member that was restored with these ids and has had no leader. It
-    /// waits as an empty one does, but cannot take other ids.
-    pub fn decide_restored(
-        &mut self,
-        now: Duration,
-        flags: Flags,
-        ids: Ids,
-        survey: &Survey,
-    ) -> Step {
-        if is_called(flags, survey) || !holders(flags, ids, survey).is_empty() {
+    /// The next step of a member that was restored and has had no leader. It waits as an empty one
+    /// does, but for callers with any token, because a restore usually gets a new one.
+    pub fn decide_restored(&mut self, now: Duration, flags: Flags, survey: &Survey) -> Step {
+        if is_called(flags, survey) || survey.answers.iter().any(|answer| answer.has_data) {
             return Step::Wait;
         }
         self.wait_for_calls(now, flags, survey)

@@ -137,15 +137,15 @@ fn a_restored_member_waits_for_its_address_and_for_callers_as_an_empty_one_does(
     use Step::{Bootstrap, Wait, WaitForAddress};
     let steps = |flags, survey| {
         let mut start = Start::default();
-        [0, 9].map(|now| start.decide_restored(Duration::from_secs(now), flags, FOUNDER, &survey))
+        [0, 9].map(|now| start.decide_restored(Duration::from_secs(now), flags, &survey))
     };
     let reached = || Survey { reaches_itself: true, ..Survey::default() };
     let called = |by| Survey {
         answers: vec![Answer { has_our_token: false, ..caller(by, 0) }],
         ..reached()
     };
-    assert_eq!(steps(NEW, called(8)), [Wait, Bootstrap]);
-    assert_eq!(steps(NEW, called(RESTORED)), [Wait; 2]);
+    assert_eq!(steps(NEW, reached()), [Wait, Bootstrap]);
+    assert_eq!(steps(NEW, called(8)), [Wait; 2]);
     assert_eq!(steps(NEW, Survey { has_silent_caller: true, ..reached() }), [Wait; 2]);
     assert_eq!(steps(AUTO, Survey::default()), [WaitForAddress; 2]);
 }

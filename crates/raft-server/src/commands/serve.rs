@@ -79,7 +79,7 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Stopped,
-    /// It has no entry, and has learned more about its cluster.
+    /// It has had no leader, and has learned more about its cluster.
     StartAgain,
 }
 
@@ -118,10 +118,14 @@ async fn run_node(
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, unseen.is_some());
-    if is_restored {
-        background.spawn(Starter::watch_restored(Arc::clone(&member)));
-    }
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
+    let watch_start = async {
+        if is_restored {
+            starter.watch_restored(&member).await;
+            return Ok(());
+        }
+        starter.watch(&member, identity, is_free).await
+    };
     let raft = member.raft.clone();
     let ended = tokio::select! {
         () = stop => Ok(End::Stopped),
@@ -131,14 +135,14 @@ async fn run_node(
                 ServeError::Halted(halted)
             }
         }),
-        watched = starter.watch(&member, identity, is_free), if is_empty => {
+        watched = watch_start, if is_empty || is_restored => {
             watched.map(|()| End::StartAgain).map_err(ServeError::Join)
         }
         error = watch_disk(&member, disk) => Err(error),
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
     if let Ok(End::StartAgain) = ended {
-        tracing::info!("this empty member starts again with what it has learned of its cluster");
+        tracing::info!("this member starts again with what it has learned of its cluster");
     } else {
         tracing::info!("stopping");
         notify("STOPPING=1\nSTATUS=stopping");

@@ -32,7 +32,8 @@ pub(crate) async fn must_be_original(
     disk: Identity,
     membership: &Membership,
 ) -> Result<(), JoinError> {
-    let (mut peers, _) = survey(config, other_address(config, disk, membership), true).await;
+    // This process may answer itself, and must not wait for the address that it advertises.
+    let (mut peers, _) = survey(config, other_address(config, disk, membership), false).await;
     peers.retain(|_, peer| peer.identity == disk && peer.is_other_than(process));
     peers.into_keys().next().map_or(Ok(()), |address| Err(JoinError::Cloned { address }))
 }

@@ -21,9 +21,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Sets the initial members to those of the records. With `auto`, a member without a record joins
 /// them.
 pub(crate) async fn discover(config: &mut Config, records: &Discovery) -> Result<(), JoinError> {
-    let lookup =
-        || async { Ok(srv_urls("etcd-server", &records.name, &records.domain).await?.urls) };
-    discover_with(config, records, lookup).await
+    discover_with(config, records, || look_up(records.clone())).await
+}
+
+/// The peer URLs in the records.
+pub(super) async fn look_up(records: Discovery) -> Result<Vec<String>, String> {
+    Ok(srv_urls("etcd-server", &records.name, &records.domain).await?.urls)
 }
 
 async fn discover_with<F: Future<Output = Result<Vec<String>, String>>>(
@@ -57,17 +60,14 @@ async fn discover_with<F: Future<Output = Result<Vec<String>, String>>>(
 
 /// Whether the records have a member that they lacked at the start. One that has gone is still
 /// awaited, because it may have data.
-pub(super) async fn has_new_records(config: &Config) -> bool {
-    let Some(records) = &config.discovery else { return false };
-    let Ok(found) = srv_urls("etcd-server", &records.name, &records.domain).await else {
-        return false;
-    };
-    has_new_member(config, &found.urls).await
-}
-
-async fn has_new_member(config: &Config, found: &[String]) -> bool {
+pub(super) async fn has_new_records<F: Future<Output = Result<Vec<String>, String>>>(
+    config: &Config,
+    lookup: impl FnOnce(Discovery) -> F,
+) -> bool {
+    let Some(records) = config.discovery.clone() else { return false };
+    let Ok(found) = lookup(records).await else { return false };
     let mut now = config.clone();
-    adopt(&mut now, found, false).await.is_ok()
+    adopt(&mut now, &found, false).await.is_ok()
         && now.initial_cluster.keys().any(|name| !config.initial_cluster.contains_key(name))
 }
 
@@ -148,12 +148,18 @@ mod tests {
         let known = ["http://127.0.0.1:1", "http://b:2", "http://c:2"];
         let config = adopted("--initial-cluster-state=auto", &known).await.unwrap();
         for (record, is_new) in [("http://B:2", false), ("http://d:2", true)] {
-            assert_eq!(
-                has_new_member(&config, &[known[0], record].map(str::to_owned)).await,
-                is_new
-            );
+            let lookup = |_| async { Ok(vec![known[0].to_owned(), record.to_owned()]) };
+            assert_eq!(has_new_records(&config, lookup).await, is_new);
         }
-        assert!(!has_new_records(&Config { discovery: None, ..config }).await);
+    }
+
+    /// No server is asked for so long a label.
+    #[tokio::test(start_paused = true)]
+    async fn a_domain_that_cannot_be_looked_up_ends_the_start() {
+        let mut config = adopted("--initial-cluster-state=auto", &["http://b:2"]).await.unwrap();
+        let records = Discovery { domain: "x".repeat(70), name: String::new() };
+        let error = discover(&mut config, &records).await.unwrap_err().to_string();
+        assert!(error.contains("._tcp.xxx"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]

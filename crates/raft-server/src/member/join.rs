@@ -75,9 +75,7 @@ impl MemberIdentity {
             "EXTEND_TIMEOUT_USEC={extension_micros}\nSTATUS=looking for the cluster to join"
         ));
         let (cluster, found, round) = learn_cluster(config).await?;
-        // A name server that was slow for this member is slow for those that dial it. They may have
-        // to wait for a lookup that began before the name existed, and then for their next one.
-        let member = learn_member(config, cluster, &found, INVITATION_TIME_MAX + 2 * round).await;
+        let member = learn_member(config, cluster, &found, invitation_time(config, round)).await;
         must_be_free(member, &found)?;
         Ok(Self { member, cluster, is_founder: false })
     }
@@ -226,6 +224,14 @@ pub enum JoinError {
     },
 }
 
+/// How long this member waits to be dialled, if its own probes took `round`. The others may have to
+/// wait for a lookup that began before its name existed, and then for their next one. They try its
+/// URLs in turn.
+fn invitation_time(config: &Config, round: Duration) -> Duration {
+    let turns = u32::try_from(config.initial_advertise_peer_urls.len()).unwrap_or(u32::MAX);
+    (INVITATION_TIME_MAX + 2 * round).saturating_mul(turns).min(LEARN_TIME_MAX / 2)
+}
+
 /// Learns the id under which the members of the cluster dial this one. They computed it with their
 /// own token, so the token of the flags need not be right.
 async fn learn_member(
@@ -254,9 +260,6 @@ async fn learn_member(
             }
         }
     };
-    // The members try the URLs of this one in turn.
-    let turns = u32::try_from(config.initial_advertise_peer_urls.len()).unwrap_or(u32::MAX);
-    let limit = limit.saturating_mul(turns).min(LEARN_TIME_MAX / 2);
     match timeout(limit, wanted).await {
         Ok(Ok(node)) => node.get().into(),
         // This member was not added yet. An unusable listen address is reported when the node
@@ -278,7 +281,7 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
         return Err(JoinError::Alone);
     }
     let began = Instant::now();
-    let mut logged_at: Option<Instant> = None;
+    let mut logged = Vec::new();
     let mut slowest = Duration::ZERO;
     loop {
         let asked = Instant::now();
@@ -299,12 +302,12 @@ async fn learn_cluster(config: &Config) -> Result<(ClusterId, Found, Duration), 
         if began.elapsed() > LEARN_TIME_MAX {
             return Err(JoinError::Unanswered { limit: LEARN_TIME_MAX, last });
         }
-        if logged_at.is_none_or(|logged_at| logged_at.elapsed() > LEARN_LOG_INTERVAL) {
-            logged_at = Some(Instant::now());
+        if last != logged {
             tracing::info!(
                 answers = last.join("; "),
                 "asking the members of --initial-cluster which cluster to join"
             );
+            logged = last;
         }
         sleep(LEARN_INTERVAL).await;
     }
@@ -414,9 +417,6 @@ const INVITATION_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time between two rounds of probes.
 const LEARN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time between two log lines about the search for the cluster.
-const LEARN_LOG_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The time limit of a probe. A running member answers in a round trip or two.
 pub(super) const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -488,6 +488,12 @@ mod tests {
         let ids = flags.map(|(state, list)| MemberIdentity::of_flags(&config(state, list)));
         assert_eq!(ids.map(|ids| ids.is_founder), [true, false, false]);
         assert_eq!(ids[0].cluster_id(), config("new", TWO).cluster_id());
+    }
+
+    #[test]
+    fn a_slow_name_server_lengthens_the_wait_for_a_call_up_to_a_minute() {
+        let wait = |round| invitation_time(&config("existing", TWO), Duration::from_secs(round));
+        assert_eq!([0, 5, 50].map(|round| wait(round).as_secs()), [3, 13, 60]);
     }
 
     #[test]

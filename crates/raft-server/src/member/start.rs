@@ -12,7 +12,7 @@ use raft_runtime::start::{Answer, CALL_INTERVAL, Flags, Ids, NO_CLUSTER, Start, 
 use raft_runtime::{ClusterId, NodeId, Trouble};
 use tokio::time::sleep;
 
-use super::discovery::has_new_records;
+use super::discovery::{has_new_records, look_up};
 use super::join::{Found, JoinError, MemberIdentity, agreed, must_be_free, other_addresses};
 use super::marker::{JOINED, Marker};
 use super::self_join::{ASK_INTERVAL, ask_for_id, log_refusals};
@@ -78,7 +78,7 @@ impl Starter {
             {
                 joined.set(true).await;
             }
-            let has_other_list = has_new_records(config).await;
+            let has_other_list = has_new_records(config, look_up).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
             // A node cannot take its permission to bootstrap back.
             let has_other_rule = is_allowed && !self.is_clear;
@@ -90,8 +90,7 @@ impl Starter {
                 member.raft.allow_founding();
             }
             let is_asking = matches!(step, Step::Ask(_));
-            let pause = CALL_INTERVAL.min(config.election_timeout / 2);
-            sleep(if is_asking { ASK_INTERVAL } else { pause }).await;
+            sleep(if is_asking { ASK_INTERVAL } else { pause(config) }).await;
         }
         *self.process.objection.lock() = None;
         pending().await
@@ -209,6 +208,11 @@ impl Starter {
         }
         silent
     }
+}
+
+/// The time between two surveys, which is shorter than an election.
+fn pause(config: &Config) -> Duration {
+    CALL_INTERVAL.min(config.election_timeout / 2)
 }
 
 fn flags(config: &Config) -> Flags {

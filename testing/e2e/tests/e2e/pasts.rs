@@ -354,18 +354,31 @@ async fn restored_beside(later: usize) -> Cluster {
     for member in 0..2 {
         restore(&mut cluster, member).await;
     }
-    (0..2).for_each(|member| cluster.launch(member));
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_members_begin_no_second_cluster_beside_later_ones_with_a_quorum() {
-    let cluster = restored_beside(3).await;
+    let mut cluster = restored_beside(3).await;
+    cluster.kill_all().await;
+    cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
+    cluster.launch(0);
+    // The old cluster calls only after the member has given it time.
+    cluster.log(0).wait_for(0, "no earlier cluster calls").await;
+    (2..5).for_each(|member| cluster.launch(member));
+    cluster.log(0).wait_for(0, "starts again with what it has learned").await;
+    cluster.launch(1);
     cluster.log(0).wait_for(0, "members with other data call it").await;
     assert!(cluster.client(0).write("k", "split").await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_member_without_a_quorum_does_not_hold_up_a_restore() {
-    has_the_key(&restored_beside(1).await, 0).await;
+    let mut cluster = restored_beside(1).await;
+    // After a restore, the initial flags may be dropped or wrong.
+    let nowhere = format!("http://127.0.0.1:{}", cluster.ports().peer(7));
+    let list = format!("--initial-cluster=n2={nowhere}");
+    cluster.set_flags(1, &[list, format!("--initial-advertise-peer-urls={nowhere}")]);
+    (0..2).for_each(|member| cluster.launch(member));
+    has_the_key(&cluster, 0).await;
 }

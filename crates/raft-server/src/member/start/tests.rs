@@ -123,3 +123,9 @@ fn a_member_calls_itself_only_with_auto_and_without_peers_and_not_for_ever() {
     assert!(!calls(config("new", ALONE), true) && !calls(config("auto", TWO), true));
     assert!(!calls(Config { election_timeout: Duration::ZERO, ..config("auto", ALONE) }, true));
 }
+
+#[test]
+fn a_member_surveys_twice_in_an_election_timeout() {
+    let config = Config { election_timeout: Duration::from_millis(200), ..config("new", TWO) };
+    assert_eq!(pause(&config), Duration::from_millis(100));
+}
