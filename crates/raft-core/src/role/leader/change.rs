@@ -116,6 +116,14 @@ impl Leader {
         if target.voters() == state.membership.voters() {
             return Ok(());
         }
+        // The old voters commit the change, too, and one whose disk hangs still answers.
+        if state.membership.voters().iter().any(|node| self.is_stuck(*node)) {
+            self.check_quorum(state, &state.membership)?;
+        }
+        self.check_quorum(state, target)
+    }
+
+    fn check_quorum(&self, state: &ServerState, target: &Membership) -> Result<(), ChangeError> {
         let voters = target.voters().iter();
         let able = voters.filter(|node| !target.awaits_record(**node) && !self.is_stuck(**node));
         let in_contact = able.filter(|node| self.is_in_contact(state, **node)).count();
