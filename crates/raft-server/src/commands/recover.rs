@@ -425,6 +425,14 @@ fn compare_and_act(
     let found = compare(&evidence);
     let mut document = output::document(&evidence, &found);
     let mut text = output::describe(&evidence, &found);
+    let is_corrupt = data_dir.join(crate::member::marker::CORRUPT).exists();
+    document["corrupt"] = is_corrupt.into();
+    if is_corrupt {
+        text.push_str(
+            "warning    this member has the alarm CORRUPT and keeps it: prefer another survivor, \
+             without the report of this one\n",
+        );
+    }
     let may_act = found.refusals.is_empty();
     let done = if *is_act && may_act {
         let (from, compared) = (std::path::absolute(data_dir), document.clone());

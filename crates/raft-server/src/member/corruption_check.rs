@@ -38,7 +38,8 @@ pub(crate) async fn compare_data(member: Arc<Member>) {
         tracing::error!(
             "this member found earlier that its data differs from that of the others, so it serves \
              no data: move its data directory away, start it with an empty one and run raftctl \
-             member readmit"
+             member readmit; if it is the only member, keep the directory, and recover from \
+             another one or restore a backup"
         );
     }
     member.catch_up.since_start.wait().await;

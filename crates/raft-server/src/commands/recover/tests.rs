@@ -583,3 +583,13 @@ fn empty_or_just_restored_disks_do_not_show_that_nothing_is_lost() {
         assert!(text.contains("restart the clients"), "{text}");
     }
 }
+
+#[test]
+fn the_alarm_of_a_survivor_is_named_and_does_not_stop_a_second_attempt() {
+    let directory = tempfile::tempdir().unwrap();
+    let (options, to) = (survivor(directory.path()), directory.path().join("n1.recovered"));
+    fs::write(options.data_dir.join("CORRUPT"), "").unwrap();
+    assert!(recover(&options).unwrap().out.contains(r#""corrupt": true"#));
+    fs::rename(&to, with_suffix(&to, ".part")).unwrap();
+    assert!(recover(&options).is_ok() && to.join("CORRUPT").exists());
+}
