@@ -74,6 +74,12 @@ impl Maintenance for Api {
         }
         let action = action.map_err(|_| Status::unknown("etcdserver: unknown method"))?;
         let alarms = self.0.change_alarms(action, request, caller.as_ref()).await?;
+        // etcd sends this call through its log, and `endpoint health` relies on that.
+        if let Some(stall) =
+            self.0.stall().filter(|_| action == AlarmAction::Get && alarms.is_empty())
+        {
+            return Err(Status::unavailable(format!("etcdserver: {stall}")));
+        }
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::AlarmResponse { header, alarms }))
     }

@@ -20,7 +20,22 @@ use crate::member::Member;
 impl Member {
     /// The messages of all troubles that this member knows of.
     pub(crate) fn trouble_messages(&self) -> Vec<String> {
-        self.raft.troubles().iter().map(|trouble| self.message(trouble)).collect()
+        self.raft.troubles().iter().map(|it| self.message(it)).chain(self.stall()).collect()
+    }
+
+    /// Why no write commits although there is a leader, if that is so. Reads do not show it,
+    /// because a voter whose disk hangs still answers.
+    pub(crate) fn stall(&self) -> Option<String> {
+        let (status, unhealthy) = (self.raft.metrics().status(), self.raft.unhealthy_voters());
+        let is_stalled = status.leader.is_some()
+            && !unhealthy.is_empty()
+            && !status.membership.has_quorum(|node| !unhealthy.contains(&node));
+        is_stalled.then(|| {
+            format!(
+                "too few voters write in time: start {}, or check their disks",
+                self.names(&unhealthy)
+            )
+        })
     }
 
     /// Why this member must not answer from its store, if a trouble is the reason.
@@ -141,8 +156,9 @@ impl Member {
         if !self.is_empty() {
             return format!(
                 "this member was restored and waits for {}: restore all initial members from the \
-                 same backup with the same options, and start them; if a machine is lost, start \
-                 the others once with --initial-cluster-state=new, which needs only a majority",
+                 same backup with the same options, and start them; if they run, see their logs; \
+                 if a machine is lost, start the others once \
+                 with --initial-cluster-state=new, which needs only a majority",
                 self.names(missing)
             );
         }
@@ -237,6 +253,11 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         };
         for trouble in troubles.iter().filter(|it| is_due((kind(it), it.node()))) {
             log_trouble(&member, trouble);
+        }
+        let leads = member.leader() == member.id();
+        let unhealthy = member.raft.unhealthy_voters().into_iter();
+        for node in unhealthy.filter(|node| leads && is_due(("unhealthy", Some(*node)))) {
+            tracing::warn!("{} is silent, or its disk does not write in time", member.name(node));
         }
         // With a majority of empty disks, no leader is left that could readmit this one.
         let has_no_quorum = troubles.iter().any(|it| matches!(it, Trouble::MajorityEmpty { .. }));

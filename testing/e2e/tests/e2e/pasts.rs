@@ -8,7 +8,7 @@ use raft_runtime::{ClusterId, Identity, Incarnation, NodeId, Peer};
 use raft_server::tls::{AUTHORITY, found, node};
 use raft_storage::disk::RealDisk;
 use raft_storage::{FileStorage, Storage as _, inspect};
-use raft_tests::{Cluster, Settings, ended, eventually, http, raftctl, run};
+use raft_tests::{Cluster, Settings, VolatileDisk, ended, eventually, http, raftctl, run};
 
 use crate::self_operation::{SECRET, start_spare, voters_are};
 
@@ -323,7 +323,7 @@ async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_be
     save(&cluster).await;
     restore(&mut cluster, 0).await;
     cluster.launch(0);
-    cluster.log(0).wait_for(0, "members with other data call it").await;
+    cluster.log(0).wait_for(0, "members with other data run at").await;
     cluster.kill_all().await;
     cluster.launch(0);
     has_the_key(&cluster, 0).await;
@@ -368,7 +368,7 @@ async fn restored_members_begin_no_second_cluster_beside_later_ones_with_a_quoru
     (2..5).for_each(|member| cluster.launch(member));
     cluster.log(0).wait_for(0, "starts again with what it has learned").await;
     cluster.launch(1);
-    cluster.log(0).wait_for(0, "members with other data call it").await;
+    cluster.log(0).wait_for(0, "members with other data run at").await;
     assert!(cluster.client(0).write("k", "split").await.is_err());
 }
 
@@ -381,4 +381,37 @@ async fn a_forgotten_member_without_a_quorum_does_not_hold_up_a_restore() {
     cluster.set_flags(1, &[list, format!("--initial-advertise-peer-urls={nowhere}")]);
     (0..2).for_each(|member| cluster.launch(member));
     has_the_key(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_restored_alone_waits_for_a_cluster_that_its_flags_list() {
+    let mut cluster = Cluster::prepare(Settings { members: 2, ..Settings::default() });
+    for member in 0..2 {
+        cluster.set_flags(member, &[cluster.list_of(&[member])]);
+        cluster.restart(member).await;
+    }
+    save(&cluster).await;
+    restore(&mut cluster, 1).await;
+    cluster.set_flags(1, &["--initial-cluster-state=existing".to_owned()]);
+    cluster.launch(1);
+    cluster.log(1).wait_for(0, "an empty directory and their --initial-cluster-token").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_unhealthy_while_a_hung_disk_keeps_it_from_committing() {
+    let (Some(one), Some(two)) = (VolatileDisk::mount(), VolatileDisk::mount()) else { return };
+    let disks = vec![one.path().to_owned(), two.path().to_owned()];
+    let cluster = Cluster::start(Settings { members: 2, disks, ..Settings::default() }).await;
+    let leader = cluster.leader().await;
+    let (client, hung) = (cluster.client(leader), [&one, &two][1 - leader]);
+    let answers = async |status| {
+        let health = http(cluster.ports().client(leader), "GET", "/health").await;
+        health.ok().filter(|it| it.status == status).ok_or("not yet")
+    };
+    hung.hold_syncs();
+    _ = client.write("k", "v").await;
+    let (health, alarms) = (answers(503).await, client.alarm(pb::AlarmRequest::default()).await);
+    hung.release_syncs();
+    assert!(health.is_ok() && alarms.is_err(), "{alarms:?}");
+    eventually("it is healthy again", || answers(200)).await;
 }

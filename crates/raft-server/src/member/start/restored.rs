@@ -22,13 +22,15 @@ impl Starter {
         let restored = member.raft.membership().await;
         let mut listed = BTreeSet::from_iter(member_addresses(&restored, |node| node != ids.node));
         let flags = Flags { is_alone: listed.is_empty(), ..flags(config) };
+        let of_flags = || other_addresses(config).into_iter().map(|(_, address)| address);
         if !flags.is_alone {
-            listed.extend(other_addresses(config).into_iter().map(|(_, address)| address));
+            listed.extend(of_flags());
         }
         let mut is_allowed = false;
         while member.has_never_had_leader() {
+            let addresses = self.addresses(config, &listed, true).into_iter().chain(of_flags());
             // The other restored members must not wait for the advertised address of this one.
-            let (mut peers, _) = survey(config, self.addresses(config, &listed, true), false).await;
+            let (mut peers, _) = survey(config, addresses.collect::<BTreeSet<_>>(), false).await;
             take_harmless_for_empty(&mut peers, ids, &restored);
             // A listed member falls silent while it is restored in its turn.
             self.holders.clear();
@@ -87,8 +89,9 @@ fn objection(
 ) -> Option<String> {
     let cause = if !callers.is_empty() {
         &format!(
-            "members with other data call it from {}: to go on from the backup, stop them and \
-             restart this one; to join them, start it with an empty directory",
+            "members with other data run at {}: to go on from the backup, stop them and \
+             restart this one; to join them, start it with an empty directory and their \
+             --initial-cluster-token",
             Vec::from_iter(callers).join(", ")
         )
     } else if is_alone && seen.has_failed_call {
@@ -134,7 +137,7 @@ mod tests {
             let seen = Survey { has_failed_call, ..Survey::default() };
             objection(step, &seen, is_alone, caller.into_iter().collect()).unwrap_or_default()
         };
-        assert!(text(Step::Wait, false, false, Some("c:1".into())).contains("from c:1"));
+        assert!(text(Step::Wait, false, false, Some("c:1".into())).contains("at c:1"));
         assert!(text(Step::WaitForAddress, false, true, None).contains("peer URL"));
         assert!(text(Step::Wait, true, true, None).contains("TLS"));
         assert_eq!(text(Step::WaitForAddress, true, false, None), "");
