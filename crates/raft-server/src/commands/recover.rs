@@ -56,7 +56,7 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
        raftd recover --data-dir /var/lib/raftd/n1 --survivors n2.report,n3.report
      This shows the plan and the possible loss, and names a better survivor if there is one.
   4. Repeat it with --unsafe-forget-lost-members to write the new data directory.
-  5. Start raftd with the new directory and its usual flags:
+  5. Start raftd with the new directory and its usual flags, but without --wal-dir:
        raftd --data-dir /var/lib/raftd/n1.recovered ...
   6. For each other member: 'raftctl member add', then start it with an empty directory and
      --initial-cluster-state=auto or existing.
@@ -497,8 +497,8 @@ fn next(found: &Comparison, done: Option<&Recovered>, to: &Path) -> String {
         Some(Recovered { cluster, number, last, entry }) => format!(
             "done       {to} has all entries up to {last} and belongs to cluster {cluster}, \
              recovery {number}; entry {entry} makes this member its only voter\n\
-             next       start raftd with --data-dir={to} and its usual flags; then add the other \
-             members with raftctl member add, each with an empty directory\n"
+             next       start raftd with --data-dir={to} and its usual flags, but no --wal-dir; \
+             then add the other members with raftctl member add, each with an empty directory\n"
         ),
     }
 }

@@ -173,9 +173,9 @@ fn loss(
 ) -> Loss {
     let has = |node: NodeId| {
         let fate = fates.iter().find(|(of, _)| *of == node).map(|(_, fate)| fate);
-        let has_forgotten = logs
-            .iter()
-            .any(|(of, _, log)| *of == node && (log.is_set_back || log.has_had_no_leader()));
+        let has_forgotten = logs.iter().any(|(of, _, log)| {
+            *of == node && (log.is_set_back || log.has_diverged || log.has_had_no_leader())
+        });
         fate.is_some_and(|fate| matches!(fate, Fate::Here | Fate::Survived)) && !has_forgotten
     };
     let is_synced =
@@ -505,9 +505,10 @@ fn living_refused(
             refusals.push(refusal(
                 "other-disk-answers",
                 format!(
-                    "member {who} answers with another disk than the recorded one: it started with \
-                     an empty directory and has lost its data; stop it, because two such members \
-                     could form a cluster without keys, or add --lost {:x}",
+                    "member {who} answers with another disk than the recorded one: it is empty, or was \
+                     readmitted later and has newer data; stop it, survey it and add its report to \
+                     --survivors, \
+                     or add --lost {:x}",
                     node.get()
                 ),
             ));

@@ -51,6 +51,11 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
     if found.loss != Loss::Nothing {
         line(format!("clients    {REUSED_REVISIONS}"));
     }
+    if log.has_diverged {
+        let text = "warning    the cluster went on without this member, perhaps with members that \
+                    it does not know: stop them all; their writes are lost";
+        line(text.to_owned());
+    }
     for refusal in &found.refusals {
         line(format!("refused    {}", refusal.sentence));
     }

@@ -593,3 +593,17 @@ fn the_alarm_of_a_survivor_is_named_and_does_not_stop_a_second_attempt() {
     fs::rename(&to, with_suffix(&to, ".part")).unwrap();
     assert!(recover(&options).is_ok() && to.join("CORRUPT").exists());
 }
+
+#[test]
+fn a_member_without_which_the_cluster_went_on_cannot_say_that_nothing_is_lost() {
+    let own = LogFacts { has_diverged: true, ..log(&[(1, 1)], 9, 9, &[1]) };
+    assert_eq!(compared(&own, &[], &[], &[]).loss, Loss::Gone);
+}
+
+#[test]
+fn a_member_that_answers_with_another_disk_is_surveyed_because_it_may_be_ahead() {
+    let peer = Peer { node: node(2), incarnation: Incarnation::new(7) };
+    let other = answers(2, Identity { peer, ..identity(2, 1) });
+    let found = compared(&log(&[(1, 1)], 9, 9, THREE), &[], &[other], &[]);
+    assert!(found.refusals[0].sentence.contains("survey it"), "{found:?}");
+}
