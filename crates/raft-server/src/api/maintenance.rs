@@ -75,10 +75,11 @@ impl Maintenance for Api {
         let action = action.map_err(|_| Status::unknown("etcdserver: unknown method"))?;
         let alarms = self.0.change_alarms(action, request, caller.as_ref()).await?;
         // etcd sends this call through its log, and `endpoint health` relies on that.
-        if let Some(stall) =
-            self.0.stall().filter(|_| action == AlarmAction::Get && alarms.is_empty())
+        if action == AlarmAction::Get
+            && alarms.is_empty()
+            && let Some(cause) = self.0.why_unhealthy().await
         {
-            return Err(Status::unavailable(format!("etcdserver: {stall}")));
+            return Err(Status::unavailable(format!("etcdserver: {cause}")));
         }
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::AlarmResponse { header, alarms }))

@@ -156,7 +156,9 @@ async fn run_node(
     raft.shutdown().await;
     // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a
     // process at once.
-    std::mem::forget(member.store.clone());
+    if !matches!(ended, Ok(End::StartAgain)) {
+        std::mem::forget(member.store.clone());
+    }
     tracing::info!("stopped");
     ended
 }

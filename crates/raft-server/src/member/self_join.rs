@@ -88,6 +88,9 @@ pub(super) struct Answer {
     /// The addresses of its voters.
     #[prost(string, repeated, tag = "9")]
     pub(super) voters: Vec<String>,
+    /// Whether it waits for an earlier cluster, which the asking member may not hear.
+    #[prost(bool, tag = "10")]
+    pub(super) is_witness: bool,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -228,7 +231,8 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let membership = member.raft.metrics().status().membership;
     let voters = member_addresses(&membership, |node| membership.voters().contains(&node));
     let has_leader = member.raft.leader().is_some();
-    Answer { is_empty, process, has_leader, voters, ..answer }.encode_to_vec().into()
+    let is_witness = *member.process.is_witness.lock();
+    Answer { is_empty, process, has_leader, voters, is_witness, ..answer }.encode_to_vec().into()
 }
 
 impl Member {

@@ -78,6 +78,7 @@ impl Starter {
             {
                 joined.set(true).await;
             }
+            *self.process.is_witness.lock() = joined.is_set();
             let has_other_list = has_new_records(config, look_up).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
             // A node cannot take its permission to bootstrap back.
@@ -92,7 +93,13 @@ impl Starter {
             let is_asking = matches!(step, Step::Ask(_));
             sleep(if is_asking { ASK_INTERVAL } else { pause(config) }).await;
         }
+        self.end().await
+    }
+
+    /// Withdraws the objections of a member that has found its cluster, and never returns.
+    async fn end<T>(&self) -> T {
         *self.process.objection.lock() = None;
+        *self.process.is_witness.lock() = false;
         pending().await
     }
 
@@ -112,12 +119,18 @@ impl Starter {
         let (peers, errors) =
             survey(config, self.addresses(config, &listed, is_listening), false).await;
         let disk = disk.map(Ids::from);
-        let (mut seen, silent) =
+        let (mut seen, mut silent) =
             self.evaluate(&peers, &listed, flags, disk.unwrap_or(flags.ids).node);
         // As with etcd, `new` needs no peer URL that works.
         seen.reaches_itself |= is_listening && !flags.is_auto;
         let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
         let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
+        // A listed peer that waits for an earlier cluster is not outvoted as a silent one is.
+        let is_witness = |at: &&String| peers.get(*at).is_some_and(Peer::is_witness);
+        if let Some(witness) = listed.iter().find(is_witness) {
+            seen.has_silent_caller = true;
+            silent.insert(witness.clone());
+        }
         let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
         let mut reasons = if ids.cluster == NO_CLUSTER { errors } else { Vec::new() };
         if step == Step::Refuse {

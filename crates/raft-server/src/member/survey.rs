@@ -29,6 +29,8 @@ pub(crate) struct Process {
     pub(super) tls_failed_at: Mutex<Option<Instant>>,
     /// Why this empty member bootstraps no cluster, if its survey is the reason.
     pub(super) objection: Mutex<Option<String>>,
+    /// Whether this empty or restored member has itself heard of an earlier cluster.
+    pub(super) is_witness: Mutex<bool>,
 }
 
 impl Process {
@@ -39,6 +41,7 @@ impl Process {
             callers: Mutex::default(),
             tls_failed_at: Mutex::default(),
             objection: Mutex::default(),
+            is_witness: Mutex::default(),
         })
     }
 
@@ -63,6 +66,10 @@ impl Peer {
     /// Earlier versions do not say that they are empty.
     pub(super) fn may_have_data(&self) -> bool {
         self.answer.as_ref().is_none_or(|answer| !answer.is_empty)
+    }
+
+    pub(super) fn is_witness(&self) -> bool {
+        self.answer.as_ref().is_some_and(|answer| answer.is_witness)
     }
 
     pub(super) fn is(&self, process: &Process) -> bool {

@@ -38,6 +38,19 @@ impl Member {
         })
     }
 
+    /// Waits briefly for a vote that is due, because a script stops the next voter once this member
+    /// is healthy. Returns why it is not.
+    pub(crate) async fn why_unhealthy(&self) -> Option<String> {
+        let began = clock::now();
+        while self.raft.awaits_vote() {
+            if began.elapsed() > 2 * self.config.election_timeout {
+                return Some("this member is about to get its vote".to_owned());
+            }
+            sleep(self.config.heartbeat_interval).await;
+        }
+        self.stall()
+    }
+
     /// Why this member must not answer from its store, if a trouble is the reason.
     pub(crate) fn excluding_trouble(&self) -> Option<String> {
         let excludes = |trouble: &Trouble| match trouble {
@@ -87,7 +100,7 @@ impl Member {
                  replaced, and the others are no quorum; \
                  {survivor} has the data, up to entry {}, so keep its data directory; bring the \
                  lost disks back, or stop all members and run raftd recover --data-dir {} on \
-                 {survivor}",
+                 {survivor}; if it was just restored, restore the others too",
                 self.names(empty),
                 last.index,
                 self.data_dir_of(*survivor),

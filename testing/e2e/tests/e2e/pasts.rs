@@ -160,9 +160,10 @@ async fn a_member_that_stops_has_its_commit_index_on_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joining_member_votes_when_it_is_ready() {
+async fn a_joining_member_votes_when_it_is_ready_or_passes_endpoint_health() {
     let mut cluster = Cluster::start(Settings {
         members: 1,
+        spares: 2,
         heartbeat_ms: 100,
         election_ms: 500,
         ..settings(&[])
@@ -170,6 +171,11 @@ async fn a_joining_member_votes_when_it_is_ready() {
     .await;
     start_spare(&mut cluster, 1).await;
     assert!(!cluster.client(1).status(pb::StatusRequest {}).await.unwrap().is_learner);
+    cluster.launch(2);
+    let client = cluster.client(2);
+    eventually("a read", || client.read("health")).await;
+    eventually("no alarm", || client.alarm(pb::AlarmRequest::default())).await;
+    assert!(!client.status(pb::StatusRequest {}).await.unwrap().is_learner);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -414,4 +420,26 @@ async fn a_cluster_is_unhealthy_while_a_hung_disk_keeps_it_from_committing() {
     hung.release_syncs();
     assert!(health.is_ok() && alarms.is_err(), "{alarms:?}");
     eventually("it is healthy again", || answers(200)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_machines_do_not_outvote_the_listed_member_that_hears_the_old_cluster() {
+    let mut cluster = Cluster::start(Settings { spares: 2, ..Settings::default() }).await;
+    save(&cluster).await;
+    let flags = [cluster.list_of(&[0, 3, 4]), "--initial-cluster-state=new".to_owned()];
+    cluster.kill(0).await;
+    cluster.wipe(0);
+    for member in [0, 3, 4] {
+        cluster.set_flags(member, &flags);
+        cluster.launch(member);
+        cluster.log(member).wait_for(0, "no new one").await;
+    }
+    for member in [0, 3, 4] {
+        restore(&mut cluster, member).await;
+    }
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "members with other data run at").await;
+    (3..5).for_each(|member| cluster.launch(member));
+    cluster.log(3).wait_for(0, "has heard of an earlier cluster").await;
+    assert!(cluster.client(3).write("k", "split").await.is_err());
 }
