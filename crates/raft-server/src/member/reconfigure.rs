@@ -239,13 +239,15 @@ impl Member {
             }
             changes.push(change);
         }
+        let is_promotion = |change: &own::Change| matches!(change.kind, Some(Kind::Promote(_)));
+        let is_promotion = request.changes.iter().any(is_promotion);
         if !request.availability_at_risk && self.is_quorum_cut_off(&changes, &membership) {
-            return Err(EtcdError::Unhealthy.into());
+            let error =
+                if is_promotion { EtcdError::LearnerNotReady } else { EtcdError::Unhealthy };
+            return Err(error.into());
         }
         let mut asked = ChangeRequest::new(changes);
         asked.availability_at_risk = request.availability_at_risk;
-        let is_promotion = |change: &own::Change| matches!(change.kind, Some(Kind::Promote(_)));
-        let is_promotion = request.changes.iter().any(is_promotion);
         let after = match self.raft.change_membership(asked).await {
             Ok(after) => after,
             // As in etcd, a change that is already in effect succeeds.
@@ -275,11 +277,14 @@ impl Member {
             *node == self.raft.id() || peers.get(node).is_some_and(|peer| peer.is_connected)
         };
         let voters = membership.voters();
-        let (before, left) = (voters.len(), voters.iter().filter(|node| !leaves(node)));
-        let left: Vec<&NodeId> = left.collect();
+        let votes = |node: &&NodeId| {
+            voters.contains(node) || changes.contains(&Change::Promote { node: **node })
+        };
+        let left =
+            Vec::from_iter(membership.members().keys().filter(votes).filter(|it| !leaves(it)));
         let reachable = left.iter().filter(|node| is_reachable(node)).count();
         // A change that leaves no voter is another error, which the node reports.
-        left.len() < before && !left.is_empty() && reachable <= left.len() / 2
+        !left.iter().copied().eq(voters) && !left.is_empty() && reachable <= left.len() / 2
     }
 
     /// Converts one part of a request to a change for the node, with the id of a new member or the
@@ -446,8 +451,11 @@ fn change_refused(error: &ChangeError, is_promotion: bool) -> Status {
         | ChangeRefusal::Transferring
         | ChangeRefusal::InProgress { .. } => EtcdError::Timeout,
         // Requests that etcd's clients cannot make.
-        ChangeRefusal::AlreadySo { .. }
-        | ChangeRefusal::NamedTwice { .. }
+        ChangeRefusal::AlreadySo { node } => {
+            let text = refusal.to_string().replace(&node.to_string(), &format!("{:x}", node.get()));
+            return Status::failed_precondition(format!("raftd: member {text}"));
+        }
+        ChangeRefusal::NamedTwice { .. }
         | ChangeRefusal::Redundant
         | ChangeRefusal::Stale { .. }
         | _ => return Status::failed_precondition(format!("raftd: {refusal}")),
