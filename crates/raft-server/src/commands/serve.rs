@@ -119,6 +119,9 @@ async fn run_node(
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, unseen.is_some());
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
+    if !is_empty && !is_restored {
+        starter.process.end_start();
+    }
     let watch_start = async {
         if is_restored {
             starter.watch_restored(&member).await;

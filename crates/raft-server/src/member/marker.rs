@@ -16,7 +16,8 @@ pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
 /// The data of the member differs from that of the others.
 pub(crate) const CORRUPT: &str = "CORRUPT";
 
-/// The member has learned that its cluster exists, so its flags no longer decide its ids.
+/// The member has learned that its cluster exists, so its flags no longer decide its ids. The
+/// file may list addresses of that cluster.
 pub(crate) const JOINED: &str = "JOINED";
 
 /// One such flag, with its value in memory.

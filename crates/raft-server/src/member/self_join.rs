@@ -88,9 +88,9 @@ pub(super) struct Answer {
     /// The addresses of its voters.
     #[prost(string, repeated, tag = "9")]
     pub(super) voters: Vec<String>,
-    /// Whether it waits for an earlier cluster, which the asking member may not hear.
-    #[prost(bool, tag = "10")]
-    pub(super) is_witness: bool,
+    /// Where it has found data, while it is empty or was just restored.
+    #[prost(string, repeated, tag = "10")]
+    pub(super) found: Vec<String>,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -223,16 +223,22 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let Some(member) = doorkeeper.get().and_then(Weak::upgrade) else {
         return refused(NOT_RUNNING.to_owned()).encode_to_vec().into();
     };
+    let mut found = member.process.found.lock().clone();
     let answer = match Request::decode(request) {
-        Ok(request) => member.admit(&request).await.unwrap_or_else(refused),
+        Ok(request) => {
+            // Behind some routers, a member would wait in vain for its own address.
+            found.retain(|at| {
+                !request.member.peer_urls.iter().any(|url| url.ends_with(&format!("/{at}")))
+            });
+            member.admit(&request).await.unwrap_or_else(refused)
+        }
         Err(error) => refused(format!("the request is malformed: {error}")),
     };
     let (is_empty, process) = (member.is_empty(), member.process.number);
     let membership = member.raft.metrics().status().membership;
     let voters = member_addresses(&membership, |node| membership.voters().contains(&node));
     let has_leader = member.raft.leader().is_some();
-    let is_witness = *member.process.is_witness.lock();
-    Answer { is_empty, process, has_leader, voters, is_witness, ..answer }.encode_to_vec().into()
+    Answer { is_empty, process, has_leader, voters, found, ..answer }.encode_to_vec().into()
 }
 
 impl Member {

@@ -4,6 +4,7 @@
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -72,13 +73,22 @@ impl Starter {
     ) -> Result<(), JoinError> {
         let (config, mut is_allowed) = (&member.config, self.is_clear);
         let joined = Marker::read(&config.data_dir, JOINED);
+        // Under the ids of its cluster, a member no longer learns the addresses of its callers.
+        let path = config.data_dir.join(JOINED);
+        let mut stored = fs::read_to_string(&path).unwrap_or_default();
+        stored.lines().for_each(|address| self.process.note_caller(address.to_owned(), None));
         while member.is_empty() {
             if !joined.is_set()
                 && member.raft.troubles().iter().any(|it| proves_cluster(config, it))
             {
                 joined.set(true).await;
             }
-            *self.process.is_witness.lock() = joined.is_set();
+            let found = self.process.found.lock().join("\n");
+            if joined.is_set() && !found.is_empty() && found != stored {
+                // The marker holds without them, so a full disk is no reason to stop.
+                _ = fs::write(&path, &found);
+                stored = found;
+            }
             let has_other_list = has_new_records(config, look_up).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
             // A node cannot take its permission to bootstrap back.
@@ -93,13 +103,7 @@ impl Starter {
             let is_asking = matches!(step, Step::Ask(_));
             sleep(if is_asking { ASK_INTERVAL } else { pause(config) }).await;
         }
-        self.end().await
-    }
-
-    /// Withdraws the objections of a member that has found its cluster, and never returns.
-    async fn end<T>(&self) -> T {
-        *self.process.objection.lock() = None;
-        *self.process.is_witness.lock() = false;
+        self.process.end_start();
         pending().await
     }
 
@@ -119,18 +123,13 @@ impl Starter {
         let (peers, errors) =
             survey(config, self.addresses(config, &listed, is_listening), false).await;
         let disk = disk.map(Ids::from);
-        let (mut seen, mut silent) =
+        let (mut seen, silent) =
             self.evaluate(&peers, &listed, flags, disk.unwrap_or(flags.ids).node);
         // As with etcd, `new` needs no peer URL that works.
         seen.reaches_itself |= is_listening && !flags.is_auto;
         let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
         let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
-        // A listed peer that waits for an earlier cluster is not outvoted as a silent one is.
-        let is_witness = |at: &&String| peers.get(*at).is_some_and(Peer::is_witness);
-        if let Some(witness) = listed.iter().find(is_witness) {
-            seen.has_silent_caller = true;
-            silent.insert(witness.clone());
-        }
+        *self.process.found.lock() = holders.keys().cloned().collect();
         let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
         let mut reasons = if ids.cluster == NO_CLUSTER { errors } else { Vec::new() };
         if step == Step::Refuse {
@@ -184,6 +183,7 @@ impl Starter {
         flags: Flags,
         own: NodeId,
     ) -> (Survey, BTreeSet<String>) {
+        self.process.note_findings(peers, listed);
         let mut silent: BTreeSet<String> = self.silent_callers(peers).into_iter().collect();
         // The node waits for the listed members itself.
         silent.retain(|address| !listed.contains(address));

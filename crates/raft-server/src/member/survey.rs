@@ -1,6 +1,6 @@
 //! Asks peers what they hold, and remembers who has called this member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,8 +29,8 @@ pub(crate) struct Process {
     pub(super) tls_failed_at: Mutex<Option<Instant>>,
     /// Why this empty member bootstraps no cluster, if its survey is the reason.
     pub(super) objection: Mutex<Option<String>>,
-    /// Whether this empty or restored member has itself heard of an earlier cluster.
-    pub(super) is_witness: Mutex<bool>,
+    /// Where this empty or restored member has just found data, which its peers may not know.
+    pub(super) found: Mutex<Vec<String>>,
 }
 
 impl Process {
@@ -41,8 +41,23 @@ impl Process {
             callers: Mutex::default(),
             tls_failed_at: Mutex::default(),
             objection: Mutex::default(),
-            is_witness: Mutex::default(),
+            found: Mutex::default(),
         })
+    }
+
+    /// Takes over what listed peers have found, so that a majority does not outvote the only member
+    /// that an earlier cluster calls.
+    pub(super) fn note_findings(&self, peers: &BTreeMap<String, Peer>, listed: &BTreeSet<String>) {
+        let answers = listed.iter().filter_map(|address| peers.get(address)?.answer.as_ref());
+        for address in answers.flat_map(|answer| &answer.found) {
+            self.note_caller(address.clone(), None);
+        }
+    }
+
+    /// Ends what only a member without a leader's entries tells its peers and its operator.
+    pub(crate) fn end_start(&self) {
+        *self.objection.lock() = None;
+        self.found.lock().clear();
     }
 
     /// Notes a caller, and whether it has data if it says so.
@@ -66,10 +81,6 @@ impl Peer {
     /// Earlier versions do not say that they are empty.
     pub(super) fn may_have_data(&self) -> bool {
         self.answer.as_ref().is_none_or(|answer| !answer.is_empty)
-    }
-
-    pub(super) fn is_witness(&self) -> bool {
-        self.answer.as_ref().is_some_and(|answer| answer.is_witness)
     }
 
     pub(super) fn is(&self, process: &Process) -> bool {

@@ -241,7 +241,7 @@ async fn an_empty_member_remembers_across_a_restart_that_its_cluster_exists() {
     cluster.kill_all().await;
     cluster.set_flags(2, &[cluster.list_of(&[2])]);
     cluster.launch(2);
-    cluster.log(2).wait_for(0, "has taken the ids of the cluster").await;
+    cluster.log(2).wait_for(0, "but there is a cluster at").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -431,15 +431,36 @@ async fn new_machines_do_not_outvote_the_listed_member_that_hears_the_old_cluste
     cluster.wipe(0);
     for member in [0, 3, 4] {
         cluster.set_flags(member, &flags);
+    }
+    // The member that is called remembers the addresses across a restart.
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "no new one").await;
+    cluster.kill(0).await;
+    cluster.launch(0);
+    for member in 3..5 {
         cluster.launch(member);
         cluster.log(member).wait_for(0, "no new one").await;
-    }
-    for member in [0, 3, 4] {
         restore(&mut cluster, member).await;
     }
-    cluster.launch(0);
-    cluster.log(0).wait_for(0, "members with other data run at").await;
     (3..5).for_each(|member| cluster.launch(member));
-    cluster.log(3).wait_for(0, "has heard of an earlier cluster").await;
+    cluster.log(3).wait_for(0, "members with other data run at").await;
+    cluster.kill(0).await;
     assert!(cluster.client(3).write("k", "split").await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_has_just_stopped_is_not_promoted_into_the_quorum() {
+    let slow = Settings { members: 1, election_ms: 2_000, ..Settings::default() };
+    let mut cluster = Cluster::start(slow).await;
+    let (new, client) = (cluster.add_place(), cluster.client(0));
+    client.add_member(&cluster.peer_url(new), true).await.unwrap();
+    client.write("k", "v").await.unwrap();
+    cluster.launch(new);
+    cluster.log(new).wait_for(0, "ready to serve").await;
+    let from = cluster.log(0).len();
+    cluster.kill(new).await;
+    cluster.log(0).wait_for(from, "connection lost").await;
+    let id = cluster.member_id(new);
+    assert!(client.member_promote(pb::MemberPromoteRequest { id }).await.is_err());
+    client.write("k", "v").await.unwrap();
 }

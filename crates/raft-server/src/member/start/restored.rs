@@ -1,6 +1,7 @@
 //! Keeps a restored member from beginning a second cluster beside members that were not stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 
 use raft_runtime::Membership;
 use raft_runtime::start::{Flags, Ids, Step, Survey};
@@ -30,14 +31,11 @@ impl Starter {
             let addresses = self.addresses(config, &listed, true).into_iter().chain(of_flags());
             // The other restored members must not wait for the advertised address of this one.
             let (mut peers, _) = survey(config, addresses.collect::<BTreeSet<_>>(), false).await;
-            let objects = |peer: &Peer| peer.is_witness() && peer.may_have_data();
-            let witness = listed.iter().find(|at| peers.get(*at).is_some_and(objects));
             take_harmless_for_empty(&mut peers, ids, &restored);
             // A listed member falls silent while it is restored in its turn.
             self.holders.clear();
             let (mut seen, mut awaited) = self.evaluate(&peers, &listed, flags, ids.node);
             seen.reaches_itself |= !flags.is_auto;
-            seen.has_silent_caller |= witness.is_some();
             let step = self.rules.decide_restored(self.began.elapsed(), flags, &seen);
             let was_allowed = std::mem::replace(&mut is_allowed, step == Step::Bootstrap);
             match (was_allowed, is_allowed) {
@@ -48,19 +46,18 @@ impl Starter {
                 (true, false) if member.has_never_had_leader() => return,
                 _ => {}
             }
-            peers.retain(|address, peer| peer.may_have_data() && !listed.contains(address));
+            peers.retain(|_, peer| peer.may_have_data());
+            // The other voters of an old cluster go on when this peer stops.
+            for voter in peers.values().flat_map(|peer| &peer.answer).flat_map(|it| &it.voters) {
+                process.callers.lock().entry(voter.clone()).or_insert(false);
+            }
+            *process.found.lock() = peers.keys().cloned().collect();
             awaited.extend(peers.into_keys());
-            *process.is_witness.lock() = !awaited.is_empty();
-            *process.objection.lock() =
-                objection(step, &seen, flags.is_alone, awaited).or_else(|| {
-                    Some(format!(
-                        "the member at {} has heard of an earlier cluster: see its log",
-                        witness?
-                    ))
-                });
+            *process.objection.lock() = objection(step, &seen, flags.is_alone, awaited);
             sleep(pause(config)).await;
         }
-        self.end().await
+        process.end_start();
+        pending().await
     }
 }
 
@@ -97,8 +94,9 @@ fn objection(
 ) -> Option<String> {
     let cause = if !callers.is_empty() {
         &format!(
-            "members with other data run at {}, or did: to go on from the backup, stop them and \
-             restart this one; to join them, start it with an empty directory and their \
+            "members with other data run at {}, or did: to go on from the backup, stop them \
+             or restore them in the same way, and restart this one; \
+             to join them, start it with an empty directory and their \
              --initial-cluster-token",
             Vec::from_iter(callers).join(", ")
         )
