@@ -120,7 +120,7 @@ async fn run_node(
     let mut background = spawn_background_tasks(&member, unseen.is_some());
     let is_free = || !only_joins && unseen.as_ref().is_none_or(|it| it.state().is_unused);
     if !is_empty && !is_restored {
-        starter.process.end_start();
+        *starter.process.objection.lock() = None;
     }
     let watch_start = async {
         if is_restored {

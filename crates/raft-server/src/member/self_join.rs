@@ -223,21 +223,16 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let Some(member) = doorkeeper.get().and_then(Weak::upgrade) else {
         return refused(NOT_RUNNING.to_owned()).encode_to_vec().into();
     };
-    let mut found = member.process.found.lock().clone();
     let answer = match Request::decode(request) {
-        Ok(request) => {
-            // Behind some routers, a member would wait in vain for its own address.
-            found.retain(|at| {
-                !request.member.peer_urls.iter().any(|url| url.ends_with(&format!("/{at}")))
-            });
-            member.admit(&request).await.unwrap_or_else(refused)
-        }
+        Ok(request) => member.admit(&request).await.unwrap_or_else(refused),
         Err(error) => refused(format!("the request is malformed: {error}")),
     };
     let (is_empty, process) = (member.is_empty(), member.process.number);
     let membership = member.raft.metrics().status().membership;
     let voters = member_addresses(&membership, |node| membership.voters().contains(&node));
     let has_leader = member.raft.leader().is_some();
+    let mut found = Vec::from_iter(member.process.found.lock().clone());
+    found.retain(|_| membership.id() == EntryId::ZERO);
     Answer { is_empty, process, has_leader, voters, found, ..answer }.encode_to_vec().into()
 }
 

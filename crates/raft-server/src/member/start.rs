@@ -1,6 +1,7 @@
 //! Runs the rules of [`raft_runtime::start`] while this member has no entry: once before its node
 //! starts, and then again and again beside it.
 
+mod hearsay;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use raft_runtime::start::{Answer, CALL_INTERVAL, Flags, Ids, NO_CLUSTER, Start, 
 use raft_runtime::{ClusterId, NodeId, Trouble};
 use tokio::time::sleep;
 
+use self::hearsay::Hearsay;
 use super::discovery::{has_new_records, look_up};
 use super::join::{Found, JoinError, MemberIdentity, agreed, must_be_free, other_addresses};
 use super::marker::{JOINED, Marker};
@@ -34,6 +36,7 @@ pub(crate) struct Starter {
     pub(crate) is_clear: bool,
     /// The addresses that last answered with data, the token of the flags and another cluster id.
     holders: BTreeSet<String>,
+    hearsay: Hearsay,
     logged: Vec<String>,
 }
 
@@ -46,6 +49,7 @@ impl Starter {
             rules,
             is_clear: false,
             holders: BTreeSet::new(),
+            hearsay: Hearsay::default(),
             logged: Vec::new(),
         }
     }
@@ -83,7 +87,7 @@ impl Starter {
             {
                 joined.set(true).await;
             }
-            let found = self.process.found.lock().join("\n");
+            let found = Vec::from_iter(self.process.found.lock().clone()).join("\n");
             if joined.is_set() && !found.is_empty() && found != stored {
                 // The marker holds without them, so a full disk is no reason to stop.
                 _ = fs::write(&path, &found);
@@ -103,7 +107,7 @@ impl Starter {
             let is_asking = matches!(step, Step::Ask(_));
             sleep(if is_asking { ASK_INTERVAL } else { pause(config) }).await;
         }
-        self.process.end_start();
+        *self.process.objection.lock() = None;
         pending().await
     }
 
@@ -120,6 +124,7 @@ impl Starter {
         for address in listed.iter().filter(|_| config.discovery.is_some()) {
             self.process.note_caller(address.clone(), None);
         }
+        let asked_at = self.began.elapsed();
         let (peers, errors) =
             survey(config, self.addresses(config, &listed, is_listening), false).await;
         let disk = disk.map(Ids::from);
@@ -129,7 +134,6 @@ impl Starter {
         seen.reaches_itself |= is_listening && !flags.is_auto;
         let holders = peers.iter().filter(|(_, peer)| peer.may_have_data());
         let mut holders: Found = holders.map(|(at, peer)| (at.clone(), peer.identity)).collect();
-        *self.process.found.lock() = holders.keys().cloned().collect();
         let (mut ids, mut step) = self.rules.decide(self.began.elapsed(), flags, disk, &seen);
         let mut reasons = if ids.cluster == NO_CLUSTER { errors } else { Vec::new() };
         if step == Step::Refuse {
@@ -146,10 +150,14 @@ impl Starter {
                 Err(refusals) => reasons = refusals,
             }
         }
-        self.is_clear = step == Step::Bootstrap;
+        let own = transport::addresses(&config.initial_advertise_peer_urls);
+        self.hearsay.note(asked_at..self.began.elapsed(), &peers, &listed, &own);
+        self.is_clear = step == Step::Bootstrap && self.hearsay.is_clear();
         log_refusals(reasons, &mut self.logged);
+        let found = holders.keys().chain(&silent).filter(|_| step != Step::Bootstrap);
+        *self.process.found.lock() = found.clone().cloned().collect();
         *self.process.objection.lock() =
-            objection(config, ids, step, &seen, holders.keys().chain(&silent));
+            objection(config, ids, step, &seen, found).or_else(|| self.hearsay.objection());
         Ok((ids.into(), step))
     }
 
@@ -183,7 +191,6 @@ impl Starter {
         flags: Flags,
         own: NodeId,
     ) -> (Survey, BTreeSet<String>) {
-        self.process.note_findings(peers, listed);
         let mut silent: BTreeSet<String> = self.silent_callers(peers).into_iter().collect();
         // The node waits for the listed members itself.
         silent.retain(|address| !listed.contains(address));

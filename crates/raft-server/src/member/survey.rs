@@ -28,9 +28,9 @@ pub(crate) struct Process {
     /// When the TLS of a caller last failed, which hides its address.
     pub(super) tls_failed_at: Mutex<Option<Instant>>,
     /// Why this empty member bootstraps no cluster, if its survey is the reason.
-    pub(super) objection: Mutex<Option<String>>,
-    /// Where this empty or restored member has just found data, which its peers may not know.
-    pub(super) found: Mutex<Vec<String>>,
+    pub(crate) objection: Mutex<Option<String>>,
+    /// Where this empty or restored member has itself found or suspects data that holds it up.
+    pub(super) found: Mutex<BTreeSet<String>>,
 }
 
 impl Process {
@@ -45,25 +45,14 @@ impl Process {
         })
     }
 
-    /// Takes over what listed peers have found, so that a majority does not outvote the only member
-    /// that an earlier cluster calls.
-    pub(super) fn note_findings(&self, peers: &BTreeMap<String, Peer>, listed: &BTreeSet<String>) {
-        let answers = listed.iter().filter_map(|address| peers.get(address)?.answer.as_ref());
-        for address in answers.flat_map(|answer| &answer.found) {
-            self.note_caller(address.clone(), None);
-        }
-    }
-
-    /// Ends what only a member without a leader's entries tells its peers and its operator.
-    pub(crate) fn end_start(&self) {
-        *self.objection.lock() = None;
-        self.found.lock().clear();
-    }
-
     /// Notes a caller, and whether it has data if it says so.
     pub(super) fn note_caller(&self, address: String, has_data: Option<bool>) {
         let mut callers = self.callers.lock();
         if callers.len() < CALLERS_MAX {
+            if has_data != Some(false) && !callers.contains_key(&address) {
+                // The next survey may take seconds, in which the peers would elect a leader.
+                self.found.lock().insert(address.clone());
+            }
             let may_have_data = callers.entry(address).or_insert(true);
             *may_have_data = has_data.unwrap_or(*may_have_data);
         }

@@ -442,8 +442,9 @@ async fn new_machines_do_not_outvote_the_listed_member_that_hears_the_old_cluste
         cluster.log(member).wait_for(0, "no new one").await;
         restore(&mut cluster, member).await;
     }
+    let from = cluster.log(3).len();
     (3..5).for_each(|member| cluster.launch(member));
-    cluster.log(3).wait_for(0, "members with other data run at").await;
+    cluster.log(3).wait_for(from, "has heard of an earlier cluster").await;
     cluster.kill(0).await;
     assert!(cluster.client(3).write("k", "split").await.is_err());
 }

@@ -29,15 +29,26 @@ impl Starter {
         let mut is_allowed = false;
         while member.has_never_had_leader() {
             let addresses = self.addresses(config, &listed, true).into_iter().chain(of_flags());
+            let asked_at = self.began.elapsed();
             // The other restored members must not wait for the advertised address of this one.
             let (mut peers, _) = survey(config, addresses.collect::<BTreeSet<_>>(), false).await;
+            // An empty peer that joins this cluster names all members with data, not only rivals.
+            let ours = peers.values_mut().filter(|peer| peer.identity.cluster == ids.cluster);
+            ours.flat_map(|peer| &mut peer.answer)
+                .filter(|it| it.is_empty)
+                .for_each(|it| it.found.clear());
+            let own = member_addresses(&restored, |node| node == ids.node);
+            self.hearsay.note(asked_at..self.began.elapsed(), &peers, &listed, &own);
             take_harmless_for_empty(&mut peers, ids, &restored);
             // A listed member falls silent while it is restored in its turn.
             self.holders.clear();
             let (mut seen, mut awaited) = self.evaluate(&peers, &listed, flags, ids.node);
             seen.reaches_itself |= !flags.is_auto;
             let step = self.rules.decide_restored(self.began.elapsed(), flags, &seen);
-            let was_allowed = std::mem::replace(&mut is_allowed, step == Step::Bootstrap);
+            let was_allowed = std::mem::replace(
+                &mut is_allowed,
+                step == Step::Bootstrap && self.hearsay.is_clear(),
+            );
             match (was_allowed, is_allowed) {
                 (false, true) => {
                     tracing::info!("no earlier cluster calls, so this restored member may begin");
@@ -51,12 +62,13 @@ impl Starter {
             for voter in peers.values().flat_map(|peer| &peer.answer).flat_map(|it| &it.voters) {
                 process.callers.lock().entry(voter.clone()).or_insert(false);
             }
-            *process.found.lock() = peers.keys().cloned().collect();
             awaited.extend(peers.into_keys());
-            *process.objection.lock() = objection(step, &seen, flags.is_alone, awaited);
+            process.found.lock().clone_from(&awaited);
+            *process.objection.lock() = objection(step, &seen, flags.is_alone, awaited)
+                .or_else(|| self.hearsay.objection());
             sleep(pause(config)).await;
         }
-        process.end_start();
+        *process.objection.lock() = None;
         pending().await
     }
 }
