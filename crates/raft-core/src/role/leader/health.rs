@@ -17,6 +17,8 @@ pub(super) struct Health {
     /// Whether the entry before was overdue, so that a crawling disk is not healthy in between.
     was_overdue: bool,
     unhealthy_since: Option<Time>,
+    /// When the leader repeats its news of the voters, which may have been lost or overtaken.
+    repeat_at: Option<Time>,
 }
 
 impl Leader {
@@ -42,8 +44,13 @@ impl Leader {
         let unhealthy: Vec<NodeId> =
             self.progress.iter().map(|it| *it.0).filter(is_unhealthy).collect();
         // A lost peer must not make thousands of idle groups send reports.
-        if unhealthy != state.unhealthy && state.config.idle_interval().is_none() {
-            self.progress.values_mut().for_each(|progress| progress.is_new = true);
+        let is_news = unhealthy != state.unhealthy && state.config.idle_interval().is_none();
+        for progress in self.progress.values_mut() {
+            let repeat_at = &mut progress.health.repeat_at;
+            if is_news || repeat_at.is_some_and(|at| now >= at) {
+                *repeat_at = is_news.then(|| now.after(state.config.election_timeout_max));
+                progress.is_new = true;
+            }
         }
         state.unhealthy = unhealthy;
     }

@@ -229,3 +229,19 @@ fn no_voter_is_readmitted_beside_a_disk_that_hung_while_nothing_was_written() {
     assert!(!bench.run(5000).readmits(new_disk(3), &founder().report()));
     assert_eq!(bench.state.log.last().index, last.next());
 }
+
+#[test]
+fn followers_are_told_twice_that_the_voters_are_healthy_again() {
+    let Bench { mut leader, mut state, mut out, .. } = Bench::new(group(3), &[], &[]);
+    leader.send_reports(&state, &mut out);
+    state.unhealthy = Vec::from([n(3)]);
+    // No follower answers in this test, and none may count as unhealthy for that.
+    state.config.election_timeout_min = Duration::from_secs(9);
+    let began = state.now;
+    let told = |millis| {
+        state.now = began.after(Duration::from_millis(millis));
+        leader.check_health(&mut state);
+        receivers(|out| leader.send_reports(&state, out)).len()
+    };
+    assert_eq!([0, 999, 1000, 1001].map(told), [2, 0, 2, 0]);
+}
