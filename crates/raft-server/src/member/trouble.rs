@@ -38,6 +38,23 @@ impl Member {
         })
     }
 
+    /// The remedy, if too few voters are connected for an election.
+    fn missing_voters(&self) -> Option<String> {
+        let (status, network) = (self.raft.metrics().status(), self.raft.metrics().network());
+        let is_here = |node| {
+            node == self.raft.id() || network.peers.get(&node).is_some_and(|it| it.is_connected)
+        };
+        let missing =
+            Vec::from_iter(status.membership.voters().iter().copied().filter(|it| !is_here(*it)));
+        (!missing.is_empty() && !status.membership.has_quorum(is_here)).then(|| {
+            format!(
+                "too few voters are connected: start {}, or repair the network; only if their \
+                 disks are gone for good, stop all members and run raftd recover",
+                self.names(&missing)
+            )
+        })
+    }
+
     /// Waits briefly for a vote that is due, because a script stops the next voter once this member
     /// is healthy. Returns why it is not.
     pub(crate) async fn why_unhealthy(&self) -> Option<String> {
@@ -283,9 +300,10 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         if member.raft.leader().is_some() {
             led_at = clock::now();
         }
-        // The core has no trouble for a member that waits to be added.
+        // The core has no trouble for a member that waits to be added, or for silent voters.
         let is_late = troubles.is_empty() && led_at.elapsed() > 5 * leaderless_max;
-        let objection = member.process.objection.lock().clone().filter(|_| is_late);
+        let objection = || member.process.objection.lock().clone();
+        let objection = is_late.then(|| objection().or_else(|| member.missing_voters())).flatten();
         if let Some(objection) = objection.filter(|_| is_due(("joining", None))) {
             tracing::warn!("{objection}");
         }

@@ -75,8 +75,15 @@ impl Simulation {
             if is_quorum(before, |node| is_intact(&machine_of(node))) {
                 return fail(format!("the intact quorum of {before} does not serve its writes"));
             }
-            let all_run = before.voters().iter().all(|node| well.contains(&machine_of(*node)));
-            let is_mute = well.iter().any(|it| self.has_data(*it)) && !well.iter().any(has_trouble);
+            let runs = |node| well.contains(&machine_of(node));
+            // If all disks went back to voters that have gone, those only seem to be down.
+            let knows_quorum = |it: &usize| {
+                self.has_data(*it)
+                    && self.state(*it).is_some_and(|it| is_quorum(it.membership(), runs))
+            };
+            let all_run =
+                before.voters().iter().copied().all(runs) && well.iter().any(knows_quorum);
+            let is_mute = !well.iter().any(has_trouble);
             if all_run && is_mute && self.serving_leader().is_none() {
                 return fail(
                     "all voters run without a leader, and none names the cause".to_owned(),
