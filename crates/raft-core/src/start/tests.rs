@@ -158,6 +158,8 @@ fn a_listed_member_that_a_recovery_has_left_out_does_not_mislead_an_empty_one() 
     assert_eq!(choice(holder(OWN, 1), caller(RESTORED, 1)).0, joiner(RESTORED, 1));
     assert_eq!(choice(holder(RESTORED, 1), led(holder(again, 1))).0, joiner(again, 1));
     assert_eq!(choice(holder(RESTORED, 1), holder(again, 1)).1, Step::Refuse);
+    let three = [holder(OWN, 1), caller(RESTORED, 1), caller(again, 1)];
+    assert_eq!(decide(AUTO, None, &three).1, Step::Refuse);
     assert_eq!(choice(led(holder(OWN, 1)), caller(RESTORED, 1)).0, FOUNDER);
     assert_eq!(choice(holder(8, 1), led(caller(9, 1))).0, joiner(8, 1));
 }

@@ -17,6 +17,7 @@ fn a_founder_with_healing_complains_later_if_all_peers_answer() {
         let mut state = founder();
         (state.config.healing, state.config.founding) = (healing, Some(founding));
         (2..2 + answering).for_each(|id| _ = state.is_answered(peer(id), &founder().report()));
+        assert_eq!(state.troubles(false), []);
         changes_at(state)
     };
     let healing = Some(Healing::default());
