@@ -225,6 +225,7 @@ fn holders(flags: Flags, present: Ids, survey: &Survey) -> Vec<Answer> {
     prefer(&is_related);
     prefer(&|answer| !survey.answers.iter().any(|other| replaces(other, answer)));
     prefer(&|answer| answer.is_listed);
+    prefer(&|answer| answer.has_our_token || is_related(answer));
     holders
 }
 

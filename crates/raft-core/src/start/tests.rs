@@ -128,6 +128,8 @@ fn of_several_clusters_a_member_joins_only_one_that_stands_out() {
     assert_eq!(choice(holder(8, 1), holder(9, 1)), (FOUNDER, Step::Refuse));
     assert_eq!(choice(holder(8, 1), holder(1 << 64 | 9, 1)), (FOUNDER, Step::Refuse));
     assert_eq!(choice(holder(8, 1), holder(OWN, 1)), (FOUNDER, Step::Wait));
+    let stranger = Answer { has_our_token: false, ..holder(8, 1) };
+    assert_eq!(choice(stranger, holder(9, 1)).0, joiner(9, 1));
     assert_eq!(choice(caller(8, 1), holder(9, 1)).0, joiner(9, 1));
     assert_eq!(choice(holder(OWN, 1), holder(RESTORED, 1)).0, joiner(RESTORED, 1));
 }
