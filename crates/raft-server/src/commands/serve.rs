@@ -129,7 +129,6 @@ async fn run_node(
         }
         starter.watch(&member, identity, is_free).await
     };
-    let raft = member.raft.clone();
     let ended = tokio::select! {
         () = stop => Ok(End::Stopped),
         halted = host.run() => halted.map(|()| End::Stopped).map_err(|halted| match halted {
@@ -144,26 +143,31 @@ async fn run_node(
         error = watch_disk(&member, disk) => Err(error),
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
-    if let Ok(End::StartAgain) = ended {
+    background.abort_all();
+    stop_node(&member, acceptors, matches!(ended, Ok(End::StartAgain))).await;
+    ended
+}
+
+/// Ends the calls of clients, and then the node.
+async fn stop_node(member: &Member, mut acceptors: JoinSet<()>, starts_again: bool) {
+    if starts_again {
         tracing::info!("this member starts again with what it has learned of its cluster");
     } else {
         tracing::info!("stopping");
         notify("STOPPING=1\nSTATUS=stopping");
     }
-    background.abort_all();
     member.stopping.send_replace(true);
     let drained = async { while acceptors.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
         tracing::warn!("clients were still connected when the time to stop was over");
     }
-    raft.shutdown().await;
+    member.raft.shutdown().await;
     // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a
     // process at once.
-    if !matches!(ended, Ok(End::StartAgain)) {
+    if !starts_again {
         std::mem::forget(member.store.clone());
     }
     tracing::info!("stopped");
-    ended
 }
 
 /// Opens the ports for clients and starts their tasks.

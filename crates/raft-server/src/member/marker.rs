@@ -39,6 +39,18 @@ impl Marker {
         self.is_set.load(Ordering::Acquire)
     }
 
+    pub(crate) fn text(&self) -> String {
+        fs::read_to_string(self.directory.join(self.name)).unwrap_or_default()
+    }
+
+    /// Replaces the text of a marker that is set, unless the new one is empty. The marker holds
+    /// without it, so an error is ignored.
+    pub(crate) fn set_text(&self, text: &str) {
+        if self.is_set() && !text.is_empty() && text != self.text() {
+            _ = fs::write(self.directory.join(self.name), text);
+        }
+    }
+
     /// Sets or clears the marker at once, and waits until the change is durable. An error of the
     /// disk is only logged, because the value in memory holds for this process anyway.
     pub(crate) async fn set(&self, is_set: bool) {

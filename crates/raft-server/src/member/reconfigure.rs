@@ -277,11 +277,11 @@ impl Member {
             *node == self.raft.id() || peers.get(node).is_some_and(|peer| peer.is_connected)
         };
         let voters = membership.voters();
-        let votes = |node: &&NodeId| {
+        let will_vote = |node: &&NodeId| {
             voters.contains(node) || changes.contains(&Change::Promote { node: **node })
         };
-        let left =
-            Vec::from_iter(membership.members().keys().filter(votes).filter(|it| !leaves(it)));
+        let left: Vec<_> =
+            membership.members().keys().filter(will_vote).filter(|it| !leaves(it)).collect();
         let reachable = left.iter().filter(|node| is_reachable(node)).count();
         // A change that leaves no voter is another error, which the node reports.
         !left.iter().copied().eq(voters) && !left.is_empty() && reachable <= left.len() / 2

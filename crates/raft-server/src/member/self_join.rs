@@ -252,7 +252,7 @@ impl Member {
         };
         let rules = self.join_rules(self.raft.membership().await);
         let has_token = rules.has_token(request, &urls);
-        if rules.membership.id() == EntryId::ZERO && request.is_worth_a_survey(has_token) {
+        if request.is_worth_a_survey(has_token) {
             self.process.note_caller(first.authority(), Some(request.has_data));
         }
         if !has_token {

@@ -5,7 +5,6 @@ mod hearsay;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -78,9 +77,10 @@ impl Starter {
         let (config, mut is_allowed) = (&member.config, self.is_clear);
         let joined = Marker::read(&config.data_dir, JOINED);
         // Under the ids of its cluster, a member no longer learns the addresses of its callers.
-        let path = config.data_dir.join(JOINED);
-        let mut stored = fs::read_to_string(&path).unwrap_or_default();
-        stored.lines().for_each(|address| self.process.note_caller(address.to_owned(), None));
+        joined
+            .text()
+            .lines()
+            .for_each(|address| self.process.note_caller(address.to_owned(), None));
         while member.is_empty() {
             if !joined.is_set()
                 && member.raft.troubles().iter().any(|it| proves_cluster(config, it))
@@ -88,11 +88,7 @@ impl Starter {
                 joined.set(true).await;
             }
             let found = Vec::from_iter(self.process.found.lock().clone()).join("\n");
-            if joined.is_set() && !found.is_empty() && found != stored {
-                // The marker holds without them, so a full disk is no reason to stop.
-                _ = fs::write(&path, &found);
-                stored = found;
-            }
+            joined.set_text(&found);
             let has_other_list = has_new_records(config, look_up).await;
             let (decided, step) = self.decide(config, Some(identity), true).await?;
             // A node cannot take its permission to bootstrap back.

@@ -44,8 +44,8 @@ impl Member {
         let is_here = |node| {
             node == self.raft.id() || network.peers.get(&node).is_some_and(|it| it.is_connected)
         };
-        let missing =
-            Vec::from_iter(status.membership.voters().iter().copied().filter(|it| !is_here(*it)));
+        let missing: Vec<_> =
+            status.membership.voters().iter().copied().filter(|it| !is_here(*it)).collect();
         (!missing.is_empty() && !status.membership.has_quorum(is_here)).then(|| {
             format!(
                 "too few voters are connected: start {}, or repair the network; only if their \

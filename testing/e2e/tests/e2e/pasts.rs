@@ -1,16 +1,22 @@
 //! Clusters that have grown from one member, whose flags no longer give their ids, and copies of
 //! their disks.
 
+mod quorums;
+mod restores;
+
 use std::fs;
 
 use raft_api::etcdserverpb as pb;
-use raft_runtime::{ClusterId, Identity, Incarnation, NodeId, Peer};
+use raft_api::prost::Message;
+use raft_runtime::{
+    ClusterId, Identity, Incarnation, NodeId, Peer, Protection, probe, request_as_guest,
+};
 use raft_server::tls::{AUTHORITY, found, node};
 use raft_storage::disk::RealDisk;
 use raft_storage::{FileStorage, Storage as _, inspect};
-use raft_tests::{Cluster, Settings, VolatileDisk, ended, eventually, http, raftctl, run};
+use raft_tests::{Cluster, Settings, TIMEOUT, VolatileDisk, ended, eventually, http, raftctl, run};
 
-use crate::self_operation::{SECRET, start_spare, voters_are};
+use crate::self_operation::{SECRET, member_command, start_spare, voters_are};
 
 fn settings(more: &[&str]) -> Settings {
     let flags = ["--initial-cluster-state=auto", SECRET].iter().chain(more);
@@ -36,24 +42,6 @@ async fn shows(cluster: &Cluster, member: usize, line: &str) {
         metrics.ok().filter(|it| it.body.lines().any(|it| it.ends_with(line))).ok_or("not yet")
     })
     .await;
-}
-
-async fn save(cluster: &Cluster) {
-    let mut save = tokio::process::Command::new(raftctl());
-    save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]);
-    assert!(save.arg(cluster.dir().join("backup")).output().await.unwrap().status.success());
-}
-
-/// Kills a member, and replaces its data by the backup.
-async fn restore(cluster: &mut Cluster, member: usize) {
-    cluster.kill(member).await;
-    cluster.wipe(member);
-    let mut flags = cluster.arguments(member);
-    let shared =
-        ["--name", "--data-dir", "--initial-cluster=", "--initial-cluster-t", "--initial-a"];
-    flags.retain(|flag| shared.iter().any(|it| flag.starts_with(it)));
-    let file = cluster.dir().join("backup").display().to_string();
-    assert!(run(&[vec!["restore".to_owned(), file], flags].concat(), &[]).await.status.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -313,29 +301,6 @@ async fn the_first_member_bootstraps_nothing_while_its_new_certificates_fail_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_began() {
-    let mut cluster = Cluster::start(Settings { members: 1, spares: 2, ..settings(&[]) }).await;
-    save(&cluster).await;
-    restore(&mut cluster, 0).await;
-    (0..3).for_each(|member| cluster.launch(member));
-    voters_are(&cluster, &[0, 1, 2]).await;
-    cluster.client(0).write("k", "v").await.unwrap();
-    restore(&mut cluster, 0).await;
-    cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
-    cluster.launch(0);
-    has_the_key(&cluster, 0).await;
-
-    // A newer backup gives the member another cluster id.
-    save(&cluster).await;
-    restore(&mut cluster, 0).await;
-    cluster.launch(0);
-    cluster.log(0).wait_for(0, "members with other data run at").await;
-    cluster.kill_all().await;
-    cluster.launch(0);
-    has_the_key(&cluster, 0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_empty_first_member_remembers_a_survivor_that_has_its_ids() {
     let mut cluster = grown(&[]).await;
     cluster.kill(2).await;
@@ -350,125 +315,34 @@ async fn the_empty_first_member_remembers_a_survivor_that_has_its_ids() {
     shows(&cluster, 0, "kind=\"waiting_for_founders\"} 1").await;
 }
 
-/// Two initial members, which are restored while `later` voters keep running.
-async fn restored_beside(later: usize) -> Cluster {
-    let mut cluster = Cluster::start(Settings { members: 2, spares: later, ..settings(&[]) }).await;
-    (2..2 + later).for_each(|member| cluster.launch(member));
-    voters_are(&cluster, &Vec::from_iter(0..2 + later)).await;
-    cluster.client(0).write("k", "v").await.unwrap();
-    save(&cluster).await;
-    for member in 0..2 {
-        restore(&mut cluster, member).await;
-    }
-    cluster
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn restored_members_begin_no_second_cluster_beside_later_ones_with_a_quorum() {
-    let mut cluster = restored_beside(3).await;
+async fn a_retired_member_asks_the_members_of_its_log_although_that_still_lists_it() {
+    let mut cluster = grown(&[]).await;
+    cluster.kill(2).await;
+    member_command(&cluster, &["retire", "n3"]).await;
     cluster.kill_all().await;
-    cluster.set_flags(0, &["--initial-cluster-state=new".to_owned()]);
-    cluster.launch(0);
-    // The old cluster calls only after the member has given it time.
-    cluster.log(0).wait_for(0, "no earlier cluster calls").await;
-    (2..5).for_each(|member| cluster.launch(member));
-    cluster.log(0).wait_for(0, "starts again with what it has learned").await;
-    cluster.launch(1);
-    cluster.log(0).wait_for(0, "members with other data run at").await;
-    assert!(cluster.client(0).write("k", "split").await.is_err());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_forgotten_member_without_a_quorum_does_not_hold_up_a_restore() {
-    let mut cluster = restored_beside(1).await;
-    // After a restore, the initial flags may be dropped or wrong.
-    let nowhere = format!("http://127.0.0.1:{}", cluster.ports().peer(7));
-    let list = format!("--initial-cluster=n2={nowhere}");
-    cluster.set_flags(1, &[list, format!("--initial-advertise-peer-urls={nowhere}")]);
-    (0..2).for_each(|member| cluster.launch(member));
-    has_the_key(&cluster, 0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_restored_alone_waits_for_a_cluster_that_its_flags_list() {
-    let mut cluster = Cluster::prepare(Settings { members: 2, ..Settings::default() });
     for member in 0..2 {
-        cluster.set_flags(member, &[cluster.list_of(&[member])]);
-        cluster.restart(member).await;
-    }
-    save(&cluster).await;
-    restore(&mut cluster, 1).await;
-    cluster.set_flags(1, &["--initial-cluster-state=existing".to_owned()]);
-    cluster.launch(1);
-    cluster.log(1).wait_for(0, "an empty directory and their --initial-cluster-token").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_unhealthy_while_a_hung_disk_keeps_it_from_committing() {
-    let (Some(one), Some(two)) = (VolatileDisk::mount(), VolatileDisk::mount()) else { return };
-    let disks = vec![one.path().to_owned(), two.path().to_owned()];
-    let cluster = Cluster::start(Settings { members: 2, disks, ..Settings::default() }).await;
-    let leader = cluster.leader().await;
-    let (client, hung) = (cluster.client(leader), [&one, &two][1 - leader]);
-    let answers = async |status| {
-        let health = http(cluster.ports().client(leader), "GET", "/health").await;
-        health.ok().filter(|it| it.status == status).ok_or("not yet")
-    };
-    hung.hold_syncs();
-    _ = client.write("k", "v").await;
-    let (health, alarms) = (answers(503).await, client.alarm(pb::AlarmRequest::default()).await);
-    hung.release_syncs();
-    assert!(health.is_ok() && alarms.is_err(), "{alarms:?}");
-    eventually("it is healthy again", || answers(200)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn new_machines_do_not_outvote_the_listed_member_that_hears_the_old_cluster() {
-    let mut cluster = Cluster::start(Settings { spares: 2, ..Settings::default() }).await;
-    save(&cluster).await;
-    let flags = [cluster.list_of(&[0, 3, 4]), "--initial-cluster-state=new".to_owned()];
-    cluster.kill(0).await;
-    cluster.wipe(0);
-    for member in [0, 3, 4] {
-        cluster.set_flags(member, &flags);
-    }
-    // The member that is called remembers the addresses across a restart.
-    cluster.launch(0);
-    cluster.log(0).wait_for(0, "no new one").await;
-    cluster.kill(0).await;
-    cluster.launch(0);
-    for member in 3..5 {
+        cluster.set_flags(member, &[cluster.list_of(&[0, 1])]);
         cluster.launch(member);
-        cluster.log(member).wait_for(0, "no new one").await;
-        restore(&mut cluster, member).await;
     }
-    let from = cluster.log(3).len();
-    (3..5).for_each(|member| cluster.launch(member));
-    cluster.log(3).wait_for(from, "has heard of an earlier cluster").await;
-    cluster.kill(0).await;
-    assert!(cluster.client(3).write("k", "split").await.is_err());
+    has_the_key(&cluster, 0).await;
+    cluster.set_flags(2, &[cluster.list_of(&[2]), "--election-timeout=1000".to_owned()]);
+    cluster.launch(2);
+    voters_are(&cluster, &[0, 1, 2]).await;
 }
 
+/// Members of other versions read the number of the field.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_that_has_just_stopped_is_not_promoted_into_the_quorum() {
-    let slow = Settings { members: 1, election_ms: 2_000, ..Settings::default() };
-    let mut cluster = Cluster::start(slow).await;
-    let (new, client) = (cluster.add_place(), cluster.client(0));
-    client.add_member(&cluster.peer_url(new), true).await.unwrap();
-    client.write("k", "v").await.unwrap();
-    cluster.launch(new);
-    cluster.log(new).wait_for(0, "ready to serve").await;
-    let from = cluster.log(0).len();
-    cluster.kill(new).await;
-    cluster.log(0).wait_for(from, "connection lost").await;
-    let id = cluster.member_id(new);
-    assert!(client.member_promote(pb::MemberPromoteRequest { id }).await.is_err());
-    client.write("k", "v").await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_a_quorum_names_the_voters_that_it_lacks() {
-    let mut cluster = Cluster::with_members(2).await;
-    cluster.kill(1).await;
-    cluster.log(0).wait_for(0, "too few voters are connected: start n2").await;
+async fn a_member_tells_a_guest_that_it_has_a_leader() {
+    #[derive(Message)]
+    #[prost(prost_path = "raft_api::prost")]
+    struct Answer {
+        #[prost(bool, tag = "8")]
+        has_leader: bool,
+    }
+    let cluster = Cluster::with_members(1).await;
+    let (at, plain) = (cluster.peer_url(0).replace("http://", ""), Protection::Plaintext);
+    let member = probe(&at, &plain, TIMEOUT).await.unwrap();
+    let answer = request_as_guest(&at, &plain, member, &[10, 0], TIMEOUT).await.unwrap();
+    assert!(Answer::decode(answer).unwrap().has_leader);
 }

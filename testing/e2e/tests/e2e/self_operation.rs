@@ -57,7 +57,7 @@ pub(crate) async fn start_spare(cluster: &mut Cluster, member: usize) {
     .await;
 }
 
-async fn member_command(cluster: &Cluster, words: &[&str]) {
+pub(crate) async fn member_command(cluster: &Cluster, words: &[&str]) {
     let mut command = Command::new(raftctl());
     let output =
         command.args(["--endpoints", &cluster.url(0), "member"]).args(words).output().await;

@@ -505,10 +505,9 @@ fn living_refused(
             refusals.push(refusal(
                 "other-disk-answers",
                 format!(
-                    "member {who} answers with another disk than the recorded one: it is empty, or was \
-                     readmitted later and has newer data; stop it, survey it and add its report to \
-                     --survivors, \
-                     or add --lost {:x}",
+                    "member {who} answers with another disk than the recorded one: it is empty, \
+                     or was readmitted later and has newer data; stop it, survey it and add its \
+                     report to --survivors, or add --lost {:x}",
                     node.get()
                 ),
             ));

@@ -9,8 +9,9 @@ use super::compare::{Comparison, Evidence, Fate, Loss, label, owner_label};
 use super::survey::{LogFacts, Report};
 use crate::config::ids::MemberId;
 
-const REUSED_REVISIONS: &str = "new writes get the revisions of lost ones, and a watch that goes on would miss them: restart \
-    the clients, or save a backup of the result and restore it with --bump-revision";
+const REUSED_REVISIONS: &str = "new writes get the revisions of lost ones, and a watch that goes \
+    on would miss them: restart the clients, or save a backup of the result and \
+    restore it with --bump-revision";
 
 /// The report for an operator.
 pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {

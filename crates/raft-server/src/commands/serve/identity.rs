@@ -40,8 +40,7 @@ pub(super) async fn identify(
                 .map_err(ServeError::Join)?;
             must_have_its_name(config, disk, membership).map_err(ServeError::Join)?;
         }
-        let is_restored = newest_membership(&restored).is_some_and(|it| it.id() == EntryId::ZERO)
-            && restored.snapshot.as_ref().is_some_and(|it| it.last_included == restored.last);
+        let is_restored = newest_membership(&restored).is_some_and(|it| it.id() == EntryId::ZERO);
         return Ok(Identified { storage, identity, is_empty, is_restored });
     }
     if let Some(records) = config.discovery.clone() {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 
-use raft_runtime::Membership;
 use raft_runtime::start::{Flags, Ids, Step, Survey};
+use raft_runtime::{Membership, NodeId};
 use tokio::time::sleep;
 
 use super::{Starter, flags, pause};
+use crate::config::Config;
 use crate::member::Member;
 use crate::member::join::other_addresses;
 use crate::member::survey::{Peer, survey};
@@ -20,15 +21,11 @@ impl Starter {
         let (config, process) = (&member.config, &member.process);
         let ids = Ids { cluster: member.raft_cluster, node: member.raft.id(), is_founder: true };
         let restored = member.raft.membership().await;
-        let mut listed = BTreeSet::from_iter(member_addresses(&restored, |node| node != ids.node));
-        let flags = Flags { is_alone: listed.is_empty(), ..flags(config) };
-        let of_flags = || other_addresses(config).into_iter().map(|(_, address)| address);
-        if !flags.is_alone {
-            listed.extend(of_flags());
-        }
+        let (flags, listed, own) = setting(config, &restored, ids.node);
         let mut is_allowed = false;
         while member.has_never_had_leader() {
-            let addresses = self.addresses(config, &listed, true).into_iter().chain(of_flags());
+            let addresses =
+                self.addresses(config, &listed, true).into_iter().chain(of_flags(config));
             let asked_at = self.began.elapsed();
             // The other restored members must not wait for the advertised address of this one.
             let (mut peers, _) = survey(config, addresses.collect::<BTreeSet<_>>(), false).await;
@@ -37,7 +34,6 @@ impl Starter {
             ours.flat_map(|peer| &mut peer.answer)
                 .filter(|it| it.is_empty)
                 .for_each(|it| it.found.clear());
-            let own = member_addresses(&restored, |node| node == ids.node);
             self.hearsay.note(asked_at..self.began.elapsed(), &peers, &listed, &own);
             take_harmless_for_empty(&mut peers, ids, &restored);
             // A listed member falls silent while it is restored in its turn.
@@ -69,8 +65,27 @@ impl Starter {
             sleep(pause(config)).await;
         }
         *process.objection.lock() = None;
-        pending().await
+        pending::<()>().await;
     }
+}
+
+fn of_flags(config: &Config) -> impl Iterator<Item = String> {
+    other_addresses(config).into_iter().map(|(_, address)| address)
+}
+
+/// The flags, the addresses of the other restored members, and that of this one. The restore
+/// decides who they are, but they may have moved to the addresses of the flags since.
+fn setting(
+    config: &Config,
+    restored: &Membership,
+    own: NodeId,
+) -> (Flags, BTreeSet<String>, Vec<String>) {
+    let mut listed = BTreeSet::from_iter(member_addresses(restored, |node| node != own));
+    let flags = Flags { is_alone: listed.is_empty(), ..flags(config) };
+    if !flags.is_alone {
+        listed.extend(of_flags(config));
+    }
+    (flags, listed, member_addresses(restored, |node| node == own))
 }
 
 /// Passes over the peers that were restored together with this member, and those whose cluster has
@@ -147,6 +162,16 @@ mod tests {
         let waits = |at_a| is_awaited(holder(3, 8), "abc", Some(at_a));
         assert_eq!([holder(2, 8), holder(2, 9), empty].map(waits), [true, false, false]);
         assert!(is_awaited(holder(3, 9), "", None) && !is_awaited(holder(2, 9), "", None));
+    }
+
+    #[test]
+    fn the_flags_add_addresses_only_if_several_members_were_restored() {
+        let (config, both) = (config("new", TWO), [(1, "x:1"), (2, "y:1")]);
+        let (flags, listed, _) = setting(&config, &members(&both[..1]), node(1));
+        assert!(flags.is_alone && listed.is_empty());
+        let (_, listed, own) = setting(&config, &members(&both), node(1));
+        assert_eq!(Vec::from_iter(listed), ["a:1", "y:1"]);
+        assert_eq!(own, ["x:1"]);
     }
 
     #[test]

@@ -129,3 +129,30 @@ fn a_member_surveys_twice_in_an_election_timeout() {
     let config = Config { election_timeout: Duration::from_millis(200), ..config("new", TWO) };
     assert_eq!(pause(&config), Duration::from_millis(100));
 }
+
+#[tokio::test]
+async fn only_a_member_that_has_joined_keeps_addresses_and_it_keeps_them_while_it_finds_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let joined = Marker::read(dir.path(), JOINED);
+    joined.set_text("a:1");
+    assert!(!Marker::read(dir.path(), JOINED).is_set());
+    joined.set(true).await;
+    joined.set_text("a:1");
+    joined.set_text("");
+    assert_eq!(joined.text(), "a:1");
+}
+
+#[tokio::test]
+async fn peers_hear_of_a_new_caller_at_once_and_for_as_long_as_it_holds_the_member_up() {
+    let (mut starter, caller) = (Starter::new(), free_address());
+    let process = Arc::clone(&starter.process);
+    let (empty, found) =
+        ("127.0.0.1:0".to_owned(), || Vec::from_iter(process.found.lock().clone()));
+    process.note_caller(empty.clone(), Some(false));
+    process.note_caller(empty, None);
+    process.note_caller(caller.clone(), None);
+    assert_eq!(found(), [&*caller]);
+    starter.decide(&config("new", ALONE), None, true).await.unwrap();
+    assert_eq!(found(), [caller]);
+    assert!(starter.logged.is_empty(), "only a member that looks for a cluster logs the errors");
+}
