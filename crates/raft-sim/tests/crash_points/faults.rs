@@ -1,5 +1,6 @@
 //! One fault at every call, a restart, and a power loss after it.
 
+use raft_core::{GroupId, HardState, Persist, Term};
 use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
 use raft_storage::{FileStorage, Storage, StorageError};
@@ -129,4 +130,30 @@ fn a_full_disk_is_named() {
         }
         assert!(refusals > 5, "{refusals} refusals");
     }
+}
+
+/// Without zeros written ahead, as on a file system that copies on write, the disk can refuse the
+/// Checkpoint itself.
+#[test]
+fn a_segment_begins_with_its_checkpoint_although_the_disk_was_full_at_first() {
+    let mut workload = all().into_iter().next().unwrap();
+    workload.options = workload.options.without_zero_fill();
+    let mut refused_writes = 0;
+    for pages in 0..4 {
+        let disk = SimDisk::new(profile(&workload, 4096), Choices::random(pages));
+        open(&disk, &workload, 0).unwrap().initialize(identity()).unwrap();
+        for life in 1..4 {
+            let mut storage = open(&disk, &workload, life).unwrap();
+            assert_eq!(storage.restore(GroupId::ZERO).unwrap().hard_state.term.get(), life - 1);
+            let state = HardState { term: Term::new(life), ..HardState::default() };
+            let batch = [(GroupId::ZERO, Persist::unnumbered(state, None, Vec::new()))];
+            disk.set_room(Some(pages * 4096));
+            if let Err(StorageError::Full { operation: "write", .. }) = storage.reserve(&batch) {
+                refused_writes += 1;
+            }
+            disk.set_room(None);
+            storage.persist(&batch).unwrap();
+        }
+    }
+    assert!(refused_writes >= 2, "{refused_writes}");
 }

@@ -474,7 +474,7 @@ impl Wal {
                 self.activate(full)?
             }
         };
-        self.segments.insert(prepared.seq, prepared.header);
+        let (seq, header) = (prepared.seq, prepared.header);
         self.active = Some(prepared);
         self.encoder.clear();
         self.encoder.put_record_with_payload(
@@ -486,7 +486,12 @@ impl Wal {
         for (group, encoded) in &places {
             self.encoder.put_record_with_payload(Kind::Places, *group, EntryId::ZERO, encoded);
         }
-        self.write()?;
+        if let Err(error) = self.write() {
+            // After a full disk the caller tries again, and no batch may precede the Checkpoint.
+            self.prepared = self.active.take();
+            return Err(error);
+        }
+        self.segments.insert(seq, header);
         let needed = self.segments.split_off(&oldest);
         self.obsolete.extend(core::mem::replace(&mut self.segments, needed).into_keys());
         self.stats.segments = self.segments.len() as u64;
@@ -585,7 +590,8 @@ impl Wal {
     /// group. The last segment is kept in any case.
     fn oldest_needed(&self, groups: &Groups) -> u64 {
         let entries = groups.values().filter_map(|log| log.index.oldest_segment()).min();
-        let last = if self.tail.seq == 0 { self.newest_seq + 1 } else { self.tail.seq };
+        let next = self.prepared.as_ref().map_or(self.newest_seq + 1, |prepared| prepared.seq);
+        let last = if self.tail.seq == 0 { next } else { self.tail.seq };
         let needed = entries.map_or(last, |oldest| oldest.min(last));
         let first = self.segments.keys().next().copied().unwrap_or(needed);
         if needed < self.whole_from { first } else { needed }
