@@ -5,6 +5,10 @@ mod bucket;
 #[cfg(feature = "s3")]
 mod client;
 mod directory;
+#[cfg(feature = "s3")]
+mod listing;
+#[cfg(feature = "s3")]
+mod settings;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -16,6 +20,9 @@ use std::sync::Arc;
 pub type Content<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
 
 /// A place for files. Paths have `/` between their parts.
+///
+/// The kind of an error tells a file that is absent (`NotFound`), denied (`PermissionDenied`) or
+/// damaged (`InvalidData`). With any other kind, the store counts as unreachable.
 pub trait Store: fmt::Debug + Send + Sync {
     /// Stores a file durably. It appears whole or not at all.
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()>;

@@ -22,23 +22,28 @@ use raft_net::{Keyring, Tls, Trust};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
+use super::listing::{Listing, Page};
+
+/// It has the time limit for the answer to a small request.
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector(pub(super) Duration);
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Client::default()))
+        Ok(HttpClient::new(Client { connections: Mutex::default(), answer_time_max: self.0 }))
     }
 }
 
 type Connection = SendRequest<HttpRequestBody>;
 
-/// Keeps its connections, each with the scheme and the address that it goes to.
-#[derive(Debug, Default)]
-struct Client(Mutex<Vec<(String, Connection)>>);
+#[derive(Debug)]
+struct Client {
+    /// Each has the scheme and the address that it goes to.
+    connections: Mutex<Vec<(String, Connection)>>,
+    answer_time_max: Duration,
+}
 
-/// The time limit for a connection, and for the answer to a small request.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time that a slow link, of a megabit a second, needs for these bytes.
 pub(super) const fn time_to_send(bytes: usize) -> Duration {
@@ -50,18 +55,32 @@ impl HttpService for Client {
         &'a self,
         request: HttpRequest,
     ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'b>> {
-        Box::pin(self.send(request))
+        Box::pin(self.exchange(request))
     }
 }
 
 impl Client {
+    async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let Some(listing) = request.extensions_mut().remove::<Listing>() else {
+            return self.send(request).await;
+        };
+        let invalid = |error| HttpError::new(HttpErrorKind::Decode, error);
+        listing.adapt(&mut request).map_err(invalid)?;
+        let (mut head, mut body) = self.send(request).await?.into_parts();
+        if head.status.is_success() {
+            head.extensions.insert(Page::parse(&body.bytes().await?).map_err(invalid)?);
+            body = "<ListBucketResult/>".to_owned().into();
+        }
+        Ok(HttpResponse::from_parts(head, body))
+    }
+
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let uri = request.uri().clone();
         let host = uri.authority().map_or("", |host| host.as_str());
         let origin = format!("{}://{host}", uri.scheme_str().unwrap_or_default());
         let mut connection = match self.take_idle(&origin) {
             Some(connection) => connection,
-            None => within(ANSWER_TIME_MAX, HttpErrorKind::Connect, connect(&uri)).await?,
+            None => within(CONNECT_TIME_MAX, HttpErrorKind::Connect, connect(&uri)).await?,
         };
         if let Ok(host) = HeaderValue::from_str(host) {
             request.headers_mut().entry(HOST).or_insert(host);
@@ -69,17 +88,17 @@ impl Client {
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         // A store joins the parts of a large file, or deletes many files, before it answers a POST.
         let is_slow = request.method() == http::Method::POST;
-        let limit = ANSWER_TIME_MAX * if is_slow { 12 } else { 1 };
+        let limit = self.answer_time_max * if is_slow { 2 } else { 1 };
         let limit = limit + time_to_send(request.body().content_length());
         let sent = async { connection.send_request(request).await.map_err(io::Error::other) };
         let response = within(limit, HttpErrorKind::Interrupted, sent).await?;
-        self.0.lock().push((origin, connection));
+        self.connections.lock().push((origin, connection));
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
         Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
     }
 
     fn take_idle(&self, origin: &str) -> Option<Connection> {
-        let mut connections = self.0.lock();
+        let mut connections = self.connections.lock();
         connections.retain(|(_, connection)| !connection.is_closed());
         let idle = connections.iter().position(|(to, it)| to == origin && it.is_ready())?;
         Some(connections.swap_remove(idle).1)
@@ -106,7 +125,7 @@ async fn connect(uri: &Uri) -> io::Result<Connection> {
     let own = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
     let trust = own.map_or_else(Trust::of_system, |path| Trust::SignedBy(path.into()));
     let keyring: Arc<Keyring> = Keyring::open(Tls::believing(trust)).map_err(io::Error::other)?;
-    begin(keyring.dial(&address, stream, ANSWER_TIME_MAX).await.map_err(io::Error::other)?).await
+    begin(keyring.dial(&address, stream, CONNECT_TIME_MAX).await.map_err(io::Error::other)?).await
 }
 
 async fn begin(

@@ -1,0 +1,81 @@
+//! Stores that differ from S3, each as a mock on loopback.
+
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+
+use super::*;
+
+/// A bucket whose store answers by the head of each request.
+fn bucket(answer: fn(&str) -> (u16, String)) -> Bucket {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let (status, body) = answer(&lines.take_while(|it| !it.is_empty()).collect::<String>());
+            let head = format!("etag: 1\r\nconnection: close\r\ncontent-length: {}", body.len());
+            write!(stream, "HTTP/1.1 {status} x\r\n{head}\r\n\r\n{body}").unwrap();
+            _ = io::copy(&mut stream, &mut io::sink());
+        }
+    });
+    let keys = AmazonS3Builder::new().with_access_key_id("k").with_secret_access_key("s");
+    Bucket::with_settings(keys.with_endpoint(endpoint), "b", "c").unwrap()
+}
+
+fn page(is_truncated: bool, key: &str, rest: &str) -> (u16, String) {
+    let file = format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>");
+    let inner = format!("<IsTruncated>{is_truncated}</IsTruncated>{file}{rest}");
+    (200, format!("<?xml version='1.0'?><ListBucketResult xmlns='s3'>{inner}</ListBucketResult>"))
+}
+
+#[test]
+fn a_page_that_is_no_list_is_not_taken_for_an_empty_bucket() {
+    let error =
+        bucket(|_| (200, "<html><h1>Maintenance</h1></html>".into())).folders().unwrap_err();
+    assert!(error.to_string().contains("no list of a bucket"), "{error}");
+    assert!(bucket(|_| (200, "<ListAllMyBucketsResult/>".into())).folders().is_err());
+}
+
+#[test]
+fn a_list_of_either_version_is_continued_or_refused() {
+    let first = bucket(|head| {
+        let is_next = head.contains("marker=c%2Ff%2F1") && !head.contains("list-type");
+        if is_next { page(false, "c/f/2", "") } else { page(true, "c/f/1", "") }
+    });
+    let second = bucket(|head| {
+        let token = "<NextContinuationToken>t</NextContinuationToken>";
+        if head.contains("token=t") { page(false, "c/f/2", "") } else { page(true, "c/f/1", token) }
+    });
+    for bucket in [first, second] {
+        assert_eq!(bucket.list("f", "0").unwrap(), [("1".to_owned(), 1), ("2".to_owned(), 1)]);
+    }
+    assert!(bucket(|_| page(true, "c/f/1", "")).list("f", "0").is_err());
+}
+
+#[test]
+fn a_foreign_object_with_a_control_character_is_passed_over() {
+    const FOLDER: &str = "<CommonPrefixes><Prefix>c/h/</Prefix></CommonPrefixes>";
+    assert_eq!(bucket(|_| page(false, "c/x&#x1;", FOLDER)).folders().unwrap(), ["h"]);
+}
+
+#[test]
+fn uploads_have_a_checksum_once_the_store_has_refused_one_without() {
+    let locked =
+        bucket(|head| (if head.contains("x-amz-checksum-") { 200 } else { 400 }, String::new()));
+    assert_eq!([(); 3].map(|()| locked.put("f", &mut |_| Ok(())).is_ok()), [false, true, true]);
+}
+
+#[test]
+fn files_are_deleted_one_by_one_if_the_store_knows_no_other_way() {
+    let store =
+        bucket(|head| (if head.starts_with("DELETE /b/c/f ") { 204 } else { 400 }, String::new()));
+    assert_eq!(["f", "g"].map(|it| store.delete(&[it.to_owned()]).is_ok()), [true, false]);
+}
+
+#[test]
+fn absent_denied_and_unreachable_are_different_errors() {
+    let kind = |answer| bucket(answer).get("f").err().unwrap().kind();
+    assert_eq!(kind(|_| (404, "<Code>NoSuchKey</Code>".into())), ErrorKind::NotFound);
+    assert_eq!(kind(|_| (403, String::new())), ErrorKind::PermissionDenied);
+    assert_eq!(kind(|_| (404, "no such route".into())), ErrorKind::Other);
+}

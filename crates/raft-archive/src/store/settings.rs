@@ -1,0 +1,108 @@
+//! The variables `AWS_…`, and the rule that credentials go only to their own endpoint.
+
+use std::time::Duration;
+
+use object_store::ClientConfigKey;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+
+/// The settings with which `object_store` does not fall back to the role of the machine.
+const SOURCES: [&[Key]; 5] = [
+    &[Key::AccessKeyId],
+    &[Key::WebIdentityTokenFile, Key::RoleArn],
+    &[Key::ContainerCredentialsRelativeUri],
+    &[Key::ContainerCredentialsFullUri, Key::ContainerAuthorizationTokenFile],
+    &[Key::MetadataEndpoint],
+];
+
+/// Checks the settings without a request. Returns the time limit for an answer.
+pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
+    let value = |key: &Key| builder.get_config_value(key);
+    for key in [Key::AccessKeyId, Key::SecretAccessKey, Key::Token, Key::Region] {
+        let is_stray = |c: char| c.is_control() || key == Key::Region && !c.is_ascii_graphic();
+        if value(&key).is_some_and(|text| text.contains(is_stray)) {
+            let name = key.as_ref().to_ascii_uppercase();
+            return Err(format!("{name} has a line break or another stray character; remove it"));
+        }
+    }
+    let has_source = SOURCES.iter().any(|keys| keys.iter().all(|key| value(key).is_some()));
+    for url in [Key::Endpoint, Key::S3Endpoint].iter().filter_map(value) {
+        let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+        let uri = url.parse().ok().filter(|uri| is_http(uri) && !url.contains('@'));
+        let uri = uri
+            .ok_or("AWS_ENDPOINT_URL is invalid; write for example https://s3.example.org:9000")?;
+        if !has_source && is_s3_of_aws(&uri) != Some(true) {
+            let text = "AWS_ENDPOINT_URL is set without keys; set AWS_ACCESS_KEY_ID and \
+                        AWS_SECRET_ACCESS_KEY, because profiles and credentials files are not read";
+            return Err(text.to_owned());
+        }
+    }
+    let time = value(&Key::Client(ClientConfigKey::Timeout)).unwrap_or_default();
+    // Version 0.2 ignored this variable, so a value that is meant for another program is no error.
+    let time = humantime::parse_duration(&time).unwrap_or_default();
+    Ok(time.clamp(Duration::from_secs(30), Duration::from_hours(1)))
+}
+
+/// Whether AWS itself serves S3 there. Customers own many other names in its domain.
+fn is_s3_of_aws(uri: &http::Uri) -> Option<bool> {
+    let host = uri.host()?;
+    let name = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
+    let (name, region) = name.strip_suffix(".vpce").unwrap_or(name).rsplit_once('.')?;
+    let service = name.strip_suffix(".dualstack").unwrap_or(name).rsplit('.').next()?;
+    Some(
+        uri.scheme_str() == Some("https")
+            && matches!(service, "s3" | "s3-fips")
+            && region.ends_with(|c: char| c.is_ascii_digit()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checked(settings: &[(Key, &str)]) -> Result<Duration, String> {
+        let set = |all: AmazonS3Builder, (key, value): &(Key, &str)| all.with_config(*key, *value);
+        check(&settings.iter().fold(AmazonS3Builder::new(), set))
+    }
+
+    #[test]
+    fn half_a_source_of_credentials_does_not_open_a_foreign_endpoint_to_the_role_of_the_machine() {
+        for source in SOURCES {
+            let mut settings = vec![(Key::Endpoint, "https://s3.example.org")];
+            for key in source {
+                assert!(checked(&settings).unwrap_err().contains("without keys"), "{source:?}");
+                settings.push((*key, "x"));
+            }
+            assert!(checked(&settings).is_ok(), "{source:?}");
+        }
+    }
+
+    #[test]
+    fn the_role_of_the_machine_goes_only_to_the_s3_of_aws() {
+        for (url, is_allowed) in [
+            ("https://s3-fips.dualstack.us-east-1.amazonaws.com", true),
+            ("https://bucket.vpce-1a2b.s3.us-east-1.vpce.amazonaws.com", true),
+            ("https://s3.cn-north-1.amazonaws.com.cn", true),
+            ("http://s3.us-east-1.amazonaws.com", false),
+            ("https://s3.us-east-1.amazonaws.com.example.org", false),
+            ("https://s3.execute-api.us-east-1.amazonaws.com", false),
+            ("https://s3.elb.amazonaws.com", false),
+        ] {
+            assert_eq!(checked(&[(Key::S3Endpoint, url)]).is_ok(), is_allowed, "{url}");
+        }
+    }
+
+    #[test]
+    fn a_line_break_is_refused_by_the_name_of_its_variable() {
+        for (key, name) in [(Key::AccessKeyId, "AWS_ACCESS_KEY_ID "), (Key::Region, "AWS_REGION ")]
+        {
+            assert!(checked(&[(key, "x\n")]).unwrap_err().starts_with(name));
+        }
+    }
+
+    #[test]
+    fn the_time_for_an_answer_can_be_raised() {
+        let seconds =
+            |text| checked(&[(Key::Client(ClientConfigKey::Timeout), text)]).unwrap().as_secs();
+        assert_eq!(["2m", "7"].map(seconds), [120, 30]);
+    }
+}
