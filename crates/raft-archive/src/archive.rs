@@ -7,9 +7,7 @@ use std::time::Duration;
 use crc_fast::Digest;
 
 use crate::piece::{FULL_FOLDER, LOG_FOLDER, new_digest};
-use crate::{
-    Catalogue, Content, Error, Identities, Piece, Position, Recipients, Store, format_time,
-};
+use crate::{Catalogue, Content, Error, Piece, Position, Recipients, Store, format_time};
 
 /// The backups of any number of histories.
 #[derive(Clone, Debug)]
@@ -140,19 +138,9 @@ impl History {
         Ok(Piece { bytes, ..piece })
     }
 
-    /// Opens a file, and decrypts it if necessary.
-    pub(crate) fn read(
-        &self,
-        piece: &Piece,
-        keys: &Identities,
-    ) -> Result<Box<dyn Read + Send + '_>, Error> {
-        let path = self.path(piece);
-        let file = self.archive.store.get(&path).map_err(Error::of("read", &path))?;
-        if !piece.is_encrypted {
-            return Ok(file);
-        }
-        let plain = keys.decrypt(file).map_err(Error::of("decrypt", &path))?;
-        plain.ok_or(Error::Key(path))
+    /// Opens a file as it is stored.
+    pub(crate) fn open(&self, piece: &Piece) -> io::Result<Box<dyn Read + Send + '_>> {
+        self.archive.store.get(&self.path(piece))
     }
 
     /// Deletes the backups that the retention does not keep, and returns the number of files.

@@ -19,7 +19,7 @@ pub enum Error {
     /// A file is encrypted, and no key that was given opens it.
     #[error(
         "{0} is encrypted, and no key that was given fits: pass the file with its private key as \
-         --identity"
+         --identity; if you did, the file is damaged"
     )]
     Key(String),
     /// The backups are not those of this log.

@@ -1,9 +1,10 @@
 //! Restores a point of a history: a full backup, then the commands up to that point.
 //!
-//! A file that cannot be read is passed over if others have the same entries. The result is the
-//! point that was asked for, or an error.
+//! A file that is absent, damaged or for another key is passed over if others have the same
+//! entries. A store that fails or denies is no gap. The result is the point that was asked for, or
+//! an error.
 
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
 
@@ -34,6 +35,11 @@ pub trait Replay {
 
     /// Reports the position that is reached, with the bytes that were read and are needed.
     fn progress(&mut self, _at: Position, _bytes: (u64, u64)) {}
+
+    /// Whether to ask again a store that has failed this often in a row. It may pause first.
+    fn retries(&mut self, _error: &Error, failures: usize) -> bool {
+        failures < ATTEMPTS
+    }
 }
 
 /// The result of a restore.
@@ -80,14 +86,15 @@ impl History {
         keys: &Identities,
         state: &mut dyn Replay,
     ) -> Result<Replayed, Error> {
-        let listed = self.catalogue()?;
+        let listed = patiently(state, |_| self.catalogue())?;
         let oldest = listed.fulls.first().ok_or(Error::Empty)?.end;
         let end = listed.end().unwrap_or(oldest);
         if matches!(target, Target::Revision(revision) if revision > end.revision) {
             return Err(Error::TooNew(end));
         }
         let usable = listed.clone();
-        let mut run = Run { history: self, target, keys, listed, usable, unusable: Vec::new() };
+        let mut run =
+            Run { history: self, target, keys, listed, usable, unusable: Vec::new(), locked: None };
         let mut fulls = run.listed.fulls.clone();
         fulls.retain(|full| !target.is_before(full.end));
         if fulls.is_empty() {
@@ -95,11 +102,17 @@ impl History {
         }
         let is_exact = |full: &Piece| target != Target::Revision(full.end.revision);
         let (before, same): (Vec<_>, Vec<_>) = fulls.into_iter().partition(is_exact);
-        let (at, may_be_later) = match run.restore(before.iter().rev(), state) {
+        let (result, may_be_later) = match run.restore(before.iter().rev(), state) {
             Err(Error::Gap { .. } | Error::Unusable(_)) if !same.is_empty() => {
-                (run.restore(same.iter(), state)?, true)
+                (run.restore(same.iter(), state), true)
             }
-            result => (result?, false),
+            result => (result, false),
+        };
+        let at = match (result, run.locked) {
+            (Err(Error::Gap { .. } | Error::Unusable(_)), Some(path)) => {
+                return Err(Error::Key(path));
+            }
+            (result, _) => result?,
         };
         // Files of two clusters can give one entry two revisions.
         if matches!(target, Target::Revision(revision) if revision != at.revision) {
@@ -108,6 +121,34 @@ impl History {
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
         Ok(Replayed { at, is_newest, may_be_later, unusable: run.unusable })
+    }
+}
+
+/// Repeats a call of the store for as long as `state` wants, unless access is denied.
+fn patiently<T>(
+    state: &mut dyn Replay,
+    mut call: impl FnMut(&mut dyn Replay) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let is_denied = |error: &Error| matches!(error, Error::Store { error, .. } if error.kind() == ErrorKind::PermissionDenied);
+    let mut failures = 0;
+    loop {
+        failures += 1;
+        match call(state) {
+            Err(error) if !is_denied(&error) && state.retries(&error, failures) => {}
+            result => return result,
+        }
+    }
+}
+
+/// Keeps the error of the store, which a decoder would report as damage.
+struct Watched<R> {
+    file: R,
+    error: Option<io::Error>,
+}
+
+impl<R: Read> Read for Watched<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.file.read(out).map_err(|error| self.error.insert(error).kind().into())
     }
 }
 
@@ -120,6 +161,8 @@ struct Run<'a> {
     listed: Catalogue,
     usable: Catalogue,
     unusable: Vec<String>,
+    /// The first file that no key has opened.
+    locked: Option<String>,
 }
 
 impl Run<'_> {
@@ -165,15 +208,19 @@ impl Run<'_> {
     fn attempt<T>(
         &mut self,
         piece: &Piece,
-        mut take: impl FnMut(&mut (dyn Read + Send)) -> io::Result<T>,
+        state: &mut dyn Replay,
+        take: impl Fn(&mut dyn Replay, &mut (dyn Read + Send)) -> io::Result<T>,
     ) -> Result<Option<T>, Error> {
         let (path, mut cause) = (self.history.path(piece), String::new());
         for _ in 0..ATTEMPTS {
-            let opened = self.history.read(piece, self.keys);
-            match opened.and_then(|mut file| take(&mut file).map_err(Error::of("use", &path))) {
-                Ok(taken) => return Ok(Some(taken)),
-                Err(error @ Error::Key(_)) => return Err(error),
-                Err(error) => cause = error.to_string(),
+            match patiently(state, |state| self.read(piece, |file| take(state, file)))? {
+                Ok(Some(taken)) => return Ok(Some(taken)),
+                Ok(None) => {
+                    cause = format!("{path} is for another key, or its header is damaged");
+                    self.locked.get_or_insert(path);
+                    break;
+                }
+                Err(error) => cause = Error::of("use", &path)(error).to_string(),
             }
         }
         self.unusable.push(cause);
@@ -181,9 +228,34 @@ impl Run<'_> {
         Ok(None)
     }
 
+    /// Reads a file once; `None` if no key fits. The outer error is one of the store, and the inner
+    /// one is of the file.
+    fn read<T>(
+        &self,
+        piece: &Piece,
+        take: impl FnOnce(&mut (dyn Read + Send)) -> io::Result<T>,
+    ) -> Result<io::Result<Option<T>>, Error> {
+        let taken = self.history.open(piece).and_then(|file| {
+            let mut file = Watched { file, error: None };
+            let taken = if piece.is_encrypted {
+                let plain = self.keys.decrypt(Box::new(&mut file));
+                plain.and_then(|plain| plain.map(|mut plain| take(&mut plain)).transpose())
+            } else {
+                take(&mut file).map(Some)
+            };
+            file.error.filter(|_| taken.is_err()).map_or(Ok(taken), Err)
+        });
+        match taken {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
+                Ok(Err(error))
+            }
+            taken => taken.map_err(Error::of("read", &self.history.path(piece))),
+        }
+    }
+
     /// Loads a full backup; `false` if it cannot be used.
     fn load(&mut self, full: &Piece, state: &mut dyn Replay) -> Result<bool, Error> {
-        let loaded = self.attempt(full, |file| match state.load(file)? {
+        let loaded = self.attempt(full, state, |state, file| match state.load(file)? {
             revision if revision == full.end.revision => Ok(()),
             revision => Err(io::Error::other(format!("it has revision {revision}"))),
         });
@@ -200,7 +272,7 @@ impl Run<'_> {
         while let Some(piece) = self.next(at)? {
             state.progress(at, (done.min(all), all));
             let path = self.history.path(&piece);
-            let records = self.attempt(&piece, |file| {
+            let records = self.attempt(&piece, state, |_, file| {
                 let mut bytes = Vec::new();
                 file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
                 read_log(&path, Bytes::from(bytes))

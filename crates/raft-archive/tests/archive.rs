@@ -6,6 +6,8 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raft_archive::{
@@ -286,9 +288,17 @@ fn retention_keeps_a_count_or_an_age_and_leaves_other_histories_alone() {
     }
 }
 
-/// A store that adds a byte to each file.
+/// A store that adds a byte to each file, and breaks off so many reads.
 #[derive(Debug)]
-struct Careless(Arc<dyn Store>);
+struct Careless(Arc<dyn Store>, AtomicUsize);
+
+struct Broken;
+
+impl Read for Broken {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::TimedOut.into())
+    }
+}
 
 impl Store for Careless {
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
@@ -296,7 +306,9 @@ impl Store for Careless {
     }
 
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
-        self.0.get(path)
+        let fails = path.contains("/log/")
+            && self.1.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        if fails { Ok(Box::new(Broken)) } else { self.0.get(path) }
     }
 
     fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>> {
@@ -315,11 +327,48 @@ impl Store for Careless {
 #[test]
 fn a_file_that_reads_back_differently_does_not_count_as_written() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Careless(Location::Directory(dir.path().to_owned()).open().unwrap());
+    let store = Careless(Location::Directory(dir.path().to_owned()).open().unwrap(), 0.into());
     let history = Archive::new(Arc::new(store), Recipients::default()).history(NAME);
     let mut member = Member::new(&history, 1 << 20);
     let mut writer = member.lead(&[]);
     member.apply("a");
     assert!(writer.write_log().unwrap_err().to_string().starts_with("cannot verify "));
     assert_eq!((writer.written(), history.catalogue().unwrap().logs.len()), (0, 0));
+}
+
+#[test]
+fn an_outage_of_the_store_is_no_gap() {
+    let place = Place::new();
+    place.member().lead(&["!", "ab"]);
+    let restore = |failures: usize| {
+        let store = Location::Directory(place.dir.path().join("backups")).open().unwrap();
+        let archive =
+            Archive::new(Arc::new(Careless(store, failures.into())), Recipients::default());
+        archive.history(NAME).restore(Target::Newest, &Identities::default(), &mut Text::default())
+    };
+    assert_eq!(restore(2).unwrap().at.revision, 2);
+    assert!(matches!(restore(3), Err(Error::Store { .. })));
+}
+
+#[test]
+fn a_directory_without_its_parent_is_not_known_to_have_no_backups() {
+    let place = Place::new();
+    assert!(place.archive.histories().unwrap().is_empty());
+    fs::remove_dir(place.dir.path()).unwrap();
+    assert!(place.archive.histories().unwrap_err().to_string().ends_with("mount or create it"));
+}
+
+#[cfg(feature = "age")]
+#[test]
+fn a_full_backup_that_no_key_opens_is_passed_over_if_other_files_have_its_entries() {
+    let place = Place::new();
+    let mut member = place.member();
+    let mut writer = member.lead(&["!", "ab"]);
+    let key = age::pq::Identity::generate().to_public().to_string();
+    let store = Location::Directory(place.dir.path().join("backups")).open().unwrap();
+    member.history = Archive::new(store, Recipients::parse([&*key]).unwrap()).history(NAME);
+    member.full(&mut writer);
+    assert_eq!(place.restore(Target::Newest), "ab");
+    fs::remove_file(&place.files("log")[0]).unwrap();
+    assert!(matches!(place.replay(Target::Newest), Err(Error::Key(_))));
 }

@@ -7,6 +7,8 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::io::Errno;
+
 use super::{Content, Store};
 
 #[derive(Debug)]
@@ -51,6 +53,13 @@ impl Store for Directory {
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
+        let place = std::path::absolute(&self.0)?;
+        if let Some(parent) = place.parent()
+            && !parent.try_exists()?
+        {
+            let parent = parent.display();
+            return Err(io::Error::other(format!("{parent} does not exist; mount or create it")));
+        }
         names(&self.0)
     }
 
@@ -103,7 +112,10 @@ struct ReadOnce(File);
 
 impl Read for ReadOnce {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
+        self.0.read(buffer).map_err(|error| {
+            let is_bad_block = Errno::from_io_error(&error) == Some(Errno::IO);
+            if is_bad_block { io::Error::new(ErrorKind::InvalidData, error) } else { error }
+        })
     }
 }
 

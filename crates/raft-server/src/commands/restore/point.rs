@@ -173,6 +173,10 @@ struct Replayer {
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A restore outlasts an outage of the store of at least two minutes.
+const ATTEMPTS: usize = 25;
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
 impl Replayer {
     fn show(shown_at: &mut Instant, text: std::fmt::Arguments<'_>) {
         if shown_at.elapsed() >= PROGRESS_INTERVAL {
@@ -214,6 +218,16 @@ impl Replay for Replayer {
             }
         }
         Ok(store.revision())
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "no event tells that a store is back")]
+    fn retries(&mut self, error: &raft_archive::Error, failures: usize) -> bool {
+        let goes_on = failures < ATTEMPTS;
+        if goes_on {
+            _ = writeln!(io::stderr(), "raftd restore: {error}; trying again");
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        goes_on
     }
 
     fn progress(&mut self, at: Position, (done, all): (u64, u64)) {
