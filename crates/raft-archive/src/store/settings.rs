@@ -5,7 +5,8 @@ use std::time::Duration;
 use object_store::ClientConfigKey;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
-/// The settings with which `object_store` does not fall back to the role of the machine.
+/// The settings with which `object_store` takes credentials, in its order. Without any, it takes
+/// the role of the machine.
 const SOURCES: [&[Key]; 5] = [
     &[Key::AccessKeyId],
     &[Key::WebIdentityTokenFile, Key::RoleArn],
@@ -24,7 +25,15 @@ pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
             return Err(format!("{name} has a line break or another stray character; remove it"));
         }
     }
-    let has_source = SOURCES.iter().any(|keys| keys.iter().all(|key| value(key).is_some()));
+    let source = SOURCES.iter().find(|keys| keys.iter().all(|key| value(key).is_some()));
+    // EKS and ECS set their variables by themselves, and mean them for AWS.
+    let has_source = match source.map(|keys| keys[0]) {
+        None | Some(Key::ContainerCredentialsRelativeUri) => false,
+        Some(Key::WebIdentityTokenFile) => value(&Key::StsEndpoint).is_some(),
+        Some(key @ Key::ContainerCredentialsFullUri) => value(&key)
+            .is_some_and(|url| !url.contains("//169.254.170.") && !url.contains("fd00:ec2:")),
+        Some(_) => true,
+    };
     for url in [Key::Endpoint, Key::S3Endpoint].iter().filter_map(value) {
         let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         let uri = url.parse().ok().filter(|uri| is_http(uri) && !url.contains('@'));
@@ -32,7 +41,8 @@ pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
             .ok_or("AWS_ENDPOINT_URL is invalid; write for example https://s3.example.org:9000")?;
         if !has_source && is_s3_of_aws(&uri) != Some(true) {
             let text = "AWS_ENDPOINT_URL is set without keys; set AWS_ACCESS_KEY_ID and \
-                        AWS_SECRET_ACCESS_KEY, because profiles and credentials files are not read";
+                        AWS_SECRET_ACCESS_KEY, because profiles and credentials files are not \
+                        read, and roles of AWS go only to AWS";
             return Err(text.to_owned());
         }
     }
@@ -66,13 +76,27 @@ mod tests {
 
     #[test]
     fn half_a_source_of_credentials_does_not_open_a_foreign_endpoint_to_the_role_of_the_machine() {
-        for source in SOURCES {
+        let web = [SOURCES[1], &[Key::StsEndpoint]].concat();
+        for source in [SOURCES[0], &web, SOURCES[3], SOURCES[4]] {
             let mut settings = vec![(Key::Endpoint, "https://s3.example.org")];
             for key in source {
                 assert!(checked(&settings).unwrap_err().contains("without keys"), "{source:?}");
                 settings.push((*key, "x"));
             }
             assert!(checked(&settings).is_ok(), "{source:?}");
+        }
+    }
+
+    #[test]
+    fn the_role_of_a_container_of_aws_does_not_go_to_a_foreign_endpoint() {
+        for source in [
+            (Key::ContainerCredentialsRelativeUri, "/v2/credentials"),
+            (Key::ContainerCredentialsFullUri, "http://169.254.170.23/v1/credentials"),
+            (Key::ContainerCredentialsFullUri, "http://[fd00:ec2::23]/v1/credentials"),
+        ] {
+            let token = (Key::ContainerAuthorizationTokenFile, "x");
+            assert!(checked(&[source, token]).is_ok());
+            assert!(checked(&[source, token, (Key::Endpoint, "https://s3.example.org")]).is_err());
         }
     }
 
