@@ -58,7 +58,7 @@ impl Location {
     /// Prepares the access to the store, without a request to it.
     pub fn open(&self) -> io::Result<Arc<dyn Store>> {
         match self {
-            Self::Directory(path) => Ok(Arc::new(directory::Directory(path.clone()))),
+            Self::Directory(path) => Ok(Arc::new(directory::Directory::new(path.clone()))),
             #[cfg(feature = "s3")]
             Self::Bucket { name, prefix } => Ok(Arc::new(bucket::Bucket::open(name, prefix)?)),
             #[cfg(not(feature = "s3"))]

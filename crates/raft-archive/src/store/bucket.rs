@@ -154,6 +154,8 @@ fn explain(error: &object_store::Error) -> io::Error {
         ("401 Unauthorized", ErrorKind::PermissionDenied),
         ("400 Bad Request", ErrorKind::InvalidInput),
         ("501 Not Implemented", ErrorKind::InvalidInput),
+        ("status code: 5", ErrorKind::ResourceBusy),
+        ("status code: 429", ErrorKind::ResourceBusy),
     ];
     let kind = kinds.into_iter().find(|(sign, _)| text.contains(sign));
     let text = match remedies.into_iter().find(|(sign, _)| text.contains(sign)) {

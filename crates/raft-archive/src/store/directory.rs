@@ -1,18 +1,45 @@
-//! A directory as a store. Only its owner can read the files, which have all keys and values.
+//! A directory as a store. The files have all keys and values, so only their owner can read them,
+//! and the group of the directory if it may write there.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::io::Errno;
 
 use super::{Content, Store};
+use crate::piece::FULL_FOLDER;
 
 #[derive(Debug)]
-pub(super) struct Directory(pub(super) PathBuf);
+pub(super) struct Directory {
+    top: PathBuf,
+    /// Whether it has had files. If its parent is missing after that, a volume was unmounted.
+    was_used: AtomicBool,
+}
+
+impl Directory {
+    pub(super) const fn new(top: PathBuf) -> Self {
+        Self { top, was_used: AtomicBool::new(false) }
+    }
+
+    fn must_have_parent(&self) -> io::Result<()> {
+        let top: PathBuf = std::path::absolute(&self.top)?.components().collect();
+        // A link without a target leads into a volume that is not mounted.
+        match if top.is_symlink() { Some(&*top) } else { top.parent() } {
+            Some(parent) if !parent.try_exists()? => Err(io::Error::other(format!(
+                "{} does not exist; mount or create it",
+                parent.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
 
 /// The ending of a file that is being written.
 const PARTIAL: &str = "partial";
@@ -22,11 +49,20 @@ const PARTIAL_AGE_MAX: Duration = Duration::from_hours(1);
 
 impl Store for Directory {
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
-        let path = self.0.join(path);
-        let folder = path.parent().unwrap_or(&self.0);
+        let path = self.top.join(path);
+        let folder = path.parent().unwrap_or(&self.top);
+        if self.was_used.load(Ordering::Relaxed) {
+            self.must_have_parent()?;
+        }
         create_durably(folder)?;
+        self.was_used.store(true, Ordering::Relaxed);
+        if folder.ends_with(FULL_FOLDER) {
+            // The new backup matters more than the room.
+            _ = sweep(folder);
+        }
         let partial = folder.join(format!("{:x}.{PARTIAL}", RandomState::new().hash_one(&path)));
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+        share(&file, folder, 0o640);
         let mut out = BufWriter::with_capacity(64 << 10, Paced { file, unsynced: 0 });
         let written = content(&mut out)
             .and_then(|()| out.into_inner()?.file.sync_all())
@@ -39,46 +75,45 @@ impl Store for Directory {
     }
 
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
-        let file = ReadOnce(File::open(self.0.join(path))?);
+        let file = ReadOnce(File::open(self.top.join(path))?);
+        file.leave_cache();
         Ok(Box::new(io::BufReader::with_capacity(256 << 10, file)))
     }
 
     fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        for name in names(&self.0.join(folder))?.into_iter().filter(|name| name.as_str() >= from) {
-            let found = unless_missing(fs::metadata(self.0.join(folder).join(&name)))?;
+        for name in names(&self.top.join(folder))?.into_iter().filter(|name| name.as_str() >= from)
+        {
+            let found = unless_missing(fs::metadata(self.top.join(folder).join(&name)))?;
             files.extend(found.map(|file| (name, file.len())));
         }
+        self.was_used.fetch_or(!files.is_empty(), Ordering::Relaxed);
         Ok(files)
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
-        let place = std::path::absolute(&self.0)?;
-        if let Some(parent) = place.parent()
-            && !parent.try_exists()?
-        {
-            let parent = parent.display();
-            return Err(io::Error::other(format!("{parent} does not exist; mount or create it")));
-        }
-        names(&self.0)
+        self.must_have_parent()?;
+        names(&self.top)
     }
 
     fn delete(&self, paths: &[String]) -> io::Result<()> {
         for path in paths {
-            unless_missing(fs::remove_file(self.0.join(path)))?;
+            unless_missing(fs::remove_file(self.top.join(path)))?;
         }
-        let Some(folder) = paths.first().and_then(|path| Path::new(path).parent()) else {
-            return Ok(());
-        };
-        let folder = self.0.join(folder);
-        for path in names(&folder)?.into_iter().map(|name| folder.join(name)) {
-            let age = || fs::metadata(&path).ok()?.modified().ok()?.elapsed().ok();
-            if path.extension() == Some(PARTIAL.as_ref()) && age() > Some(PARTIAL_AGE_MAX) {
-                unless_missing(fs::remove_file(&path))?;
-            }
-        }
-        Ok(())
+        let folder = paths.first().and_then(|path| Path::new(path).parent());
+        folder.map_or(Ok(()), |folder| sweep(&self.top.join(folder)))
     }
+}
+
+/// Removes the partial files that were left by a crash or a stop.
+fn sweep(folder: &Path) -> io::Result<()> {
+    for path in names(folder)?.into_iter().map(|name| folder.join(name)) {
+        let age = || fs::metadata(&path).ok()?.modified().ok()?.elapsed().ok();
+        if path.extension() == Some(PARTIAL.as_ref()) && age() > Some(PARTIAL_AGE_MAX) {
+            unless_missing(fs::remove_file(&path))?;
+        }
+    }
+    Ok(())
 }
 
 /// A file that is synced in steps while it is written. On the disk of a member, one sync at the end
@@ -106,8 +141,8 @@ impl Write for Paced {
     }
 }
 
-/// A file whose pages leave the cache when it is closed. Each file is read back once, and the next
-/// one then gets the same memory instead of displacing that of the log.
+/// A file whose pages leave the cache before and after it is read. So the bytes come from the disk,
+/// and do not displace those of the log.
 struct ReadOnce(File);
 
 impl Read for ReadOnce {
@@ -119,11 +154,29 @@ impl Read for ReadOnce {
     }
 }
 
-#[cfg(target_os = "linux")]
+impl ReadOnce {
+    fn leave_cache(&self) {
+        // The kernel may refuse the advice, and then the cache answers.
+        #[cfg(target_os = "linux")]
+        let _advised = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
+    }
+}
+
 impl Drop for ReadOnce {
     fn drop(&mut self) {
-        // The kernel may refuse the advice, which costs only memory.
-        _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
+        self.leave_cache();
+    }
+}
+
+/// Gives a new file to the group of its folder, if that group may write there. A folder for all
+/// users, such as `/tmp`, also needs the set-group-ID bit.
+fn share(file: &File, folder: &Path, mode: u32) {
+    if let Ok(folder) = fs::metadata(folder)
+        && (folder.mode() & 0o022 == 0o020 || folder.mode() & 0o2020 == 0o2020)
+    {
+        // A member that is not in the group keeps the file to itself, which the others report.
+        _ = fchown(file, None, Some(folder.gid()))
+            .and_then(|()| file.set_permissions(Permissions::from_mode(mode)));
     }
 }
 
@@ -138,6 +191,7 @@ fn create_durably(folder: &Path) -> io::Result<()> {
         create_durably(parent)?;
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    share(&File::open(folder)?, parent, 0o2770);
     File::open(parent)?.sync_all()
 }
 
@@ -151,5 +205,57 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(store: &Directory, path: &str) -> io::Result<()> {
+        store.put(path, &mut |out| out.write_all(b"x"))
+    }
+
+    #[test]
+    fn files_go_to_the_group_only_if_the_directory_is_meant_for_it() {
+        for (mode, is_shared) in
+            [(0o755, false), (0o2750, false), (0o1777, false), (0o770, true), (0o2777, true)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            fs::set_permissions(&dir, Permissions::from_mode(mode)).unwrap();
+            put(&Directory::new(dir.path().into()), "h/log/f").unwrap();
+            let modes = ["h/log", "h/log/f"]
+                .map(|it| dir.path().join(it).metadata().unwrap().mode() & 0o777);
+            assert_eq!(modes, if is_shared { [0o770, 0o640] } else { [0o700, 0o600] }, "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn a_volume_that_was_unmounted_is_neither_empty_nor_created() {
+        let dir = tempfile::tempdir().unwrap();
+        let (top, link) = (dir.path().join("volume/backups"), dir.path().join("link"));
+        std::os::unix::fs::symlink(&top, &link).unwrap();
+        let [writer, reader] = [&top, &top].map(|top| Directory::new(top.clone()));
+        assert!(writer.list("h", "").unwrap().is_empty());
+        put(&writer, "h/f").unwrap();
+        assert_eq!(reader.list("h", "").unwrap().len(), 1);
+        assert!(reader.list("h/f", "").is_err());
+        fs::remove_dir_all(dir.path().join("volume")).unwrap();
+        assert!(put(&writer, "h/g").is_err() && put(&reader, "h/g").is_err());
+        assert!(Directory::new(link.join("")).folders().is_err());
+    }
+
+    #[test]
+    fn a_full_backup_removes_old_partial_files_and_no_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, folder) = (Directory::new(dir.path().into()), dir.path().join("full"));
+        put(&store, "full/new.partial").unwrap();
+        for name in ["old.partial", "old"] {
+            File::create(folder.join(name)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        store.put("full/large", &mut |out| out.write_all(&vec![0; 2 * PACE_BYTES + 1])).unwrap();
+        let mut names = names(&folder).unwrap();
+        names.sort();
+        assert_eq!(names, ["large", "new.partial", "old"]);
     }
 }
