@@ -1,19 +1,24 @@
 //! `Archive`: the histories in a store, and the files of one of them.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crc_fast::Digest;
 
-use crate::piece::{FULL_FOLDER, LOG_FOLDER, new_digest};
-use crate::{Catalogue, Content, Error, Piece, Position, Recipients, Store, format_time};
+use crate::chain::Chains;
+use crate::piece::{FULL_FOLDER, LOG_BYTES_MAX, LOG_FOLDER, checksum, new_digest, read_log};
+use crate::seal::{File, SEAL_FOLDER, SHARED};
+use crate::{
+    Catalogue, Content, Error, Piece, Position, Recipients, Store, format_time, parse_time,
+};
 
 /// The backups of any number of histories.
 #[derive(Clone, Debug)]
 pub struct Archive {
     store: Arc<dyn Store>,
-    recipients: Recipients,
+    pub(crate) recipients: Recipients,
 }
 
 /// The backups of one log. A cluster that is founded or restored begins a new one.
@@ -52,6 +57,17 @@ impl Archive {
         Ok(histories)
     }
 
+    /// Whether no history has any file. One without a full backup is damaged, and not absent.
+    pub fn is_empty(&self) -> Result<bool, Error> {
+        let names = self.store.folders().map_err(Error::of("list", "the histories"))?;
+        for name in names.iter().filter(|name| History::is_name(name)) {
+            if !self.history(name).files(u64::MAX)?.1.is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// The history of this name, which need not exist yet.
     pub fn history(&self, name: &str) -> History {
         History { archive: self.clone(), name: name.to_owned() }
@@ -75,6 +91,13 @@ impl History {
         text.len() == 25 && text.bytes().enumerate().all(fits)
     }
 
+    /// When it began, by its name.
+    pub(crate) fn began(&self) -> Option<u64> {
+        let [year, month, day, minute, second] =
+            [0..4, 4..6, 6..11, 11..13, 13..16].map(|part| self.name.get(part));
+        parse_time(&format!("{}-{}-{}:{}:{}", year?, month?, day?, minute?, second?))
+    }
+
     /// Its name, which is that of its folder.
     pub fn name(&self) -> &str {
         &self.name
@@ -92,11 +115,63 @@ impl History {
         Ok(Catalogue { fulls, logs })
     }
 
+    /// Lists the files that have their sizes and follow a full backup. It reads none of them.
+    pub fn restorable(&self) -> Result<Catalogue, Error> {
+        let files = self.files(0)?.1;
+        let chains = Chains::new(&files, File::looks_whole);
+        let mut pieces: Vec<Piece> = chains.reached().map(|(_, file)| file.piece).collect();
+        pieces.dedup();
+        let (fulls, logs) = pieces.into_iter().partition(|piece| piece.after.is_none());
+        Ok(Catalogue { fulls, logs })
+    }
+
+    /// Who wrote the newest file; `None` if only version 0.2 has written.
+    pub fn origin(&self) -> Result<Option<String>, Error> {
+        let newest = self.files(u64::MAX)?.1.iter().rev().find_map(|file| self.seal_path(file));
+        let Some(path) = newest else { return Ok(None) };
+        let mut text = Vec::new();
+        let read = self.archive.store.get(&path).and_then(|it| it.take(512).read_to_end(&mut text));
+        read.map_err(Error::of("read", &path))?;
+        Ok(Some(String::from_utf8_lossy(&text).replace(char::is_control, "")))
+    }
+
+    /// Lists all full backups, and the commands from an entry on, or from the newest full backup if
+    /// that is older. Returns that entry, and the sorted files.
+    pub(crate) fn files(&self, from: u64) -> Result<(u64, Vec<File>), Error> {
+        let fulls = self.list(FULL_FOLDER, 0)?;
+        let from = fulls.last().map_or(0, |full| full.end.index).min(from);
+        // A seal is written after its file, so no new file seems to be missing in this order.
+        let seals = self.names(SEAL_FOLDER, from)?;
+        let mut files: Vec<File> = seals.iter().filter_map(|it| File::of_seal(&it.0)).collect();
+        let is_new =
+            |file: &File| file.is_full() && fulls.iter().all(|it| it.end != file.piece.end);
+        let fulls = if files.iter().any(is_new) { self.list(FULL_FOLDER, 0)? } else { fulls };
+        let pieces = fulls.into_iter().chain(self.list(LOG_FOLDER, from)?);
+        let mut pieces: BTreeMap<_, _> = pieces.map(|it| (it.path(), (it, false))).collect();
+        for file in &mut files {
+            if let Some((piece, is_sealed)) = pieces.get_mut(&file.piece.path()) {
+                (file.piece, file.is_missing, *is_sealed) = (*piece, false, true);
+            }
+        }
+        files.extend(pieces.into_values().filter(|it| !it.1).map(|it| File::unsealed(it.0)));
+        files.retain(|file| file.is_full() || file.index() >= from);
+        files.sort_by_key(File::key);
+        Ok((from, files))
+    }
+
+    /// Fails if the place of the store is gone, such as a volume that is not mounted.
+    pub(crate) fn must_be_reachable(&self) -> Result<(), Error> {
+        self.archive.store.folders().map(drop).map_err(Error::of("list", "the histories"))
+    }
+
+    fn names(&self, folder: &str, index: u64) -> Result<Vec<(String, u64)>, Error> {
+        let path = format!("{}/{folder}", self.name);
+        self.archive.store.list(&path, &format!("{index:020}")).map_err(Error::of("list", &path))
+    }
+
     /// The files of a folder that end with this entry or later.
     fn list(&self, folder: &str, index: u64) -> Result<Vec<Piece>, Error> {
-        let path = format!("{}/{folder}", self.name);
-        let files = self.archive.store.list(&path, &format!("{index:020}"));
-        let files = files.map_err(Error::of("list", &path))?.into_iter();
+        let files = self.names(folder, index)?.into_iter();
         let piece = |(name, bytes)| Piece::parse(&format!("{folder}/{name}"), bytes);
         let mut pieces: Vec<Piece> = files.filter_map(piece).collect();
         pieces.sort_by_key(|piece| (piece.end.index, piece.end.millis));
@@ -105,6 +180,10 @@ impl History {
 
     pub(crate) fn path(&self, piece: &Piece) -> String {
         format!("{}/{}", self.name, piece.path())
+    }
+
+    fn seal_path(&self, file: &File) -> Option<String> {
+        Some(format!("{}/{}", self.name, file.seal_path()?))
     }
 
     /// Stores a full backup of the state at this position, and verifies it.
@@ -119,23 +198,92 @@ impl History {
     /// Stores a file and reads it back. The bytes are compared as they are stored, because the
     /// writer has no private key.
     pub(crate) fn write(&self, piece: Piece, content: Content<'_>) -> Result<Piece, Error> {
-        let (Archive { store, recipients }, path) = (&self.archive, self.path(&piece));
-        let (mut written, mut read) = (new_digest(), new_digest());
-        let stored = store.put(&path, &mut |out| {
-            recipients.encrypt(&mut Summed { out, digest: &mut written }, content)
+        let (stored, result) = self.upload(&piece, content);
+        result.and_then(|()| self.read_back(&piece, stored))?;
+        Ok(Piece { bytes: stored[1], ..piece })
+    }
+
+    /// Stores a file. Returns the checksum and the number of its bytes also with an error, after
+    /// which the store may have it.
+    pub(crate) fn upload(
+        &self,
+        piece: &Piece,
+        content: Content<'_>,
+    ) -> ([u64; 2], Result<(), Error>) {
+        let (Archive { store, recipients }, path) = (&self.archive, self.path(piece));
+        let mut stored = [0; 2];
+        let result = store.put(&path, &mut |out| {
+            stored = summed(out, &mut |out| recipients.encrypt(out, content))?;
+            Ok(())
         });
-        stored.map_err(Error::of("write", &path))?;
-        let bytes = store.get(&path).and_then(|mut file| {
-            io::copy(&mut file, &mut Summed { out: &mut io::sink(), digest: &mut read })
-        });
-        let bytes = bytes.map_err(Error::of("verify", &path))?;
-        if read.finalize() != written.finalize() {
-            // If the file stays, a restore finds the damage and passes over it.
-            _ = store.delete(std::slice::from_ref(&path));
-            let error = io::Error::other("the store returns other bytes than it was given");
-            return Err(Error::of("verify", &path)(error));
+        (stored, result.map_err(Error::of("write", &path)))
+    }
+
+    /// The checksum and the number of the bytes that the store returns for a file.
+    pub(crate) fn measure(&self, piece: &Piece) -> Result<[u64; 2], Error> {
+        summed(&mut io::sink(), &mut |out| io::copy(&mut self.open(piece)?, out).map(drop))
+            .map_err(Error::of("verify", &self.path(piece)))
+    }
+
+    /// The same, after the own checksum of a plain log was compared, for lack of a seal.
+    pub(crate) fn examine(&self, file: &File) -> Result<[u64; 2], Error> {
+        let (piece, path, mut bytes) = (&file.piece, self.path(&file.piece), Vec::new());
+        if file.seal.is_some() || file.is_full() || piece.is_encrypted {
+            return self.measure(piece);
         }
-        Ok(Piece { bytes, ..piece })
+        let read = self.open(piece).and_then(|it| it.take(LOG_BYTES_MAX).read_to_end(&mut bytes));
+        let stored = [checksum(&bytes), bytes.len() as u64];
+        let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        let checked = read.and_then(|_| read_log(&path, bytes.into()).map_err(damaged));
+        checked.map(|_| stored).map_err(Error::of("verify", &path))
+    }
+
+    /// Tells the cluster that stays in this history that another one has its past there too.
+    pub(crate) fn mark_shared(&self, origin: &str) -> Result<(), Error> {
+        self.write_line(&format!("{}/{SEAL_FOLDER}/{SHARED}", self.name), origin)
+    }
+
+    pub(crate) fn is_shared(&self) -> Result<bool, Error> {
+        Ok(self.names(SEAL_FOLDER, u64::MAX)?.iter().any(|(name, _)| name == SHARED))
+    }
+
+    /// Compares a new file with what was uploaded, and deletes it if it differs.
+    pub(crate) fn read_back(&self, piece: &Piece, stored: [u64; 2]) -> Result<(), Error> {
+        if self.measure(piece)? == stored {
+            return Ok(());
+        }
+        // If the file stays, a restore finds the damage and passes over it.
+        _ = self.delete(&[File::unsealed(*piece)]);
+        let text = "the store returns other bytes than it was given";
+        Err(Error::of("verify", &self.path(piece))(io::Error::new(
+            io::ErrorKind::InvalidData,
+            text,
+        )))
+    }
+
+    pub(crate) fn write_seal(&self, file: &File, origin: &str) -> Result<(), Error> {
+        let path = self.seal_path(file).expect("a keeper makes a seal for each upload");
+        self.write_line(&path, origin)
+    }
+
+    fn write_line(&self, path: &str, line: &str) -> Result<(), Error> {
+        self.archive
+            .store
+            .put(path, &mut |out| writeln!(out, "{line}"))
+            .map_err(Error::of("write", path))
+    }
+
+    /// Deletes files and their seals. The commands go first: a full backup that is left makes the
+    /// next attempt look for them.
+    pub(crate) fn delete(&self, files: &[File]) -> Result<(), Error> {
+        for is_full in [false, true] {
+            let files = || files.iter().filter(|file| file.is_full() == is_full);
+            let seals: Vec<_> = files().filter_map(|file| self.seal_path(file)).collect();
+            for paths in [files().map(|file| self.path(&file.piece)).collect(), seals] {
+                self.archive.store.delete(&paths).map_err(Error::of("prune", &self.name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Opens a file as it is stored.
@@ -145,6 +293,8 @@ impl History {
 
     /// Deletes the backups that the retention does not keep, and returns the number of files.
     /// `verified` is the full backup that was just written. It stays, and its time is the present.
+    ///
+    /// Prefer [`Keeper`](crate::Keeper), which believes no single clock.
     pub fn prune(&self, retention: Retention, verified: &Piece) -> Result<usize, Error> {
         let mut fulls = self.list(FULL_FOLDER, 0)?;
         let too_many = fulls.len().saturating_sub(retention.count);
@@ -161,13 +311,16 @@ impl History {
         let Some(oldest) = kept.first().filter(|_| !fulls.is_empty()) else { return Ok(0) };
         let mut logs = self.list(LOG_FOLDER, 0)?;
         logs.retain(|log| log.end.index <= oldest.end.index);
-        // The commands go first: a full backup that is left makes the next attempt look for them.
-        for pieces in [&logs, &fulls] {
-            let paths: Vec<String> = pieces.iter().map(|piece| self.path(piece)).collect();
-            self.archive.store.delete(&paths).map_err(Error::of("prune", &self.name))?;
-        }
-        Ok(logs.len() + fulls.len())
+        let files: Vec<File> = logs.into_iter().chain(fulls).map(File::unsealed).collect();
+        self.delete(&files).map(|()| files.len())
     }
+}
+
+/// Writes the content, and returns the checksum and the number of its bytes.
+fn summed(out: &mut dyn Write, content: Content<'_>) -> io::Result<[u64; 2]> {
+    let mut digest = new_digest();
+    content(&mut Summed { out, digest: &mut digest })?;
+    Ok([digest.finalize(), digest.get_amount()])
 }
 
 /// A writer that computes the checksum of its bytes.

@@ -58,7 +58,7 @@ impl Catalogue {
     }
 
     /// A file with the commands that follow this entry.
-    pub(crate) fn next(&self, index: u64) -> Option<Piece> {
+    fn next(&self, index: u64) -> Option<Piece> {
         let later = &self.logs[self.logs.partition_point(|piece| piece.end.index <= index)..];
         later.iter().find(|piece| piece.after.is_some_and(|after| after <= index)).copied()
     }
@@ -69,11 +69,5 @@ impl Catalogue {
             at = piece.end;
         }
         at
-    }
-
-    /// The last entry of the gap that follows this one; `None` at the end of the history.
-    pub(crate) fn gap_after(&self, index: u64) -> Option<u64> {
-        let later = self.fulls.iter().chain(&self.logs).filter(|piece| piece.end.index > index);
-        later.map(|piece| piece.after.unwrap_or(piece.end.index)).min()
     }
 }

@@ -1,10 +1,12 @@
 //! Encryption in the format of `age` (<https://age-encryption.org/v1>). A member knows only public
 //! keys, so it cannot read the backups that it has written.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Write};
 
 use crate::Content;
+use crate::piece::checksum;
 
 /// The public keys for which new files are encrypted; none by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +29,12 @@ impl Recipients {
     /// Whether files stay plain.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// A number for this set of keys, whatever their order.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let keys: BTreeSet<String> = self.0.iter().map(|key| key.to_ascii_lowercase()).collect();
+        checksum(String::from_iter(keys).as_bytes())
     }
 }
 

@@ -66,9 +66,22 @@ pub enum Error {
         /// What differs.
         cause: String,
     },
+    /// The clocks that dated the backups contradict each other about the target.
+    #[error(
+        "the clock of the cluster was wrong around that time, which may mean revision {} or about \
+         revision {}; choose the point with --to-revision",
+        .0[0],
+        .0[1]
+    )]
+    Clocks([i64; 2]),
 }
 
 impl Error {
+    /// The kind of an error of the store.
+    pub(crate) fn kind(&self) -> Option<io::ErrorKind> {
+        if let Self::Store { error, .. } = self { Some(error.kind()) } else { None }
+    }
+
     pub(crate) fn of(verb: &str, path: &str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Store { action: format!("{verb} {path}"), error }
     }

@@ -16,7 +16,7 @@ pub struct Position {
     pub revision: i64,
     /// When a member applied it, in milliseconds since 1970.
     pub millis: u64,
-    /// The checksum of the last command, which tells two logs apart; zero if it is unknown.
+    /// The checksum of the last command; zero if it is unknown, and in the names of chained files.
     pub check: u32,
 }
 
@@ -66,6 +66,12 @@ pub struct Piece {
     /// Its size in the store.
     pub bytes: u64,
 }
+
+/// A file ends with the chunk that makes it this large, so that a restore needs little memory.
+pub(crate) const PIECE_BYTES: usize = 8 << 20;
+
+/// No writer makes a larger file of commands: it ends after a request of at most a gibibyte.
+pub(crate) const LOG_BYTES_MAX: u64 = (1 << 30) + (16 << 20);
 
 pub(crate) const FULL_FOLDER: &str = "full";
 pub(crate) const LOG_FOLDER: &str = "log";
@@ -129,6 +135,30 @@ impl Record {
         Some(Self { index, revision, millis, command: bytes.split_to(len) })
     }
 
+    /// The first record of a chained file, with the hashes before and after its commands. Its
+    /// index is zero, so version 0.2 passes over it.
+    pub(crate) fn of_link([from, to]: [u64; 2]) -> Vec<u8> {
+        let mut out = Vec::new();
+        Self::put(&mut out, Position::default(), &[from.to_le_bytes(), to.to_le_bytes()].concat());
+        out
+    }
+
+    /// The two hashes in the first of these records, if it has them.
+    pub(crate) fn link_in(mut records: Bytes) -> Option<[u64; 2]> {
+        let mut hashes = Self::take(&mut records).filter(|first| first.index == 0)?.command;
+        Some([hashes.try_get_u64_le().ok()?, hashes.try_get_u64_le().ok()?])
+    }
+
+    /// Changes the time of each of these whole records.
+    pub(crate) fn redate(mut records: &mut [u8], date: impl Fn(u64) -> u64) {
+        while let Some((header, rest)) = records.split_first_chunk_mut::<RECORD_HEADER_BYTES>() {
+            let mut fields = &header[16..];
+            let (millis, len) = (fields.get_u64_le(), fields.get_u64_le());
+            (&mut header[16..]).put_u64_le(date(millis));
+            records = &mut rest[usize::try_from(len).expect("the command is in memory")..];
+        }
+    }
+
     pub(crate) fn position(&self) -> Position {
         let Self { index, revision, millis, .. } = *self;
         Position { index, revision, millis, check: check_of(&self.command) }
@@ -141,6 +171,10 @@ pub(crate) fn check_of(command: &[u8]) -> u32 {
     u32::try_from(check).unwrap_or_default().max(1)
 }
 
+pub(crate) fn checksum(bytes: &[u8]) -> u64 {
+    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
+}
+
 pub(crate) fn new_digest() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
@@ -150,11 +184,17 @@ const MAGIC: &[u8] = b"RAFTLOG\x01";
 
 /// Writes a file with these records. Its checksum includes its path, so a file that was renamed or
 /// copied from another history is refused.
-pub(crate) fn write_log(out: &mut dyn io::Write, path: &str, records: &[Bytes]) -> io::Result<()> {
+pub(crate) fn write_log(
+    out: &mut dyn io::Write,
+    path: &str,
+    records: impl IntoIterator<Item: AsRef<[u8]>>,
+) -> io::Result<()> {
     let mut digest = digest_of(path);
-    for part in [MAGIC].into_iter().chain(records.iter().map(|records| &records[..])) {
-        digest.update(part);
-        out.write_all(part)?;
+    digest.update(MAGIC);
+    out.write_all(MAGIC)?;
+    for part in records {
+        digest.update(part.as_ref());
+        out.write_all(part.as_ref())?;
     }
     out.write_all(&digest.finalize().to_le_bytes())
 }

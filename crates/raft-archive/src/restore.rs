@@ -1,15 +1,20 @@
 //! Restores a point of a history: a full backup, then the commands up to that point.
 //!
-//! A file that is absent, damaged or for another key is passed over if others have the same
-//! entries. A store that fails or denies is no gap. The result is the point that was asked for, or
-//! an error.
+//! A file that is absent, damaged, denied or for another key is passed over if others have the same
+//! entries. A store that fails is no gap. The result is the point that was asked for, or an error.
+
+pub(crate) mod plan;
+mod verify;
 
 use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
 
-use crate::piece::{Record, read_log};
-use crate::{Catalogue, Error, History, Identities, Piece, Position};
+pub use self::verify::Verified;
+use crate::chain::{agree, follows};
+use crate::piece::{LOG_BYTES_MAX, Record, read_log};
+use crate::seal::File;
+use crate::{Error, History, Identities, Piece, Position};
 
 /// The point to restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +37,16 @@ pub trait Replay {
     /// Applies a command, and returns the revision after it. With `until`, the command has made
     /// several revisions, and only those up to that one are wanted.
     fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String>;
+
+    /// The [chain hash](crate::Tail::hash) of the state; zero if it is unknown.
+    fn chain_hash(&self) -> u64 {
+        0
+    }
+
+    /// A hash of the whole state, which [`History::verify`] compares.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
 
     /// Reports the position that is reached, with the bytes that were read and are needed.
     fn progress(&mut self, _at: Position, _bytes: (u64, u64)) {}
@@ -59,25 +74,6 @@ pub struct Replayed {
 /// A file is given up after this many attempts.
 const ATTEMPTS: usize = 3;
 
-/// No writer makes a larger file of commands: it ends after a request of at most a gibibyte.
-const LOG_BYTES_MAX: u64 = (1 << 30) + (16 << 20);
-
-impl Target {
-    /// Whether a position is after the target.
-    const fn is_before(self, at: Position) -> bool {
-        match self {
-            Self::Newest => false,
-            Self::Revision(revision) => revision < at.revision,
-            Self::Time(millis) => millis < at.millis,
-        }
-    }
-
-    /// Whether no entry after this position is needed.
-    fn is_reached_by(self, at: Position) -> bool {
-        self.is_before(at) || self == Self::Revision(at.revision)
-    }
-}
-
 impl History {
     /// Brings `state` to a point of this history.
     pub fn restore(
@@ -86,41 +82,8 @@ impl History {
         keys: &Identities,
         state: &mut dyn Replay,
     ) -> Result<Replayed, Error> {
-        let listed = patiently(state, |_| self.catalogue())?;
-        let oldest = listed.fulls.first().ok_or(Error::Empty)?.end;
-        let end = listed.end().unwrap_or(oldest);
-        if matches!(target, Target::Revision(revision) if revision > end.revision) {
-            return Err(Error::TooNew(end));
-        }
-        let usable = listed.clone();
-        let mut run =
-            Run { history: self, target, keys, listed, usable, unusable: Vec::new(), locked: None };
-        let mut fulls = run.listed.fulls.clone();
-        fulls.retain(|full| !target.is_before(full.end));
-        if fulls.is_empty() {
-            return Err(Error::TooOld(oldest));
-        }
-        let is_exact = |full: &Piece| target != Target::Revision(full.end.revision);
-        let (before, same): (Vec<_>, Vec<_>) = fulls.into_iter().partition(is_exact);
-        let (result, may_be_later) = match run.restore(before.iter().rev(), state) {
-            Err(Error::Gap { .. } | Error::Unusable(_)) if !same.is_empty() => {
-                (run.restore(same.iter(), state), true)
-            }
-            result => (result, false),
-        };
-        let at = match (result, run.locked) {
-            (Err(Error::Gap { .. } | Error::Unusable(_)), Some(path)) => {
-                return Err(Error::Key(path));
-            }
-            (result, _) => result?,
-        };
-        // Files of two clusters can give one entry two revisions.
-        if matches!(target, Target::Revision(revision) if revision != at.revision) {
-            run.unusable.push(format!("the files contradict each other: {at} and {end}"));
-            return Err(Error::Unusable(run.unusable));
-        }
-        let is_newest = (at.index, at.revision) == (end.index, end.revision);
-        Ok(Replayed { at, is_newest, may_be_later, unusable: run.unusable })
+        let files = patiently(state, |_| self.files(0))?.1;
+        Run::new(self, target, keys, files).restore(state)
     }
 }
 
@@ -129,7 +92,6 @@ fn patiently<T>(
     state: &mut dyn Replay,
     mut call: impl FnMut(&mut dyn Replay) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let is_denied = |error: &Error| matches!(error, Error::Store { error, .. } if error.kind() == ErrorKind::PermissionDenied);
     let mut failures = 0;
     loop {
         failures += 1;
@@ -138,6 +100,10 @@ fn patiently<T>(
             result => return result,
         }
     }
+}
+
+fn is_denied(error: &Error) -> bool {
+    error.kind() == Some(ErrorKind::PermissionDenied)
 }
 
 /// Keeps the error of the store, which a decoder would report as damage.
@@ -157,74 +123,133 @@ struct Run<'a> {
     history: &'a History,
     target: Target,
     keys: &'a Identities,
-    /// All files. A damaged one still shows that its entries existed.
-    listed: Catalogue,
-    usable: Catalogue,
+    /// A file that cannot be used counts as missing, and its content corrects its link.
+    files: Vec<File>,
     unusable: Vec<String>,
-    /// The first file that no key has opened.
-    locked: Option<String>,
+    /// The error of the first file that was denied, or that no key has opened.
+    locked: Option<Error>,
+    /// Whether a file was absent or damaged.
+    has_damage: bool,
+    /// The full backup that was loaded, and its digest if that is wanted.
+    loaded: Option<(File, Option<u64>)>,
+    wants_digest: bool,
+    /// Whether the state has the chain hash of the cluster. Files of version 0.2 lack the seeds.
+    is_chained: bool,
 }
 
-impl Run<'_> {
-    /// Replays from the first of these full backups that can be used.
-    fn restore<'a>(
-        &mut self,
-        fulls: impl Iterator<Item = &'a Piece>,
-        state: &mut dyn Replay,
-    ) -> Result<Position, Error> {
-        for full in fulls {
-            let bytes = full.bytes + self.bytes_after(full.end)?;
-            state.progress(full.end, (0, bytes));
-            if self.load(full, state)? {
-                return self.replay(full.end, state, (full.bytes, bytes));
+impl<'a> Run<'a> {
+    const fn new(
+        history: &'a History,
+        target: Target,
+        keys: &'a Identities,
+        files: Vec<File>,
+    ) -> Self {
+        Self {
+            history,
+            target,
+            keys,
+            files,
+            unusable: Vec::new(),
+            locked: None,
+            has_damage: false,
+            loaded: None,
+            wants_digest: false,
+            is_chained: false,
+        }
+    }
+
+    fn restore(&mut self, state: &mut dyn Replay) -> Result<Replayed, Error> {
+        let (target, listed) = (self.target, self.files.iter().filter(|file| !file.is_missing));
+        let mut fulls = listed.clone().filter(|file| file.is_full()).map(|full| full.piece.end);
+        let oldest = fulls.clone().next().ok_or(Error::Empty)?;
+        let end = listed.clone().next_back().map_or(oldest, |file| file.piece.end);
+        if matches!(target, Target::Revision(revision) if revision > end.revision) {
+            return Err(Error::TooNew(end));
+        }
+        if fulls.all(|full| target.is_before(full)) {
+            return Err(Error::TooOld(oldest));
+        }
+        let (at, last) = match (self.replay_all(end.index, state), self.locked.take()) {
+            (Err(Error::Gap { before, .. }), Some(Error::Key(path))) if self.loaded.is_some() => {
+                return Err(Error::Key(format!("{path}, after revision {},", before.revision)));
             }
+            (Err(Error::Gap { .. } | Error::Unusable(_)), Some(locked)) => return Err(locked),
+            (result, _) => result?,
+        };
+        let mut unusable = std::mem::take(&mut self.unusable);
+        match target {
+            // Files of two clusters can give one entry two revisions.
+            Target::Revision(revision) if revision != at.revision => {
+                unusable.push(format!("the files contradict each other: {at} and {end}"));
+                return Err(Error::Unusable(unusable));
+            }
+            Target::Time(millis) => plan::must_be_unambiguous(&self.files, millis, at, &last)?,
+            Target::Newest | Target::Revision(_) => {}
         }
-        Err(Error::Unusable(self.unusable.clone()))
+        let is_newest = (at.index, at.revision) == (end.index, end.revision);
+        let missing = self.files.last().filter(|file| file.index() > end.index);
+        if let Some(file) = missing.filter(|_| !target.is_reached_by(end)) {
+            let path = self.history.path(&file.piece);
+            unusable.push(format!("{path} is missing, which reached {}", file.piece.end));
+            self.has_damage = true;
+        }
+        let may_be_later = last.is_full() && matches!(target, Target::Revision(_));
+        Ok(Replayed { at, is_newest, may_be_later, unusable })
     }
 
-    /// The file that follows a position; `None` if the target is reached.
-    fn next(&self, at: Position) -> Result<Option<Piece>, Error> {
-        if self.target.is_reached_by(at) {
-            return Ok(None);
+    /// Follows a way to the target, and another one whenever a file fails. Also returns the last
+    /// file that has changed the state.
+    fn replay_all(&mut self, end: u64, state: &mut dyn Replay) -> Result<(Position, File), Error> {
+        let (mut at, mut last) = (Position::default(), None);
+        'ways: loop {
+            let way = plan::way_to(self.target, &self.files, end, &self.unusable)?;
+            let passed = way.iter().position(|it| Some(*it) == last).map_or(0, |at| at + 1);
+            let bytes = |way: &[usize]| way.iter().map(|it| self.files[*it].piece.bytes).sum();
+            let (mut done, all): (u64, u64) = (bytes(&way[..passed]), bytes(&way));
+            for &number in &way[passed..] {
+                let file = self.files[number];
+                state.progress(if file.is_full() { file.piece.end } else { at }, (done, all));
+                last = last.filter(|_| !file.is_full());
+                let reached = match last {
+                    None => self.load(number, state)?,
+                    Some(previous) => self.replay(previous, number, state)?,
+                };
+                let Some(reached) = reached else { continue 'ways };
+                last = last.filter(|_| reached.index == at.index).or(Some(number));
+                (at, done) = (reached, done + file.piece.bytes);
+                if (at.index, at.revision) != (file.index(), file.piece.end.revision) {
+                    break;
+                }
+            }
+            return Ok((at, self.files[last.expect("a way has a full backup")]));
         }
-        let (next, end) = (self.usable.next(at.index), self.listed.end().unwrap_or(at));
-        if next.is_some() || at.index >= end.index {
-            return Ok(next);
-        }
-        let last = self.usable.gap_after(at.index).unwrap_or(end.index);
-        Err(Error::Gap { before: at, last, unusable: self.unusable.clone() })
-    }
-
-    /// The size of the files from a position to the target. It finds a gap before the long work.
-    fn bytes_after(&self, mut at: Position) -> Result<u64, Error> {
-        let mut bytes = 0;
-        while let Some(piece) = self.next(at)? {
-            (at, bytes) = (piece.end, bytes + piece.bytes);
-        }
-        Ok(bytes)
     }
 
     /// Passes a file to `take`, and gives it up if that fails several times.
     fn attempt<T>(
         &mut self,
-        piece: &Piece,
+        file: &File,
         state: &mut dyn Replay,
         take: impl Fn(&mut dyn Replay, &mut (dyn Read + Send)) -> io::Result<T>,
     ) -> Result<Option<T>, Error> {
-        let (path, mut cause) = (self.history.path(piece), String::new());
-        for _ in 0..ATTEMPTS {
-            match patiently(state, |state| self.read(piece, |file| take(state, file)))? {
-                Ok(Some(taken)) => return Ok(Some(taken)),
-                Ok(None) => {
-                    cause = format!("{path} is for another key, or its header is damaged");
-                    self.locked.get_or_insert(path);
-                    break;
+        let (path, mut attempts) = (self.history.path(&file.piece), 1..ATTEMPTS);
+        let (cause, locked) = loop {
+            match patiently(state, |state| self.read(&file.piece, |file| take(state, file))) {
+                Ok(Ok(Some(taken))) => return Ok(Some(taken)),
+                Ok(Ok(None)) => {
+                    let cause = format!("{path} is for another key, or its header is damaged");
+                    break (cause, Some(Error::Key(path)));
                 }
-                Err(error) => cause = Error::of("use", &path)(error).to_string(),
+                Ok(Err(_)) if attempts.next().is_some() => {}
+                Ok(Err(error)) => break (Error::of("use", &path)(error).to_string(), None),
+                Err(error) if is_denied(&error) => break (error.to_string(), Some(error)),
+                Err(error) => return Err(error),
             }
-        }
+        };
+        self.has_damage |= locked.is_none();
+        self.locked = self.locked.take().or(locked);
         self.unusable.push(cause);
-        self.usable.logs.retain(|other| other != piece);
+        self.files.iter_mut().filter(|it| it.has_name_of(file)).for_each(|it| it.is_missing = true);
         Ok(None)
     }
 
@@ -253,60 +278,74 @@ impl Run<'_> {
         }
     }
 
-    /// Loads a full backup; `false` if it cannot be used.
-    fn load(&mut self, full: &Piece, state: &mut dyn Replay) -> Result<bool, Error> {
-        let loaded = self.attempt(full, state, |state, file| match state.load(file)? {
-            revision if revision == full.end.revision => Ok(()),
-            revision => Err(io::Error::other(format!("it has revision {revision}"))),
+    /// Loads a full backup; `None` if it cannot be used.
+    fn load(&mut self, number: usize, state: &mut dyn Replay) -> Result<Option<Position>, Error> {
+        let full = self.files[number];
+        let loaded = self.attempt(&full, state, |state, file| match state.load(file)? {
+            revision if revision != full.piece.end.revision => {
+                Err(io::Error::other(format!("it has revision {revision}")))
+            }
+            _ => Ok(state.chain_hash()),
         });
-        Ok(loaded?.is_some())
+        let Some(hash) = loaded? else { return Ok(None) };
+        self.is_chained = hash != 0;
+        if self.is_chained {
+            self.files[number].link[1] = hash;
+        }
+        self.loaded =
+            Some((self.files[number], self.wants_digest.then(|| state.digest()).flatten()));
+        Ok(Some(full.piece.end))
     }
 
-    /// Applies the commands from a position up to the target.
+    /// Applies the commands of a file up to the target; `None` if it cannot be used here.
     fn replay(
         &mut self,
-        mut at: Position,
+        previous: usize,
+        number: usize,
         state: &mut dyn Replay,
-        (mut done, all): (u64, u64),
-    ) -> Result<Position, Error> {
-        while let Some(piece) = self.next(at)? {
-            state.progress(at, (done.min(all), all));
-            let path = self.history.path(&piece);
-            let records = self.attempt(&piece, state, |_, file| {
-                let mut bytes = Vec::new();
-                file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-                read_log(&path, Bytes::from(bytes))
-            });
-            let Some(mut records) = records? else { continue };
-            while let Some(record) = Record::take(&mut records) {
-                let (next, index) = (record.position(), record.index);
-                if index <= at.index {
-                    continue;
-                }
-                let until = match (self.target, self.target.is_before(next)) {
-                    (Target::Revision(revision), true) => Some(revision),
-                    (_, true) => return Ok(at),
-                    (_, false) => None,
-                };
-                at = Position { revision: until.unwrap_or(next.revision), ..next };
-                let failed = |cause| Error::Replay { path: path.clone(), index, cause };
-                let revision = state.apply(&record.command, until).map_err(failed)?;
-                if revision != at.revision {
-                    return Err(failed(format!(
-                        "it leads to revision {revision}, not {}",
-                        at.revision
-                    )));
-                }
-                if self.target.is_reached_by(at) {
-                    return Ok(at);
-                }
-            }
-            if at.index != piece.end.index {
-                let cause = "the file ends before it".to_owned();
-                return Err(Error::Replay { path, index: piece.end.index, cause });
-            }
-            done += piece.bytes;
+    ) -> Result<Option<Position>, Error> {
+        let (previous, log) = (self.files[previous], self.files[number]);
+        let (path, mut at) = (self.history.path(&log.piece), previous.piece.end);
+        let records = self.attempt(&log, state, |_, file| {
+            let mut bytes = Vec::new();
+            file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
+            read_log(&path, Bytes::from(bytes))
+        });
+        let Some(mut records) = records? else { return Ok(None) };
+        let link = Record::link_in(records.clone()).unwrap_or_default();
+        self.files[number].link = link;
+        if !follows(&self.files[number], &previous) {
+            return Ok(None);
         }
-        Ok(at)
+        self.is_chained &= !log.is_unchained();
+        let failed = |index, cause| Error::Replay { path: path.clone(), index, cause };
+        while let Some(record) = Record::take(&mut records) {
+            let (next, index) = (record.position(), record.index);
+            if index <= at.index {
+                continue;
+            }
+            let until = match (self.target, self.target.is_before(next)) {
+                (Target::Revision(revision), true) => Some(revision),
+                (_, true) => return Ok(Some(at)),
+                (_, false) => None,
+            };
+            at = Position { revision: until.unwrap_or(next.revision), ..next };
+            let revision = state.apply(&record.command, until).map_err(|it| failed(index, it))?;
+            if revision != at.revision {
+                let cause = format!("it leads to revision {revision}, not {}", at.revision);
+                return Err(failed(index, cause));
+            }
+            if self.target.is_reached_by(at) {
+                return Ok(Some(at));
+            }
+        }
+        if (at.index, at.revision) != (log.index(), log.piece.end.revision) {
+            return Err(failed(log.index(), "the file does not end with it".to_owned()));
+        }
+        if self.is_chained && !agree(state.chain_hash(), link[1]) {
+            let cause = "the commands up to it have another hash than the cluster recorded";
+            return Err(failed(at.index, cause.to_owned()));
+        }
+        Ok(Some(at))
     }
 }

@@ -3,35 +3,50 @@
 //! Every member keeps them, so that a new leader continues where the last one stopped. The log on
 //! disk would not do, because snapshots replace it within a second under load. The oldest commands
 //! are dropped at a limit, so a store that is away costs a full backup and never delays a write.
+//!
+//! The tail also keeps the *chain hash*: a hash of all commands since the last *seed*, which is an
+//! entry with a random number. Members with equal hashes have the same past. Zero means unknown.
+
+mod ages;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
 
+use self::ages::Ages;
 use crate::Position;
-use crate::piece::{RECORD_HEADER_BYTES, Record, check_of};
+use crate::piece::{PIECE_BYTES, RECORD_HEADER_BYTES, Record, check_of, checksum};
 
 /// The newest commands of a state machine. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Tail(Arc<Mutex<Commands>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Commands {
     /// The position before the first command that is kept.
-    start: Position,
+    start: Mark,
     /// Whether the index of `start` is known. A state machine does not learn it from a snapshot.
     is_anchored: bool,
-    sealed: VecDeque<Chunk>,
-    sealed_bytes: usize,
+    closed: VecDeque<Chunk>,
+    closed_bytes: usize,
     bytes_max: usize,
     /// The memory of the chunk that was dropped last.
     spare: Option<BytesMut>,
-    /// The records after the sealed ones.
+    /// The records after the closed ones.
     open: Vec<u8>,
     /// The position after the last command, without its checksum, and where its bytes begin.
     last: (Position, usize),
+    hash: u64,
+    writes: Ages,
+}
+
+/// A position with its chain hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Mark {
+    pub(crate) at: Position,
+    pub(crate) hash: u64,
 }
 
 /// Records that follow each other.
@@ -40,6 +55,7 @@ pub(crate) struct Chunk {
     pub(crate) after: u64,
     pub(crate) end: Position,
     pub(crate) records: Bytes,
+    hash: u64,
 }
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -47,27 +63,60 @@ const CHUNK_BYTES: usize = 256 << 10;
 impl Tail {
     /// The tail of a state machine at this revision, before the first entry of its log.
     pub fn new(revision: i64, bytes_max: usize) -> Self {
-        let start = Position { revision, ..Position::default() };
+        let start = Mark { at: Position { revision, ..Position::default() }, hash: 0 };
         Self(Arc::new(Mutex::new(Commands::new(start, true, bytes_max))))
     }
 
     /// Begins anew, because a snapshot with this revision has replaced the state.
     pub fn reset(&self, revision: i64) {
+        self.restore(revision, 0, &[]);
+    }
+
+    /// The bytes that a snapshot keeps for [`restore`](Self::restore); `None` before a seed.
+    pub fn snapshot(&self) -> Option<Vec<u8>> {
+        let commands = self.0.lock();
+        let numbers = [commands.last.0.index, commands.hash, commands.writes.last()];
+        (commands.hash != 0).then(|| numbers.map(u64::to_le_bytes).concat())
+    }
+
+    /// Begins anew at this time, after a snapshot that has `kept` these bytes or none.
+    pub fn restore(&self, revision: i64, millis: u64, mut kept: &[u8]) {
+        let [index, hash, write] = [(); 3].map(|()| kept.try_get_u64_le().unwrap_or(0));
+        let start = Mark { at: Position { index, revision, millis, check: 0 }, hash };
         let mut commands = self.0.lock();
-        let start = Position { revision, ..Position::default() };
-        *commands = Commands::new(start, false, commands.bytes_max);
+        let mut writes = std::mem::take(&mut commands.writes);
+        writes.push(write, millis);
+        *commands = Commands { writes, ..Commands::new(start, hash != 0, commands.bytes_max) };
     }
 
     /// Adds a command that was applied at this time, and has led to this revision.
     pub fn push(&self, index: u64, revision: i64, millis: u64, command: &[u8]) {
         let mut commands = self.0.lock();
-        commands.anchor(index.saturating_sub(1));
-        let at = Position { index, revision, millis, check: 0 };
-        commands.last = (at, commands.open.len() + RECORD_HEADER_BYTES);
-        Record::put(&mut commands.open, at, command);
-        if commands.open.len() >= CHUNK_BYTES.min(commands.bytes_max / 4) {
-            commands.seal();
+        commands.writes.push(index, millis);
+        commands.push(Position { index, revision, millis, check: 0 }, command);
+    }
+
+    /// Adds a command that changes nothing that a restore keeps, so that it can wait for another.
+    pub fn push_idle(&self, index: u64, revision: i64, millis: u64, command: &[u8]) {
+        self.0.lock().push(Position { index, revision, millis, check: 0 }, command);
+    }
+
+    /// Adds a command that has a random number and changes nothing. It begins the chain hash anew.
+    pub fn push_seed(&self, index: u64, revision: i64, millis: u64, command: &[u8]) {
+        let mut commands = self.0.lock();
+        commands.close();
+        commands.hash = 1;
+        commands.push(Position { index, revision, millis, check: 0 }, command);
+        commands.close();
+        // Version 0.2 keeps no seeds, so it has the checksum of another command here.
+        if let Some(chunk) = commands.closed.back_mut() {
+            chunk.end.check = 0;
         }
+    }
+
+    /// The chain hash after the last command; zero before a seed.
+    pub fn hash(&self) -> u64 {
+        self.0.lock().hash
     }
 
     /// The position of the state. The caller is between two entries, of which `applied` is the
@@ -75,8 +124,8 @@ impl Tail {
     pub fn position(&self, applied: u64, millis: u64) -> Position {
         let mut commands = self.0.lock();
         commands.anchor(applied);
-        commands.seal();
-        Position { millis, ..commands.end() }
+        commands.close();
+        Position { millis, ..commands.end().at }
     }
 
     /// The index of the last command.
@@ -87,48 +136,127 @@ impl Tail {
     /// The bytes of the commands after this entry, roughly.
     pub fn bytes_after(&self, index: u64) -> usize {
         let commands = self.0.lock();
-        let later = commands.sealed.iter().rev().take_while(|chunk| chunk.end.index > index);
+        let later = commands.closed.iter().rev().take_while(|chunk| chunk.end.index > index);
         later.map(|chunk| chunk.records.len()).sum::<usize>() + commands.open.len()
     }
 
     /// The position before the oldest command that is kept, and the chunks that end after `index`.
     pub(crate) fn after(&self, index: u64) -> (Position, Vec<Chunk>) {
         let mut commands = self.0.lock();
-        commands.seal();
-        let first = commands.sealed.partition_point(|chunk| chunk.end.index <= index);
-        (commands.start, commands.sealed.range(first..).cloned().collect())
+        commands.close();
+        let first = commands.closed.partition_point(|chunk| chunk.end.index <= index);
+        (commands.start.at, commands.closed.range(first..).cloned().collect())
     }
 
     /// The position of the state after this entry; `None` if that is older than the tail.
     pub(crate) fn position_at(&self, index: u64) -> Option<Position> {
-        let (start, chunks) = self.after(0);
-        let passed = chunks.partition_point(|chunk| chunk.end.index <= index);
-        let before = chunks[..passed].last().map_or(start, |chunk| chunk.end);
-        let mut records = chunks.get(passed).map(|chunk| chunk.records.clone()).unwrap_or_default();
-        let records = std::iter::from_fn(|| Record::take(&mut records));
-        let last = records.take_while(|record| record.index <= index).last();
-        (start.index <= index).then(|| last.map_or(before, |record| record.position()))
+        self.mark_at(index).map(|mark| mark.at)
+    }
+
+    /// The same with its chain hash.
+    pub(crate) fn mark_at(&self, index: u64) -> Option<Mark> {
+        let mut commands = self.0.lock();
+        commands.close();
+        let passed = commands.closed.partition_point(|chunk| chunk.end.index <= index);
+        let mut mark = commands.reaches(index).then(|| commands.before(passed))?;
+        let mut records = commands.closed.get(passed).map(|it| it.records.clone());
+        drop(commands);
+        while let Some(record) = records.as_mut().and_then(Record::take)
+            && record.index <= index
+        {
+            mark = Mark { at: record.position(), hash: hash_after(mark.hash, &record.command) };
+        }
+        Some(mark)
+    }
+
+    /// Whether all commands after this entry are kept.
+    pub(crate) fn reaches(&self, index: u64) -> bool {
+        self.0.lock().reaches(index)
+    }
+
+    /// When the first command after a position was applied that a restore would miss.
+    pub(crate) fn first_write_after(&self, at: Position) -> Option<u64> {
+        let commands = self.0.lock();
+        // A snapshot of version 0.2 tells of its writes only by its revision.
+        let loaded = Some(commands.start.at).filter(|start| start.revision > at.revision);
+        commands.writes.first_after(at.index).into_iter().chain(loaded.map(|it| it.millis)).min()
+    }
+
+    /// The records of a file that follows one entry and ends at the latest with another, and the
+    /// marks at its two ends. `None` if there are none, or if some were dropped.
+    pub(crate) fn between(&self, after: u64, until: u64) -> Option<(Vec<Bytes>, [Mark; 2])> {
+        let (mut parts, mut bytes, mut end) = (Vec::new(), 0, after);
+        for chunk in self.after(after).1 {
+            if bytes >= PIECE_BYTES || end == until {
+                break;
+            }
+            parts.push(chunk.records.slice(chunk.bytes_until(after)..chunk.bytes_until(until)));
+            (bytes, end) = (bytes + chunk.records.len(), chunk.end.index.min(until));
+        }
+        let to = self.mark_at(end).filter(|to| to.at.index > after)?;
+        Some((parts, [self.mark_at(after)?, to]))
     }
 }
 
+impl Chunk {
+    /// The size of the records up to this entry.
+    fn bytes_until(&self, index: u64) -> usize {
+        if self.end.index <= index {
+            return self.records.len();
+        }
+        let mut records = self.records.clone();
+        let records = std::iter::from_fn(|| Record::take(&mut records));
+        let earlier = records.take_while(|record| record.index <= index);
+        earlier.map(|record| RECORD_HEADER_BYTES + record.command.len()).sum()
+    }
+}
+
+/// The multiplication makes the order of commands count, and each step keeps two hashes apart.
+fn hash_after(hash: u64, command: &[u8]) -> u64 {
+    if hash == 0 {
+        return 0;
+    }
+    (hash ^ checksum(command)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32).max(1)
+}
+
 impl Commands {
-    fn new(start: Position, is_anchored: bool, bytes_max: usize) -> Self {
-        let (sealed, open, last) = (VecDeque::new(), Vec::new(), (start, 0));
-        Self { start, is_anchored, sealed, sealed_bytes: 0, bytes_max, spare: None, open, last }
+    fn new(start: Mark, is_anchored: bool, bytes_max: usize) -> Self {
+        let (last, hash) = ((start.at, 0), start.hash);
+        Self { start, is_anchored, bytes_max, last, hash, ..Self::default() }
+    }
+
+    fn push(&mut self, at: Position, command: &[u8]) {
+        self.anchor(at.index.saturating_sub(1));
+        self.last = (at, self.open.len() + RECORD_HEADER_BYTES);
+        self.hash = hash_after(self.hash, command);
+        Record::put(&mut self.open, at, command);
+        if self.open.len() >= CHUNK_BYTES.min(self.bytes_max / 4) {
+            self.close();
+        }
+    }
+
+    const fn reaches(&self, index: u64) -> bool {
+        self.is_anchored && self.start.at.index <= index
     }
 
     /// Notes that no command was applied between the snapshot and this entry.
     fn anchor(&mut self, index: u64) {
         if !std::mem::replace(&mut self.is_anchored, true) {
-            (self.start.index, self.last.0.index) = (index, index);
+            (self.start.at.index, self.last.0.index) = (index, index);
         }
     }
 
-    fn end(&self) -> Position {
-        self.sealed.back().map_or(self.start, |chunk| chunk.end)
+    /// The mark before the chunk with this number.
+    fn before(&self, number: usize) -> Mark {
+        let chunk = self.closed.range(..number).next_back();
+        chunk.map_or(self.start, |chunk| Mark { at: chunk.end, hash: chunk.hash })
     }
 
-    fn seal(&mut self) {
+    fn end(&self) -> Mark {
+        self.before(self.closed.len())
+    }
+
+    fn close(&mut self) {
         if self.open.is_empty() {
             return;
         }
@@ -140,14 +268,15 @@ impl Commands {
         // The buffer is used again unless a command was large.
         self.open.clear();
         self.open.shrink_to(2 * CHUNK_BYTES);
-        self.sealed_bytes += size_of::<Chunk>() + len;
-        self.sealed.push_back(Chunk { after: self.end().index, end, records: records.freeze() });
-        while self.sealed_bytes > self.bytes_max
-            && self.sealed.len() > 1
-            && let Some(oldest) = self.sealed.pop_front()
+        self.closed_bytes += size_of::<Chunk>() + len;
+        let (after, hash) = (self.end().at.index, self.hash);
+        self.closed.push_back(Chunk { after, end, records: records.freeze(), hash });
+        while self.closed_bytes > self.bytes_max
+            && self.closed.len() > 1
+            && let Some(oldest) = self.closed.pop_front()
         {
-            self.sealed_bytes -= size_of::<Chunk>() + oldest.records.len();
-            self.start = oldest.end;
+            self.closed_bytes -= size_of::<Chunk>() + oldest.records.len();
+            self.start = Mark { at: oldest.end, hash: oldest.hash };
             self.spare = oldest.records.try_into_mut().ok();
         }
     }

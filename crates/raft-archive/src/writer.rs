@@ -1,15 +1,17 @@
-//! `Writer`: continues a history with the commands of a tail, and knows when a full backup is due.
+//! `Writer`: continues a history with the commands of a tail, as version 0.2 does.
 
 use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::piece::write_log;
+use crate::piece::{PIECE_BYTES, write_log};
 use crate::{Catalogue, Error, History, Position, Tail};
 
 /// The writer of one leader. It is safe beside those of earlier leaders, because all write
 /// committed commands.
+///
+/// Prefer [`Keeper`](crate::Keeper), which chains its files and notices what the store loses.
 #[derive(Debug)]
 pub struct Writer {
     history: History,
@@ -47,9 +49,6 @@ impl fmt::Display for Cause {
         })
     }
 }
-
-/// A file ends with the chunk that makes it this large, so that a restore needs little memory.
-const PIECE_BYTES: usize = 8 << 20;
 
 impl Writer {
     /// Continues after the files in `stored`. After they were listed, the caller has applied all

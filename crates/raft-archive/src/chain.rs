@@ -1,0 +1,96 @@
+//! `Chains`: which files lead from a full backup to which. A restore, the lag and the pruning all
+//! ask here, so that they agree.
+
+use crate::seal::File;
+
+/// The ways to the files of a sorted list, which are given by their numbers in it.
+pub(crate) struct Chains<'a> {
+    files: &'a [File],
+    ways: Vec<Option<Way>>,
+}
+
+#[derive(Clone, Copy)]
+struct Way {
+    /// The newest full backup that leads to the file.
+    full: usize,
+    previous: Option<usize>,
+}
+
+/// Whether two hashes or checksums can be the same. Zero is an unknown one.
+pub(crate) const fn agree(one: u64, other: u64) -> bool {
+    one == other || one == 0 || other == 0
+}
+
+/// Whether a file with commands goes on from an earlier file that reaches its beginning.
+pub(crate) fn follows(log: &File, earlier: &File) -> bool {
+    log.is_unchained()
+        || earlier.is_unchained()
+        || log.piece.after == Some(earlier.index()) && agree(log.link[0], earlier.link[1])
+}
+
+impl<'a> Chains<'a> {
+    pub(crate) fn new(files: &'a [File], is_usable: impl Fn(&File) -> bool) -> Self {
+        let mut ways: Vec<Option<Way>> = Vec::with_capacity(files.len());
+        let first_at = |index| files.partition_point(|file| file.index() < index);
+        for (number, file) in files.iter().enumerate() {
+            ways.push(match file.piece.after {
+                _ if !is_usable(file) => None,
+                None => Some(Way { full: number, previous: None }),
+                Some(after) => (first_at(after)..first_at(file.index()))
+                    .filter(|earlier| follows(file, &files[*earlier]))
+                    .filter_map(|earlier| Some(Way { previous: Some(earlier), ..ways[earlier]? }))
+                    .max_by_key(|way| way.full),
+            });
+        }
+        Self { files, ways }
+    }
+
+    /// The files that a full backup leads to, oldest first.
+    pub(crate) fn reached(&self) -> impl DoubleEndedIterator<Item = (usize, &'a File)> {
+        self.files.iter().enumerate().filter(|(number, _)| self.ways[*number].is_some())
+    }
+
+    /// The way from a file back to its full backup.
+    pub(crate) fn back_from(&self, number: usize) -> impl Iterator<Item = usize> {
+        std::iter::successors(Some(number), |number| self.ways[*number]?.previous)
+    }
+
+    /// The files of the newest state, from its full backup on.
+    pub(crate) fn newest(&self) -> Vec<File> {
+        let back = self.reached().next_back().into_iter().flat_map(|(it, _)| self.back_from(it));
+        let mut way: Vec<File> = back.map(|number| self.files[number]).collect();
+        way.reverse();
+        way
+    }
+
+    /// The files that are reached, and after whose end no commands go on; newest first.
+    pub(crate) fn loose_ends(&self) -> Vec<File> {
+        let (mut ends, mut covered_from) = (Vec::new(), u64::MAX);
+        for (_, file) in self.reached().rev() {
+            if file.index() < covered_from {
+                ends.push(*file);
+            }
+            covered_from = covered_from.min(file.piece.after.unwrap_or_else(|| file.index()));
+        }
+        ends
+    }
+
+    /// The files that no point from this entry on needs.
+    pub(crate) fn unneeded_from(&self, index: u64) -> Vec<File> {
+        let is_late = |file: &File| (file.index(), file.is_full()) >= (index, true);
+        let mut is_needed: Vec<bool> = self.files.iter().map(is_late).collect();
+        for (number, way) in self.ways.iter().enumerate().rev() {
+            if let Some(previous) = way.and_then(|way| way.previous) {
+                is_needed[previous] |= is_needed[number];
+            }
+        }
+        let mut files: Vec<(File, bool)> = self.files.iter().copied().zip(is_needed).collect();
+        // A file with two seals stays if either is needed.
+        files.dedup_by(|(file, is_needed), (other, is_kept)| {
+            let stays = file.has_name_of(other) && (*is_needed || *is_kept);
+            *is_kept |= stays;
+            stays
+        });
+        files.into_iter().filter_map(|(file, is_needed)| (!is_needed).then_some(file)).collect()
+    }
+}

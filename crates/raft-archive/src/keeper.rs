@@ -1,0 +1,272 @@
+//! `Keeper`: what a member decides about its backups, without I/O and without a clock.
+//!
+//! Every member lists the store and reads files back. The leader also writes and prunes, and any
+//! member writes its last commands when it stops.
+
+mod facts;
+mod lane;
+mod pruning;
+mod report;
+mod results;
+mod task;
+mod uploads;
+mod view;
+
+use self::facts::millis;
+pub use self::facts::{Facts, Peer, Schedule};
+use self::lane::Lanes;
+pub use self::lane::Work;
+use self::pruning::Pruning;
+pub use self::report::{Event, Report};
+use self::task::Call;
+pub use self::task::{Done, Task};
+use self::uploads::Due;
+use self::view::{Known, Past, View};
+use crate::seal::File;
+use crate::{Archive, History, Tail};
+
+/// The backups of one member. The member asks for [jobs](Self::next_job) several times a second,
+/// and runs them side by side.
+#[derive(Debug)]
+pub struct Keeper {
+    archive: Archive,
+    tail: Tail,
+    schedule: Schedule,
+    history: Option<History>,
+    view: View,
+    lanes: Lanes,
+    events: Vec<Event>,
+    started_at: u64,
+    /// When this member first had all committed entries. It does not know the age of those.
+    replayed_at: Option<u64>,
+    /// The term in which it leads.
+    leads: Option<u64>,
+    /// Whether it has caught up, and listed the store, since it began to lead or to stop.
+    caught_up: Step,
+    listed: Step,
+    next_list_at: u64,
+    /// Whether it has proposed a history that has no file yet.
+    is_beginning: bool,
+    /// The cause of the full backup that is due, and since when it is.
+    due: Option<(Due, u64)>,
+    pruning: Pruning,
+    /// The last entry that a member has to store before it stops.
+    stops_after: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Wanted,
+    Begun,
+    Done,
+}
+
+/// What a keeper asks of its member.
+#[derive(Debug)]
+pub enum Job {
+    /// Run this task.
+    Store(Box<Task>),
+    /// Freeze the state between two entries, and call [`Keeper::freeze`] there.
+    Freeze,
+    /// Apply all committed entries, as for a linearizable read. Then call [`Keeper::answered`].
+    CatchUp,
+    /// Propose a command for [`Tail::push_seed`]. Then call [`Keeper::answered`].
+    Seed,
+    /// Propose a new name for the history. Then call [`Keeper::answered`].
+    Begin {
+        /// The proposal has to fail after this term.
+        term: u64,
+        /// The time for [`History::new_name`].
+        millis: u64,
+        /// Why the cluster needs one.
+        cause: String,
+    },
+}
+
+impl Job {
+    /// Its kind, for [`Keeper::failed`].
+    pub const fn work(&self) -> Work {
+        match self {
+            Self::Store(task) => task.work,
+            Self::Freeze => Work::Full,
+            Self::CatchUp | Self::Seed | Self::Begin { .. } => Work::Cluster,
+        }
+    }
+}
+
+/// The leader reads files back at this rate, and each other member at a quarter of it.
+const READ_BYTES_PER_MILLI: u64 = 512;
+
+impl Keeper {
+    /// The keeper of a member that starts at this time of [`Facts::now`].
+    pub fn new(archive: Archive, tail: Tail, schedule: Schedule, now: u64) -> Self {
+        let keys = archive.recipients.fingerprint() ^ schedule.store_key;
+        Self {
+            view: View::new((keys, !archive.recipients.is_empty())),
+            archive,
+            tail,
+            schedule,
+            history: None,
+            lanes: Lanes::default(),
+            events: Vec::new(),
+            started_at: now,
+            replayed_at: None,
+            leads: None,
+            caught_up: Step::Wanted,
+            listed: Step::Wanted,
+            next_list_at: 0,
+            is_beginning: false,
+            due: None,
+            pruning: Pruning::default(),
+            stops_after: None,
+        }
+    }
+
+    /// The next job, if one is due.
+    pub fn next_job(&mut self, facts: &Facts) -> Option<Job> {
+        self.observe(facts);
+        let works = [Work::Cluster, Work::List, Work::Log, Work::Full, Work::Prune, Work::Read];
+        works.into_iter().find_map(|work| {
+            let job = self.lanes[work].is_free(facts.now).then(|| self.job(work, facts))??;
+            self.lanes[work].begin(facts.now);
+            Some(job)
+        })
+    }
+
+    /// Begins to store all commands that were applied, until [`may_stop`](Self::may_stop).
+    pub fn stop(&mut self) {
+        (self.stops_after, self.next_list_at) = (Some(self.tail.last_index()), 0);
+        self.listed = Step::Wanted;
+        self.lanes.0.iter_mut().for_each(|lane| (lane.failures, lane.not_before) = (0, 0));
+    }
+
+    fn observe(&mut self, facts: &Facts) {
+        let is_other = facts.history.as_deref() != self.history.as_ref().map(History::name);
+        if is_other {
+            self.history = facts.history.as_deref().map(|name| self.archive.history(name));
+            (self.view, self.pruning) = (View::new(self.view.keys), Pruning::default());
+        }
+        if std::mem::replace(&mut self.leads, facts.leads) != facts.leads || is_other {
+            (self.caught_up, self.listed) = (Step::Wanted, Step::Wanted);
+            for work in [Work::Log, Work::Full, Work::Prune] {
+                self.lanes[work].forgive();
+                self.lanes[work].unsealed = None;
+            }
+        }
+        let full = &self.lanes[Work::Full];
+        if self.view.planned.take_if(|_| !full.is_busy && full.unsealed.is_none()).is_some() {
+            self.view.assess();
+        }
+        self.view.compare(&self.tail, facts.applied);
+        let since = self.due.map_or(facts.now, |(_, since)| since);
+        self.due = self.full_due(facts).map(|due| (due, since));
+    }
+
+    fn job(&mut self, work: Work, facts: &Facts) -> Option<Job> {
+        let is_leader = self.leads.is_some() && self.caught_up == Step::Done;
+        let (stops, is_sole) = (self.stops_after.is_some(), self.is_sole_writer());
+        let call = match work {
+            Work::Cluster => return self.cluster_job(facts),
+            _ if self.history.is_none() => None,
+            Work::List => self.list(facts),
+            Work::Read if !stops => self.read_back(facts),
+            // A member that stops may have no quorum. A follower lists first, to see the keys.
+            Work::Log if stops && is_sole && (is_leader || self.listed == Step::Done) => {
+                self.log(facts)
+            }
+            Work::Prune if self.fork().is_some() => {
+                (!std::mem::replace(&mut self.pruning.has_left, true)).then_some(Call::Leave)
+            }
+            _ if !(is_leader && is_sole && self.listed == Step::Done) => None,
+            Work::Log => self.log(facts),
+            Work::Full => match self.seal_again(work, facts) {
+                None => return self.wants_full().then_some(Job::Freeze),
+                call => call,
+            },
+            Work::Prune if !stops => self.prune(facts),
+            Work::Prune | Work::Read => None,
+        };
+        Some(Job::Store(Box::new(self.task(work, call?, facts)?)))
+    }
+
+    fn task(&self, work: Work, call: Call, facts: &Facts) -> Option<Task> {
+        Some(Task { history: self.history.clone()?, origin: facts.origin.clone(), work, call })
+    }
+
+    /// Whether no file is, or may turn out to be, of another cluster.
+    fn is_sole_writer(&self) -> bool {
+        let view = &self.view;
+        !view.has(Past::Ahead)
+            && !view.has(Past::Asked)
+            && view.foreign(self.leads.is_some()).is_none()
+    }
+
+    fn cluster_job(&mut self, facts: &Facts) -> Option<Job> {
+        self.view.rename(Past::Ahead, Past::Asked);
+        if self.caught_up != Step::Done || self.view.has(Past::Asked) {
+            self.caught_up = Step::Begun;
+            return Some(Job::CatchUp);
+        }
+        let job = if self.tail.hash() == 0 {
+            Job::Seed
+        } else {
+            let term = self.leads?;
+            let first = self.history.is_none().then(|| "this cluster has none".to_owned());
+            let cause = first.or_else(|| self.fork())?;
+            if self.history.is_some() {
+                self.events.push(Event::Failed);
+                self.events.push(Event::Warning(cause.clone()));
+            }
+            self.is_beginning = true;
+            Job::Begin { term, millis: facts.time(0), cause }
+        };
+        // A proposal that fails may still be committed.
+        self.caught_up = Step::Wanted;
+        Some(job)
+    }
+
+    /// The time between two lists.
+    fn list_interval(&self) -> u64 {
+        millis(self.schedule.log_interval).clamp(200, 3000) * 5
+    }
+
+    fn list(&mut self, facts: &Facts) -> Option<Call> {
+        let (view, may_be_new) = (&self.view, self.is_beginning);
+        let mut from = view.wanted_from();
+        let is_due = self.listed != Step::Done || self.next_list_at <= facts.now;
+        if !is_due {
+            // Between the lists, a follower looks for the files with its newest writes.
+            let end = view.way.last().filter(|_| self.leads.is_none())?.piece.end;
+            let waits_since =
+                self.tail.first_write_after(end)?.max(self.lanes[Work::List].began_at);
+            (facts.since(waits_since) >= self.list_interval().max(3000) / 3).then_some(())?;
+            from = end.index;
+        } else if self.leads.is_some() && self.log_end().is_some_and(|end| end.index() < from) {
+            from = view.from?;
+        }
+        if self.listed == Step::Wanted {
+            self.listed = Step::Begun;
+        }
+        self.view.known.values_mut().for_each(|known| known.is_new = false);
+        Some(Call::List { from, is_partial: !is_due, may_be_new })
+    }
+
+    /// The time that the reading of a file is charged with.
+    const fn read_time(&self, file: &File) -> u64 {
+        (250 + file.piece.bytes / READ_BYTES_PER_MILLI) * if self.leads.is_some() { 1 } else { 4 }
+    }
+
+    /// Reads a file that the newest state needs, or one that has failed and may work again.
+    fn read_back(&mut self, facts: &Facts) -> Option<Call> {
+        self.lanes[Work::List].failure.is_none().then_some(())?;
+        let needed = self.view.way.iter().filter_map(|file| self.view.known.get(&file.key()));
+        let base = self.view.way.first().map_or(0, File::index);
+        let failed =
+            self.view.known.values().filter(|it| it.strikes > 0 && it.file.index() >= base);
+        let due_at = |it: &Known| it.read_at + self.list_interval() + self.read_time(&it.file);
+        let next = needed.chain(failed).min_by_key(|known| due_at(known))?;
+        let file = (due_at(next) <= facts.now).then_some(next.file)?;
+        self.lanes[Work::Read].allowance = self.read_time(&file);
+        Some(Call::Read(file))
+    }
+}

@@ -1,0 +1,96 @@
+//! What a member tells its keeper, and what follows from the answers of its peers.
+
+use std::time::Duration;
+
+use crate::Retention;
+use crate::restore::plan::SKEW_MILLIS_MAX;
+
+/// How often a member writes backups, and how long it keeps them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Schedule {
+    /// The time between two full backups.
+    pub interval: Duration,
+    /// The time between two files with commands.
+    pub log_interval: Duration,
+    /// Which backups this member wants to keep.
+    pub retention: Retention,
+    /// A number for the key of a [`Store`](crate::Store) that encrypts by itself; zero by default.
+    pub store_key: u64,
+}
+
+impl Schedule {
+    /// A schedule with these times.
+    pub const fn new(interval: Duration, log_interval: Duration, retention: Retention) -> Self {
+        Self { interval, log_interval, retention, store_key: 0 }
+    }
+}
+
+/// What a member knows at one moment.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Facts {
+    /// The milliseconds of a monotonic clock, which also dates the commands in the tail.
+    pub now: u64,
+    /// The wall clock, in milliseconds since 1970.
+    pub clock: u64,
+    /// The name of the history in the replicated state.
+    pub history: Option<String>,
+    /// The last entry that was applied.
+    pub applied: u64,
+    /// The term in which this member leads.
+    pub leads: Option<u64>,
+    /// One line about the cluster and the member, which is stored unencrypted.
+    pub origin: String,
+    /// The size of the state.
+    pub state_bytes: u64,
+    /// The last answer of each other member, if it has given one.
+    pub peers: Vec<Option<Peer>>,
+}
+
+/// The answer of another member.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    clock: u64,
+    heard_at: u64,
+    retention: Option<Retention>,
+}
+
+impl Peer {
+    /// Its wall clock at a time of [`Facts::now`], and its retention if it writes backups.
+    pub const fn new(clock: u64, heard_at: u64, retention: Option<Retention>) -> Self {
+        Self { clock, heard_at, retention }
+    }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+impl Facts {
+    /// The milliseconds since a time of the monotonic clock.
+    pub(super) const fn since(&self, then: u64) -> u64 {
+        self.now.saturating_sub(then)
+    }
+
+    /// The median of the members' clocks, so that one wrong clock dates nothing. Of two in the
+    /// middle it is the earlier one, unless the backups have a later time already.
+    pub(super) fn time(&self, newest: u64) -> u64 {
+        let theirs = self.peers.iter().flatten();
+        let theirs = theirs.map(|peer| peer.clock.saturating_add(self.since(peer.heard_at)));
+        let mut clocks: Vec<u64> = theirs.chain([self.clock]).collect();
+        clocks.sort_unstable();
+        let (early, late) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
+        let median = if early.saturating_add(SKEW_MILLIS_MAX) < newest { late } else { early };
+        // The own clock is more exact than one that was read over the network.
+        if median.abs_diff(self.clock) <= SKEW_MILLIS_MAX / 2 { self.clock } else { median }
+    }
+
+    /// The retentions that all have to give up a backup. `None` while no other member has told its
+    /// own, and one that may have one is silent.
+    pub(super) fn retentions(&self, own: Retention) -> Option<Vec<Retention>> {
+        let theirs = self.peers.iter().flatten().filter_map(|peer| peer.retention);
+        let all: Vec<Retention> = theirs.chain([own]).collect();
+        (all.len() > 1 || self.peers.iter().all(Option::is_some)).then_some(all)
+    }
+}

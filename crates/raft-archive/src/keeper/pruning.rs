@@ -1,0 +1,88 @@
+//! Which backups a leader gives up. No single clock, member or clone decides that.
+
+use std::time::Duration;
+
+use super::facts::millis;
+use super::lane::Work;
+use super::task::Call;
+use super::view::{STRIKES_MAX, View};
+use super::{Facts, Keeper};
+use crate::Retention;
+use crate::seal::File;
+
+/// What a keeper knows about the pruning of one history.
+#[derive(Debug, Default)]
+pub(super) struct Pruning {
+    /// The entry before which files were deleted.
+    pub(super) until: u64,
+    /// When the first upload of this member ended, even with an error.
+    pub(super) uploaded_at: Option<u64>,
+    /// Whether another cluster has its past there.
+    pub(super) is_shared: bool,
+    pub(super) has_left: bool,
+}
+
+/// A shorter retention than that of the files may be the flag of a clone. It counts only this long
+/// after an upload, because the original has seen that by then, and has marked the history.
+const TAKEOVER_MILLIS: u64 = 20_000;
+
+/// The time for the lists and deletions of a pruning.
+const PRUNE_MILLIS_MAX: u64 = 600_000;
+
+impl Keeper {
+    /// The oldest full backup that any of these retentions keeps, if all give up some.
+    fn oldest_kept(&self, retentions: &[Retention], facts: &Facts) -> Option<File> {
+        let kept = retentions.iter().map(|retention| self.view.oldest_kept(*retention, facts));
+        kept.min_by_key(|file| file.map(|file| file.index()))?
+    }
+
+    pub(super) fn prune(&mut self, facts: &Facts) -> Option<Call> {
+        let mut retentions = facts.retentions(self.schedule.retention)?;
+        let by_members = self.oldest_kept(&retentions, facts);
+        let recorded = self.view.fulls().filter_map(|known| Some(known.file.seal?.kept));
+        retentions.extend(recorded.map(|[count, age]| Retention {
+            count: count.try_into().unwrap_or(usize::MAX),
+            age: Duration::from_millis(age),
+        }));
+        retentions.dedup();
+        let (by_all, pruning) = (self.oldest_kept(&retentions, facts), &self.pruning);
+        let has_waited = pruning.uploaded_at.is_some_and(|at| facts.since(at) >= TAKEOVER_MILLIS);
+        let oldest = if has_waited && !pruning.is_shared { by_members } else { by_all };
+        let first = self.view.fulls().next().map_or(u64::MAX, |known| known.file.index());
+        let Some(oldest) = oldest.filter(|it| it.index() > first.max(pruning.until)) else {
+            self.lanes[Work::Prune].forgive();
+            return None;
+        };
+        self.lanes[Work::Prune].allowance = PRUNE_MILLIS_MAX + self.read_time(&oldest);
+        let damaged = self.view.known.values().filter(|known| known.strikes >= STRIKES_MAX);
+        let damaged = damaged.map(|known| known.file).collect();
+        Some(Call::Prune { oldest, damaged, is_early: by_all != Some(oldest) })
+    }
+}
+
+impl View {
+    /// The oldest full backup that a retention keeps, if it gives up any.
+    ///
+    /// A backup is old only if the wall clock says so, and as much time has passed on the monotonic
+    /// clocks of this member and of those that wrote the later ones.
+    fn oldest_kept(&self, retention: Retention, facts: &Facts) -> Option<File> {
+        let (mut count, mut counted, mut ages) = (0, None, Vec::<[u64; 2]>::new());
+        let (time, age_max) = (facts.time(0), millis(retention.age));
+        for known in self.fulls().rev() {
+            let file = known.file;
+            let told = ages.iter().rev().find(|[index, _]| file.index() <= *index);
+            let age = facts.since(known.seen_at).max(told.map_or(0, |[_, age]| *age));
+            ages.extend(file.seal.map(|it| [it.waited[0], age.saturating_add(it.waited[1])]));
+            let is_needed = self.way.first().is_some_and(|full| full.index() < file.index());
+            if !known.is_sound() || is_needed {
+                continue;
+            }
+            count += usize::from(counted.replace(file.index()) != Some(file.index()));
+            let is_old = age_max > 0 && age.min(time.abs_diff(file.clock())) > age_max;
+            if is_old || count == retention.count {
+                return Some(file);
+            }
+        }
+        None
+    }
+}

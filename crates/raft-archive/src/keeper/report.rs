@@ -1,0 +1,127 @@
+//! What a keeper reports: the lag, and why it grows.
+
+use std::time::Duration;
+
+use super::facts::millis;
+use super::lane::Work;
+use super::view::Past;
+use super::{Facts, Keeper, Step};
+use crate::seal::File;
+use crate::{History, Piece};
+
+/// The state of the backups, as one member sees it.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Report {
+    /// The age of the oldest write that a restore with the keys of this member could not bring
+    /// back. While the store cannot be listed, it is at least the time since then.
+    pub lag: Duration,
+    /// For how long a full backup has been due.
+    pub full_overdue: Duration,
+    /// What fails.
+    pub failure: Option<String>,
+}
+
+/// What has happened, for the log and the metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// A full backup was stored.
+    Full {
+        /// The file.
+        piece: Piece,
+        /// Why it was due.
+        cause: String,
+        /// Whether entries before it had not reached the store.
+        is_after_gap: bool,
+    },
+    /// So many files were deleted.
+    Pruned(usize),
+    /// A task has failed, or has found a fault.
+    Failed,
+    /// The operator should know this, although the keeper goes on.
+    Warning(String),
+}
+
+/// A follower blames the leader once a write has waited this much longer than the interval.
+const PATIENCE_MILLIS: u64 = 30_000;
+
+impl Keeper {
+    /// The events since the last call.
+    pub fn events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// The present state.
+    pub fn report(&self, facts: &Facts) -> Report {
+        let trouble = |work| self.lanes[work].trouble(facts.now);
+        let unlisted = trouble(Work::List).or_else(|| trouble(Work::Read));
+        // A restore of the newest state stops at a file for other keys, also if it has no write.
+        let locked = self.view.with_other_keys().map(|known| known.seen_at);
+        let doubts = unlisted.iter().map(|(since, _)| *since).chain(locked);
+        let lag =
+            doubts.map(|it| facts.since(it)).fold(self.lag(facts, unlisted.is_some()), u64::max);
+        let own =
+            [trouble(Work::Log), self.lanes[Work::Full].failure.clone(), trouble(Work::Prune)];
+        let own =
+            own.into_iter().flatten().find(|_| self.leads.is_some() || self.stops_after.is_some());
+        let patience = millis(self.schedule.log_interval).saturating_add(PATIENCE_MILLIS);
+        let is_late = self.leads.is_none() && lag.min(facts.since(self.started_at)) > patience;
+        let late = "they lack writes; if the leader logs no failure, give it the same --backup-url \
+                    and --backup-recipients as this member";
+        let failure = unlisted.or(own).map(|(_, error)| error).or_else(|| self.fork());
+        Report {
+            lag: Duration::from_millis(lag),
+            full_overdue: Duration::from_millis(self.due.map_or(0, |it| facts.since(it.1))),
+            failure: failure.or_else(|| is_late.then(|| late.to_owned())),
+        }
+    }
+
+    /// After [`stop`](Self::stop): whether the store has all writes, or `None` while it is worth
+    /// waiting for that.
+    pub fn may_stop(&self) -> Option<bool> {
+        let (last, lanes) = (self.stops_after?, &self.lanes);
+        let end = self.safe_end().filter(|_| self.listed == Step::Done).map(|it| it.piece.end);
+        if end.is_some_and(|end| end.index >= last) {
+            return Some(true);
+        }
+        let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
+        let goes_on = self.leads.is_some() && lanes[Work::Cluster].is_busy
+            || works.iter().any(|lane| lane.is_busy || (1..3).contains(&lane.failures));
+        let is_hopeless = works.iter().any(|lane| lane.failures >= 3);
+        (is_hopeless || !goes_on)
+            .then(|| end.is_some_and(|it| self.tail.first_write_after(it).is_none()))
+    }
+
+    /// Why the history is not that of this cluster alone.
+    pub(super) fn fork(&self) -> Option<String> {
+        let (end, name) =
+            (self.view.foreign(self.leads.is_some())?.piece.end, self.history.as_ref()?.name());
+        Some(format!(
+            "the history {name} has {end}, which this cluster never had: its disks went back to \
+             older copies, or a copy of it writes there too"
+        ))
+    }
+
+    /// The last file of the newest state that can be restored. A leader counts only one that it has
+    /// compared, and takes a full backup otherwise.
+    fn safe_end(&self) -> Option<&File> {
+        let end =
+            self.view.way.last().filter(|_| self.view.foreign(self.leads.is_some()).is_none())?;
+        let is_unknown = self.view.known.get(&end.key())?.past == Past::Unknown;
+        (!is_unknown || self.leads.is_none()).then_some(end)
+    }
+
+    fn lag(&self, facts: &Facts, is_unlisted: bool) -> u64 {
+        let since = |millis: u64| facts.time(millis).saturating_sub(millis);
+        let Some(end) = self.safe_end() else {
+            let began = self.history.as_ref().and_then(History::began);
+            let began = began.filter(|_| is_unlisted || self.view.from.is_some());
+            return facts.since(self.started_at).max(began.map_or(0, since));
+        };
+        let Some(applied_at) = self.tail.first_write_after(end.piece.end) else { return 0 };
+        // A write from before the start of this member may be as old as the last file.
+        let is_replayed = self.replayed_at.is_none_or(|at| applied_at <= at);
+        facts.since(applied_at).max(if is_replayed { since(end.clock()) } else { 0 })
+    }
+}

@@ -1,0 +1,188 @@
+//! What a keeper learns from its jobs.
+
+use std::io::ErrorKind;
+
+use super::lane::Work;
+use super::task::{Outcome, is_lost};
+use super::uploads::Due;
+use super::view::{Known, Past, STRIKES_MAX};
+use super::{Done, Event, Facts, Keeper, Step};
+use crate::restore::plan::SKEW_MILLIS_MAX;
+use crate::seal::File;
+use crate::{Cause, Error, History};
+
+impl Keeper {
+    /// Takes the error of a job that has no other result.
+    pub fn failed(&mut self, work: Work, error: String, facts: &Facts) {
+        self.events.extend((work != Work::Cluster).then_some(Event::Failed));
+        self.lanes[work].fail(work, error, facts.now);
+    }
+
+    /// Notes that a job has worked that needs the cluster.
+    pub fn answered(&mut self, facts: &Facts) {
+        self.observe(facts);
+        self.lanes[Work::Cluster].is_busy = false;
+        if self.caught_up == Step::Begun {
+            self.caught_up = Step::Done;
+            self.replayed_at.get_or_insert(facts.now);
+            self.view.rename(Past::Asked, Past::Uncommitted);
+        }
+    }
+
+    /// Takes the result of a task.
+    pub fn done(&mut self, Done { history, work, outcome }: Done, facts: &Facts) {
+        self.observe(facts);
+        self.lanes[work].is_busy = false;
+        if facts.history.as_deref() != Some(history.name()) {
+            return;
+        }
+        if matches!(work, Work::Log | Work::Full) {
+            self.pruning.uploaded_at.get_or_insert(facts.now);
+        }
+        let since = self.lanes[work].unsealed.take().map_or(facts.now, |(_, since)| since);
+        let result = match outcome {
+            Ok(Outcome::Listed { files, is_partial }) => {
+                self.take_list(files, is_partial, facts);
+                Ok(())
+            }
+            Ok(Outcome::Sealed(file)) => {
+                self.take_file(file, facts);
+                Ok(())
+            }
+            Ok(Outcome::Unsealed(file, error)) => {
+                self.lanes[work].unsealed = Some((file, since));
+                Err(error)
+            }
+            Ok(Outcome::Nothing) => return,
+            Ok(Outcome::Shared) => {
+                self.pruning.is_shared = true;
+                Ok(())
+            }
+            Ok(Outcome::Read(file, read)) => {
+                let pause = if file.is_full() { 0 } else { self.read_time(&file) };
+                self.lanes[work].not_before = facts.now + pause.max(500);
+                self.lanes[work].failure = None;
+                return self.take_read(&history, &file, &read, facts.now);
+            }
+            Ok(Outcome::Pruned { until, files }) => {
+                self.pruning.until = until;
+                self.events.extend((files > 0).then_some(Event::Pruned(files)));
+                // The store may have been full.
+                self.lanes[Work::Full].not_before = 0;
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(()) => self.lanes[work].forgive(),
+            Err(error) => self.failed(work, error.to_string(), facts),
+        }
+        self.observe(facts);
+    }
+
+    fn take_list(&mut self, files: (u64, Vec<File>), is_partial: bool, facts: &Facts) {
+        let (before, began_at) = (self.view.way.clone(), self.lanes[Work::List].began_at);
+        for lane in self.lanes.0.iter_mut().filter(|lane| !lane.is_busy) {
+            let is_absent = |file: &File| !files.1.iter().any(|it| it.has_name_of(file));
+            lane.unsealed.take_if(|(file, since)| *since < began_at && is_absent(file));
+        }
+        if self.lanes[Work::List].failures > 0 {
+            self.lanes[Work::Full].not_before = 0;
+        }
+        self.view.listed(files, is_partial, facts.now);
+        self.view.assess();
+        if !is_partial {
+            // A store with slow lists is asked less often.
+            let pause = facts.since(began_at).min(3000) * 10;
+            self.next_list_at = facts.now + self.list_interval().max(pause);
+        }
+        let is_first = self.listed == Step::Begun;
+        if Some(self.view.wanted_from()) < self.view.from {
+            self.listed = Step::Wanted;
+        } else if is_first {
+            self.listed = Step::Done;
+        }
+        if self.view.way.first() != before.first() {
+            self.due = None;
+        }
+        if self.view.way.first().is_some_and(|full| full.index() < self.pruning.until) {
+            // The store has gone back to an older copy.
+            self.pruning.until = 0;
+        }
+        let lost =
+            before.last().filter(|it| Some(it.index()) > self.view.way.last().map(File::index));
+        let warning = match lost {
+            _ if self.leads.is_none() => return,
+            Some(end) => format!("files that led to {} are gone or cut off", end.piece.end),
+            None if is_first && self.view.known.is_empty() && !self.is_beginning => {
+                "this leader finds no file of its history; all members need the same store".into()
+            }
+            None if is_first && self.view.with_other_keys().is_some() => {
+                "the last files have other keys; all members need the same recipients".into()
+            }
+            None => return,
+        };
+        self.events.extend([Event::Failed, Event::Warning(warning)]);
+    }
+
+    fn take_file(&mut self, file: File, facts: &Facts) {
+        let raised = |file: &File| file.seal.map(|it| it.raised).filter(|it| *it > SKEW_MILLIS_MAX);
+        if let Some(millis) = raised(&file)
+            && self.view.way.last().and_then(raised).is_none()
+        {
+            self.events.push(Event::Warning(format!(
+                "the clock is {} s behind the newest file, so --to-time cannot restore the next \
+                 writes; correct it, or if it is right, move the folder of the history away",
+                millis / 1000
+            )));
+        }
+        if file.is_full() {
+            let due = self.due.take().map_or(Due::Because(Cause::Interval), |(due, _)| due);
+            let cause = match due {
+                Due::Because(cause) => cause.to_string(),
+                Due::Unusable => "the last one is gone, damaged or for other keys".to_owned(),
+                Due::Unsealed => "an earlier version wrote the last files".to_owned(),
+            };
+            let is_after_gap = due == Due::Because(Cause::Gap);
+            self.events.push(Event::Full { piece: file.piece, cause, is_after_gap });
+            self.is_beginning = false;
+        }
+        self.view.add(Known { past: Past::Own, is_new: true, ..Known::new(file, facts.now) });
+        self.view.assess();
+    }
+
+    fn take_read(
+        &mut self,
+        history: &History,
+        file: &File,
+        read: &Result<[u64; 2], Error>,
+        now: u64,
+    ) {
+        let (mut was_sound, mut is_sound) = (false, false);
+        for known in self.view.known.values_mut().filter(|it| it.file.has_name_of(file)) {
+            was_sound |= known.is_sound();
+            known.read_at = now;
+            known.strikes = match read {
+                Ok(read) if known.stored.get_or_insert(*read) == read => 0,
+                Err(error)
+                    if !is_lost(error) && error.kind() != Some(ErrorKind::PermissionDenied) =>
+                {
+                    known.strikes.saturating_add(1)
+                }
+                Ok(_) | Err(_) => STRIKES_MAX,
+            };
+            is_sound |= known.is_sound();
+        }
+        self.view.assess();
+        // The leader may have pruned the file, which only a list can tell.
+        let is_absent = read.as_ref().is_err_and(|it| it.kind() == Some(ErrorKind::NotFound));
+        if was_sound && !is_sound {
+            self.listed = Step::Wanted;
+            let damaged = || format!("{} is damaged", history.path(&file.piece));
+            let warning = read.as_ref().map_or_else(Error::to_string, |_| damaged());
+            if !is_absent || self.leads.is_some() {
+                self.events.extend([Event::Failed, Event::Warning(warning)]);
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! `Task`: the calls of the store that a keeper has decided on.
+
+use std::io::{self, ErrorKind};
+
+use bytes::Bytes;
+
+use super::lane::Work;
+use crate::chain::Chains;
+use crate::piece::{Record, write_log};
+use crate::seal::{File, Seal};
+use crate::{Content, Error, History};
+
+/// Work for a thread that may block. Its result goes to [`Keeper::done`](super::Keeper::done).
+#[derive(Debug)]
+pub struct Task {
+    pub(super) history: History,
+    pub(super) origin: String,
+    pub(super) work: Work,
+    pub(super) call: Call,
+}
+
+#[derive(Debug)]
+pub(super) enum Call {
+    List {
+        from: u64,
+        is_partial: bool,
+        may_be_new: bool,
+    },
+    Log(File, Vec<Bytes>, Dates),
+    Full(File),
+    /// Reads back and seals a file that an earlier task may have stored.
+    Seal(File),
+    Read(File),
+    Prune {
+        oldest: File,
+        damaged: Vec<File>,
+        /// Whether the writers of the files had a longer retention.
+        is_early: bool,
+    },
+    Leave,
+}
+
+/// Turns times of the monotonic clock into those of a history.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dates {
+    /// One moment on the monotonic clock and on the wall clock.
+    pub(super) now: [u64; 2],
+    /// The times of the files before and after.
+    pub(super) bounds: [u64; 2],
+}
+
+impl Dates {
+    pub(super) const fn clock(self, applied_at: u64) -> u64 {
+        self.now[1].saturating_add(applied_at).saturating_sub(self.now[0])
+    }
+
+    pub(super) fn of(self, applied_at: u64) -> u64 {
+        self.clock(applied_at).min(self.bounds[1]).max(self.bounds[0])
+    }
+}
+
+/// The result of a task.
+#[derive(Debug)]
+pub struct Done {
+    pub(super) history: History,
+    pub(super) work: Work,
+    pub(super) outcome: Result<Outcome, Error>,
+}
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Listed {
+        files: (u64, Vec<File>),
+        is_partial: bool,
+    },
+    Sealed(File),
+    /// The store may have the file, so that another upload would pile them up.
+    Unsealed(File, Error),
+    /// The store has not got the file after all, or there is nothing to learn.
+    Nothing,
+    /// Another cluster has its past in this history.
+    Shared,
+    Read(File, Result<[u64; 2], Error>),
+    Pruned {
+        until: u64,
+        files: usize,
+    },
+}
+
+impl Task {
+    /// Calls the store.
+    pub fn run(self) -> Done {
+        self.run_with(&mut |_| Err(io::Error::other("a full backup needs Task::run_with")))
+    }
+
+    /// Calls the store for [`Keeper::freeze`](super::Keeper::freeze), with the frozen state.
+    pub fn run_with(self, state: Content<'_>) -> Done {
+        Done { outcome: self.call(state), history: self.history, work: self.work }
+    }
+
+    fn call(&self, state: Content<'_>) -> Result<Outcome, Error> {
+        let history = &self.history;
+        match &self.call {
+            &Call::List { from, is_partial, may_be_new } => {
+                let files = history.files(from)?;
+                if files.1.is_empty() && !may_be_new {
+                    history.must_be_reachable()?;
+                }
+                Ok(Outcome::Listed { files, is_partial })
+            }
+            Call::Log(file, parts, dates) => self.upload(*file, &mut |out| {
+                let parts = parts.iter().map(|part| {
+                    let mut part = part.to_vec();
+                    Record::redate(&mut part, |applied_at| dates.of(applied_at));
+                    part
+                });
+                let records = std::iter::once(Record::of_link(file.link)).chain(parts);
+                write_log(out, &history.path(&file.piece), records)
+            }),
+            Call::Full(file) => self.upload(*file, state),
+            Call::Seal(file) => match self.seal(*file) {
+                Err(error) if error.kind() == Some(ErrorKind::NotFound) => Ok(Outcome::Nothing),
+                result => result,
+            },
+            Call::Read(file) => Ok(Outcome::Read(*file, history.examine(file))),
+            Call::Leave => history.mark_shared(&self.origin).map(|()| Outcome::Nothing),
+            Call::Prune { is_early: true, .. } if history.is_shared()? => Ok(Outcome::Shared),
+            Call::Prune { oldest, damaged, .. } => self.prune(oldest, damaged),
+        }
+    }
+
+    fn upload(&self, mut file: File, content: Content<'_>) -> Result<Outcome, Error> {
+        let (stored, result) = self.history.upload(&file.piece, content);
+        (file.piece.bytes, file.seal) = (stored[1], file.seal.map(|it| Seal { stored, ..it }));
+        match result {
+            Ok(()) => self.seal(file),
+            Err(error) if file.piece.bytes == 0 => Err(error),
+            Err(error) => Ok(Outcome::Unsealed(file, error)),
+        }
+    }
+
+    fn seal(&self, file: File) -> Result<Outcome, Error> {
+        let read = self.history.read_back(&file.piece, file.seal.unwrap_or_default().stored);
+        match read.and_then(|()| self.history.write_seal(&file, &self.origin)) {
+            Ok(()) => Ok(Outcome::Sealed(file)),
+            Err(error) if is_lost(&error) => Err(error),
+            Err(error) => Ok(Outcome::Unsealed(file, error)),
+        }
+    }
+
+    /// Deletes what is older than a full backup, which it reads first, because all later points
+    /// may then depend on it.
+    fn prune(&self, oldest: &File, damaged: &[File]) -> Result<Outcome, Error> {
+        match self.history.measure(&oldest.piece) {
+            Ok(read) if oldest.seal.is_none_or(|seal| seal.stored == read) => {}
+            read => return Ok(Outcome::Read(*oldest, read)),
+        }
+        let (files, until) = (self.history.files(0)?.1, oldest.index());
+        let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
+        let unneeded = chains.unneeded_from(until);
+        self.history.delete(&unneeded).map(|()| Outcome::Pruned { until, files: unneeded.len() })
+    }
+}
+
+/// Whether the store has said that a file is absent or damaged.
+pub(super) fn is_lost(error: &Error) -> bool {
+    matches!(error.kind(), Some(ErrorKind::NotFound | ErrorKind::InvalidData))
+}

@@ -1,0 +1,165 @@
+//! When a keeper writes which file, and with which times.
+
+use super::facts::millis;
+use super::lane::Work;
+use super::task::{Call, Dates};
+use super::{Facts, Keeper, Task};
+use crate::piece::PIECE_BYTES;
+use crate::seal::{File, Seal};
+use crate::tail::Mark;
+use crate::{Cause, Position, Retention};
+
+/// Why a full backup is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Due {
+    Because(Cause),
+    /// The newest one is gone, damaged or for other keys.
+    Unusable,
+    /// A restore would need files of version 0.2, whose keys and checksums no member knows.
+    Unsealed,
+}
+
+/// A full backup is due once the commands after the last one exceed this, and twice the state.
+const LOG_BYTES_MIN: u64 = 1 << 30;
+
+/// A file that cannot be read back for this long is uploaded anew.
+const UNSEALED_MILLIS_MAX: u64 = 3_600_000;
+
+impl Keeper {
+    pub(super) fn full_due(&self, facts: &Facts) -> Option<Due> {
+        let view = &self.view;
+        let (Some(newest), Some((full, logs))) = (view.fulls().next_back(), view.way.split_first())
+        else {
+            return Some(if self.is_beginning {
+                Due::Because(Cause::First)
+            } else {
+                Due::Unusable
+            });
+        };
+        let is_good = |index| view.fulls().any(|it| it.file.index() == index && view.is_good(it));
+        // The difference counts in both directions, because a clock may have been set back.
+        let age = facts.time(full.clock()).abs_diff(full.clock());
+        let log_bytes: u64 = logs.iter().map(|log| log.piece.bytes).sum();
+        let leads = self.leads.is_some();
+        Some(if leads && !self.tail.reaches(logs.last().unwrap_or(full).index()) {
+            Due::Because(Cause::Gap)
+        } else if leads && view.way.iter().any(|file| file.seal.is_none()) {
+            Due::Unsealed
+        } else if leads && (view.is_marred || !is_good(newest.file.index())) {
+            Due::Unusable
+        } else if log_bytes > LOG_BYTES_MIN.max(facts.state_bytes.saturating_mul(2)) {
+            Due::Because(Cause::Log)
+        } else {
+            self.tail.first_write_after(full.piece.end)?;
+            (age >= millis(self.schedule.interval)).then_some(Due::Because(Cause::Interval))?
+        })
+    }
+
+    pub(super) fn wants_full(&mut self) -> bool {
+        if self.due.is_none() {
+            self.lanes[Work::Full].forgive();
+        }
+        let can_wait = self.stops_after.is_some()
+            && self.view.way.last().is_some_and(|end| self.tail.reaches(end.index()));
+        self.due.is_some() && !can_wait && self.lanes[Work::List].failure.is_none()
+    }
+
+    /// The task for [`Job::Freeze`](super::Job::Freeze); `None` if it is no longer wanted. The
+    /// caller is between two entries.
+    pub fn freeze(&mut self, facts: &Facts) -> Option<Task> {
+        self.observe(facts);
+        (self.lanes[Work::Full].is_busy && self.view.planned.is_none()).then_some(())?;
+        let mark =
+            self.tail.mark_at(u64::MAX).filter(|mark| mark.hash != 0 && self.leads.is_some());
+        let file = mark.and_then(|Mark { at, hash }| {
+            let mark = Mark { at: Position { millis: facts.now, ..at }, hash };
+            let mut file = self.name(None, mark, self.dates(at.index, facts))?;
+            let known_for = self.view.fulls().map(|it| facts.since(it.seen_at)).min().unwrap_or(0);
+            let newest = self.view.fulls().next_back().map_or(0, |it| it.file.index());
+            file.seal.as_mut()?.waited = [newest, known_for];
+            let Retention { count, age } = self.schedule.retention;
+            file.seal.as_mut()?.kept = [count as u64, millis(age)];
+            Some(file)
+        });
+        (self.view.planned, self.lanes[Work::Full].is_busy) = (file, file.is_some());
+        self.view.assess();
+        self.task(Work::Full, Call::Full(file?), facts)
+    }
+
+    /// The oldest file that this member can continue, and has commands for.
+    pub(super) fn log_end(&self) -> Option<File> {
+        let (view, last) = (&self.view, self.tail.last_index());
+        // A follower may have other keys than the leader. Those of version 0.2 are unknown.
+        let has_keys = view.files().next_back().is_some_and(|newest| view.has_keys(newest));
+        let own = view
+            .way
+            .last()
+            .filter(|it| has_keys && (it.seal.is_some() || !it.piece.is_encrypted))
+            .map(std::slice::from_ref);
+        let ends = if self.leads.is_some() { &view.loose_ends[..] } else { own? };
+        let is_open =
+            |index| (self.pruning.until..last).contains(&index) && self.tail.reaches(index);
+        ends.iter().find(|end| is_open(end.index())).copied()
+    }
+
+    pub(super) fn log(&mut self, facts: &Facts) -> Option<Call> {
+        if let Some(call) = self.seal_again(Work::Log, facts) {
+            return Some(call);
+        }
+        let Some(end) = self.log_end() else {
+            self.lanes[Work::Log].forgive();
+            return None;
+        };
+        let (view, after, lane) = (&self.view, end.index(), &self.lanes[Work::Log]);
+        let later = view.files().chain(&view.planned).filter(|file| file.index() > after);
+        let is_urgent = later.clone().next().is_some()
+            || lane.failure.is_some()
+            || self.stops_after > Some(after)
+            || self.tail.bytes_after(after) >= PIECE_BYTES;
+        let is_due = self.tail.first_write_after(end.piece.end).is_some()
+            && facts.since(lane.began_at) >= millis(self.schedule.log_interval);
+        (is_urgent || is_due).then_some(())?;
+        // The file ends where another one begins or ends, so that the chain can go on there.
+        let stops =
+            later.clone().flat_map(|file| file.piece.after.into_iter().chain([file.index()]));
+        let mut stops: Vec<u64> = stops.filter(|stop| *stop > after).chain([u64::MAX]).collect();
+        stops.sort_unstable();
+        let (parts, [from, to]) =
+            stops.iter().find_map(|until| self.tail.between(after, *until))?;
+        let mut dates = self.dates(after, facts);
+        let times = later.filter(|file| file.index() >= to.at.index).map(|it| it.piece.end.millis);
+        dates.bounds[1] = times.min().unwrap_or(u64::MAX);
+        let mut file = self.name(Some(after), to, dates)?;
+        file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
+        Some(Call::Log(file, parts, dates))
+    }
+
+    pub(super) fn seal_again(&mut self, work: Work, facts: &Facts) -> Option<Call> {
+        let unsealed = &mut self.lanes[work].unsealed;
+        unsealed.take_if(|(_, since)| facts.since(*since) > UNSEALED_MILLIS_MAX);
+        unsealed.map(|(file, _)| Call::Seal(file))
+    }
+
+    /// The times for a file after this entry, which are never before those of earlier files.
+    fn dates(&self, after: u64, facts: &Facts) -> Dates {
+        let earlier = self.view.files().chain(&self.view.planned).filter(|it| it.index() <= after);
+        let newest = earlier.map(|file| file.piece.end.millis).max().unwrap_or(0);
+        Dates { now: [facts.now, facts.time(newest)], bounds: [newest, u64::MAX] }
+    }
+
+    /// Names a new file. A restore prefers it to others with its entries. It replaces only a lost
+    /// log for the same keys, and not after a failure, because some stores replace nothing.
+    fn name(&self, after: Option<u64>, Mark { at, hash }: Mark, dates: Dates) -> Option<File> {
+        let (view, may_replace) =
+            (&self.view, after.is_some() && self.lanes[Work::Log].failures == 0);
+        let same = view.files().filter(|it| (it.piece.after, it.index()) == (after, at.index));
+        let is_replaced =
+            |it: &File| may_replace && it.seal.is_some() && view.has_keys(it) && view.is_lost(it);
+        let times = same.map(|it| it.piece.end.millis.saturating_add((!is_replaced(it)).into()));
+        let millis = times.fold(dates.of(at.millis), u64::max);
+        let piece = self.history.as_ref()?.piece(after, Position { millis, check: 0, ..at });
+        let raised = dates.of(at.millis).saturating_sub(dates.clock(at.millis));
+        let seal = Seal { keys: self.view.keys.0, check: at.check, raised, ..Seal::default() };
+        Some(File { piece, link: [0, hash], seal: Some(seal), is_missing: false })
+    }
+}

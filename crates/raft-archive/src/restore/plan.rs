@@ -1,0 +1,82 @@
+//! Which files a restore reads.
+
+use super::Target;
+use crate::chain::Chains;
+use crate::seal::File;
+use crate::{Error, Position};
+
+/// Clocks that differ by less than this count as equal.
+pub(crate) const SKEW_MILLIS_MAX: u64 = 2000;
+
+impl Target {
+    /// Whether a position is after the target.
+    pub(super) const fn is_before(self, at: Position) -> bool {
+        match self {
+            Self::Newest => false,
+            Self::Revision(revision) => revision < at.revision,
+            Self::Time(millis) => millis < at.millis,
+        }
+    }
+
+    /// Whether no entry after this position is needed.
+    pub(super) fn is_reached_by(self, at: Position) -> bool {
+        self.is_before(at) || self == Self::Revision(at.revision)
+    }
+}
+
+/// The numbers of the files that lead to the target, in a history that ends with the entry `end`.
+pub(super) fn way_to(
+    target: Target,
+    files: &[File],
+    end: u64,
+    unusable: &[String],
+) -> Result<Vec<usize>, Error> {
+    let is_late = |file: &File| target.is_reached_by(file.piece.end);
+    let chains = Chains::new(files, |file| !(file.is_missing || file.is_full() && is_late(file)));
+    let has_target = |number: &usize| {
+        chains.back_from(*number).take(2).map(|it| is_late(&files[it])).eq([true, false])
+    };
+    let newest = chains.reached().next_back();
+    // The way to the newest file comes first, because a second writer may have left another.
+    let trunk = newest.into_iter().flat_map(|(number, _)| chains.back_from(number));
+    let by_log = trunk.filter(has_target).last();
+    let by_log = by_log.or_else(|| chains.reached().map(|(number, _)| number).find(has_target));
+    let is_same = |file: &File| {
+        file.is_full() && !file.is_missing && target == Target::Revision(file.piece.end.revision)
+    };
+    let last = match (by_log.or_else(|| files.iter().position(is_same)), newest) {
+        (Some(number), _) => number,
+        (None, Some((number, file))) if file.index() == end => number,
+        (None, Some((_, file))) => {
+            let later = files.iter().filter(|it| !it.is_missing);
+            let starts = later.map(|it| it.piece.after.unwrap_or_else(|| it.index()));
+            let last = starts.filter(|start| *start > file.index()).min().unwrap_or(end);
+            return Err(Error::Gap { before: file.piece.end, last, unusable: unusable.to_vec() });
+        }
+        (None, None) => return Err(Error::Unusable(unusable.to_vec())),
+    };
+    let mut way: Vec<usize> = chains.back_from(last).collect();
+    way.reverse();
+    Ok(way)
+}
+
+/// Refuses the position that was found for a time in the file `used`, if another clock says
+/// otherwise.
+pub(super) fn must_be_unambiguous(
+    files: &[File],
+    millis: u64,
+    at: Position,
+    used: &File,
+) -> Result<(), Error> {
+    let is_before = |file: &File, millis| file.clock().saturating_add(SKEW_MILLIS_MAX) < millis;
+    let (earlier, later) = files.split_at(files.partition_point(|file| file.index() <= at.index));
+    let by_later = later.iter().rfind(|file| is_before(file, millis));
+    // If a clock that was behind has dated the last commands, they may be of any later time.
+    let is_raised = is_before(used, used.piece.end.millis);
+    let mut earlier = earlier.iter().filter(|file| file.piece.end.revision < at.revision);
+    let by_earlier =
+        earlier.rfind(|it| (is_raised || it.is_unchained()) && is_before(used, it.clock()));
+    let mut others = by_later.into_iter().chain(by_earlier).map(|file| file.piece.end.revision);
+    let other = others.find(|revision| *revision != at.revision);
+    other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other])))
+}

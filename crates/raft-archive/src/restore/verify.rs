@@ -1,0 +1,63 @@
+//! The drill: a restore, and the proof that a replay leads to the state that the cluster had.
+
+use super::{Replay, Replayed, Run, Target, patiently};
+use crate::chain::agree;
+use crate::{Error, History, Identities, Position};
+
+/// The result of a drill.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Verified {
+    /// What a restore gives.
+    pub replayed: Replayed,
+    /// Whether that restore met a file that is absent or damaged.
+    pub has_damage: bool,
+    /// Whether the chain hash was compared after each file. Version 0.2 records none.
+    pub is_chained: bool,
+    /// The full backup of the restore and its digest, if older files replay to that very state.
+    pub compared: Option<(Position, u64)>,
+}
+
+impl History {
+    /// Restores a point. Then it replays older files up to the full backup that it began with, and
+    /// compares the [digests](Replay::digest). `state` is left at any point.
+    pub fn verify(
+        &self,
+        target: Target,
+        keys: &Identities,
+        state: &mut dyn Replay,
+    ) -> Result<Verified, Error> {
+        let files = patiently(state, |_| self.files(0))?.1;
+        let mut run = Run { wants_digest: true, ..Run::new(self, target, keys, files) };
+        let replayed = run.restore(state)?;
+        let Run { mut files, has_damage, is_chained, loaded, .. } = run;
+        let mut verified = Verified { replayed, has_damage, is_chained, compared: None };
+        let Some((full, Some(recorded))) = loaded else { return Ok(verified) };
+        let index = full.index();
+        files.retain(|file| {
+            file.index() < index
+                || file.index() == index && !file.is_full() && agree(file.link[1], full.link[1])
+        });
+        let mut older = Run::new(self, Target::Newest, keys, files);
+        let result = older.replay_all(index, state);
+        let notes =
+            older.unusable.iter().map(|cause| format!("{cause}; only older points need it"));
+        verified.replayed.unusable.extend(notes);
+        match result {
+            Ok(_) if state.digest() == Some(recorded) => {
+                verified.compared = Some((full.piece.end, recorded));
+            }
+            Ok(_) => {
+                let cause = "the log up to it leads to another state than this full backup has";
+                return Err(Error::Replay {
+                    path: self.path(&full.piece),
+                    index,
+                    cause: cause.into(),
+                });
+            }
+            Err(Error::Gap { .. } | Error::Unusable(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(verified)
+    }
+}

@@ -1,0 +1,167 @@
+//! `Seal`: what a writer says of a file that it has read back. It is the name of a second, small
+//! file, so that a member learns it from a list and without a private key.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use crate::{Piece, Position};
+
+pub(crate) const SEAL_FOLDER: &str = "seal";
+
+/// The file among the seals by which a cluster says that it has left the history to another.
+pub(crate) const SHARED: &str = "shared";
+
+/// A file of a history, as the lists of the store show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct File {
+    pub(crate) piece: Piece,
+    /// The chain hashes before and after its commands; zero if unknown.
+    pub(crate) link: [u64; 2],
+    pub(crate) seal: Option<Seal>,
+    /// Whether only its seal is left.
+    pub(crate) is_missing: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seal {
+    /// The fingerprint of the recipients.
+    pub(crate) keys: u64,
+    /// The checksum and the number of the stored bytes.
+    pub(crate) stored: [u64; 2],
+    /// The checksum of the last command, for a member that lacks the chain hash.
+    pub(crate) check: u32,
+    /// The milliseconds by which the time in the name is ahead of the writer's clock.
+    pub(crate) raised: u64,
+    /// The writer of a full backup had known those up to this entry for so many milliseconds.
+    pub(crate) waited: [u64; 2],
+    /// The retention of that writer: its count, and its age in milliseconds.
+    pub(crate) kept: [u64; 2],
+}
+
+/// Sorts files by their last entry. Among equals, the best one to restore from comes last.
+pub(crate) type Key = (u64, bool, bool, u64, Option<u64>, i64, bool, Option<[u64; 2]>);
+
+impl File {
+    pub(crate) const fn unsealed(piece: Piece) -> Self {
+        Self { piece, link: [0; 2], seal: None, is_missing: false }
+    }
+
+    pub(crate) const fn index(&self) -> u64 {
+        self.piece.end.index
+    }
+
+    pub(crate) const fn is_full(&self) -> bool {
+        self.piece.after.is_none()
+    }
+
+    /// Whether its name shows that it is of version 0.2, which joins files by their indexes.
+    pub(crate) const fn is_unchained(&self) -> bool {
+        self.piece.end.check != 0
+    }
+
+    /// Whether it is there, with a size that can be right.
+    pub(crate) fn looks_whole(&self) -> bool {
+        let bytes = self.piece.bytes;
+        !self.is_missing && self.seal.map_or(bytes > 0, |seal| seal.stored[1] == bytes)
+    }
+
+    /// The time of its end by the clock of its writer.
+    pub(crate) fn clock(&self) -> u64 {
+        self.piece.end.millis.saturating_sub(self.seal.map_or(0, |seal| seal.raised))
+    }
+
+    /// Whether two files have one name. A file that was written anew has a seal for each version.
+    pub(crate) fn has_name_of(&self, other: &Self) -> bool {
+        Piece { bytes: other.piece.bytes, ..self.piece } == other.piece
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        let Piece { after, end, is_encrypted, .. } = self.piece;
+        let (stored, is_full) = (self.seal.map(|seal| seal.stored), self.is_full());
+        (
+            end.index,
+            stored.is_some(),
+            is_full,
+            end.millis,
+            after,
+            end.revision,
+            is_encrypted,
+            stored,
+        )
+    }
+
+    /// The path of its seal below the history. Those of full backups sort last, so that a list
+    /// from any entry on has them all. The rest is packed, because some stores take only short names.
+    pub(crate) fn seal_path(&self) -> Option<String> {
+        let Seal { keys, stored, check, raised, waited, kept } = self.seal?;
+        let Piece { after, end, is_encrypted, .. } = self.piece;
+        let name =
+            [end.revision.cast_unsigned(), end.millis, after.unwrap_or(0), is_encrypted.into()];
+        let mut bytes = Vec::new();
+        for mut number in
+            [&name[..], &self.link, &stored, &[keys, check.into(), raised], &waited, &kept].concat()
+        {
+            while number >= 0x80 {
+                bytes.push(number.to_le_bytes()[0] | 0x80);
+                number >>= 7;
+            }
+            bytes.push(number.to_le_bytes()[0]);
+        }
+        let kind = if self.is_full() { "f" } else { "" };
+        Some(format!("{SEAL_FOLDER}/{kind}{:020}-{}", end.index, URL_SAFE_NO_PAD.encode(bytes)))
+    }
+
+    /// Reads the name of a seal; `None` for a file of another program.
+    pub(crate) fn of_seal(name: &str) -> Option<Self> {
+        let (index, packed) = name.strip_prefix('f').unwrap_or(name).split_once('-')?;
+        let number =
+            |bytes: &[u8]| bytes.iter().rfold(0, |high, low| (high << 7) + u64::from(low & 0x7f));
+        let bytes = URL_SAFE_NO_PAD.decode(packed).ok()?;
+        let numbers: Vec<u64> = bytes.split_inclusive(|byte| *byte < 0x80).map(number).collect();
+        let (&[revision, millis, after, encrypted], rest) = numbers.split_first_chunk()?;
+        let [from, to, sum, bytes, keys, check, raised, known, waited, kept @ ..]: [u64; 11] =
+            rest.try_into().ok()?;
+        let end = Position {
+            index: index.parse().ok()?,
+            revision: revision.cast_signed(),
+            millis,
+            check: 0,
+        };
+        let (after, check) = ((!name.starts_with('f')).then_some(after), check.try_into().ok()?);
+        let piece = Piece { after, end, is_encrypted: encrypted == 1, bytes: 0 };
+        let seal =
+            Seal { keys, stored: [sum, bytes], check, raised, waited: [known, waited], kept };
+        Some(Self { piece, link: [from, to], seal: Some(seal), is_missing: true })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Names are in the stores of users, so they must not change.
+    #[test]
+    fn the_name_of_a_seal_has_an_index_and_fifteen_numbers() {
+        for (kind, after, path) in [
+            ("", 30, "log/00000000000000000042-r7-t128-c00000000-a30.log.age"),
+            ("f", 0, "full/00000000000000000042-r7-t128-c00000000.backup.age"),
+        ] {
+            let packed =
+                URL_SAFE_NO_PAD.encode([7, 0x80, 1, after, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+            let name = format!("{kind}00000000000000000042-{packed}");
+            let file = File::of_seal(&name).unwrap();
+            let seal = Seal {
+                stored: [3, 4],
+                keys: 5,
+                check: 6,
+                raised: 7,
+                waited: [8, 9],
+                kept: [10, 11],
+            };
+            assert_eq!((file.link, file.seal, file.clock()), ([1, 2], Some(seal), 121));
+            assert_eq!(file.piece.path(), path);
+            assert_eq!(file.seal_path(), Some(format!("seal/{name}")));
+            assert_eq!(File::of_seal(&format!("{name}.copy")), None);
+        }
+    }
+}
