@@ -1,0 +1,9 @@
+//! Keepers with a store in memory and a clock of their own.
+
+#![cfg(test)]
+
+mod harness;
+mod pruning;
+mod reports;
+mod restores;
+mod uploads;

@@ -1,0 +1,120 @@
+//! What is deleted, and what no clock, member or clone can delete.
+
+use std::io::ErrorKind;
+
+use raft_archive::{Peer, Retention, Target, Work};
+
+use crate::harness::{Member, assert_has, keep};
+
+/// A leader that has taken a full backup after each letter, ten seconds apart.
+fn leader(letters: &str, retention: Retention) -> Member {
+    let mut member = Member::new(10, retention);
+    member.write(letters, 10);
+    member
+}
+
+#[test]
+fn the_retention_keeps_a_count_or_an_age() {
+    for (count, age, oldest) in
+        [(2, 0, 3), (0, 20, 1), (0, 19, 2), (0, 0, 0), (1, 60, 4), (9, 5, 3)]
+    {
+        let member = leader("abcd", keep(count, age));
+        assert_eq!(member.fulls(), Vec::from_iter(oldest..=4), "{count} {age}");
+        assert_eq!(member.store.paths("").len(), 4 * member.fulls().len() - 2);
+    }
+    let mut member = leader("a", keep(1, 0));
+    member.pass(60);
+    assert_eq!(member.said(), "this history had none | the interval has passed | pruned 2");
+}
+
+#[test]
+fn a_clock_that_is_ahead_deletes_nothing() {
+    let mut member = leader("ab", keep(0, 100)).copy(true);
+    member.facts.clock += 345_600_000;
+    member.write("c", 30);
+    assert_eq!(member.fulls(), [0, 1, 2, 3]);
+}
+
+#[test]
+fn the_age_of_a_backup_outlasts_a_restart() {
+    let mut member = leader("abcd", keep(0, 45)).copy(true);
+    member.pass(26);
+    assert_eq!(member.fulls(), [2, 3, 4]);
+}
+
+#[test]
+fn the_longest_retention_of_the_members_counts_and_silence_is_no_consent() {
+    let mut member = Member::new(10, keep(1, 0));
+    let peer = |retention| Some(Peer::new(member.facts.clock, 0, retention));
+    let (without, with) = (peer(None), peer(Some(keep(2, 0))));
+    for (peers, letter, kept) in
+        [([None, without], "ab", 3), ([None, with], "c", 2), ([without; 2], "d", 1)]
+    {
+        member.facts.peers = peers.to_vec();
+        member.write(letter, 10);
+        assert_eq!(member.fulls().len(), kept);
+    }
+}
+
+#[test]
+fn a_full_store_is_pruned_by_a_shorter_retention() {
+    let mut member = leader("abc", keep(9, 0));
+    member.store.fail("put", ErrorKind::StorageFull);
+    member.schedule.retention = keep(2, 0);
+    member = member.copy(true);
+    member.write("d", 30);
+    member.pass(19);
+    assert_eq!(member.fulls().len(), 4);
+    member.pass(1);
+    assert_eq!(member.fulls(), [2, 3]);
+}
+
+#[test]
+fn a_clone_with_a_shorter_retention_deletes_nothing_that_the_original_keeps() {
+    let mut original = leader("abc", keep(5, 0));
+    original.schedule.retention = keep(1, 0);
+    let mut clone = original.copy(true);
+    clone.write("x", 60);
+    original.pass(15);
+    clone.write("y", 60);
+    assert_eq!(clone.fulls(), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn the_files_before_a_damaged_full_backup_stay() {
+    let mut member = leader("a", keep(2, 0));
+    member.store.rot("/full/", 1);
+    member.write("b", 10);
+    member.pass(5);
+    assert_eq!(member.restore(Target::Revision(1)), "a");
+}
+
+#[test]
+fn a_pruning_that_fails_or_hangs_is_reported_and_repeated() {
+    let mut member = leader("", keep(1, 0));
+    member.store.fail("delete", ErrorKind::PermissionDenied);
+    member.write("a", 10);
+    assert_has(&member.report().failure.unwrap(), "cannot prune");
+    member.store.heal();
+    member.pass(1);
+    member.holds = Some(Work::Prune);
+    member.write("b", 10);
+    member.pass(630);
+    assert_eq!((member.fulls(), member.report().failure), (vec![1, 2], None));
+    member.pass(1);
+    assert_has(&member.report().failure.unwrap(), "has not answered");
+}
+
+#[test]
+fn a_store_that_goes_back_behind_a_pruning_is_continued() {
+    let mut member = Member::new(3600, keep(1, 0));
+    member.write("a", 3);
+    let older = member.store.files.lock().clone();
+    member.store.lose("/full/");
+    member.write("b", 3);
+    member.pass(15);
+    assert_has(&member.said(), "pruned");
+    *member.store.files.lock() = older;
+    member.write("c", 16);
+    assert_eq!(member.restore(Target::Newest), "abc");
+}

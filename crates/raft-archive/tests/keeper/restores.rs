@@ -1,0 +1,139 @@
+//! Restores after clones and wrong clocks, and the drill.
+
+use std::io::ErrorKind;
+
+use raft_archive::{Error, Identities, Peer, Target, Verified};
+
+use crate::harness::{Member, NAME, START, Text, assert_has, keep};
+
+const fn second(number: u64) -> Target {
+    Target::Time(START + 1000 * number)
+}
+
+fn verify(member: &Member) -> Result<Verified, Error> {
+    member.history().verify(Target::Newest, &Identities::default(), &mut Text::new())
+}
+
+#[test]
+fn the_files_of_a_clone_never_join_those_of_the_original() {
+    for lost in ["none", "/seal/"] {
+        let mut original = Member::with("a");
+        let mut clone = original.copy(true);
+        clone.write("x", 4);
+        original.write("bc", 3);
+        original.store.lose(lost);
+        assert_eq!(original.restore(Target::Newest), "abc");
+        original.store.lose(&original.store.paths("/log/")[1]);
+        assert_has(&original.restore(Target::Newest), "have a gap");
+    }
+}
+
+#[test]
+fn a_cluster_leaves_a_history_that_has_another_past() {
+    for (own, forgets) in [("", false), ("xc", false), ("xcd", false), ("...", true)] {
+        let mut other = Member::with("a");
+        let mut member = other.copy(false);
+        other.write("bc", 3);
+        member.apply(own);
+        if forgets {
+            member.forget();
+        }
+        member.pass(1);
+        assert_has(&member.report().failure.unwrap(), "which this cluster never had");
+        assert_eq!(member.lag(), 4);
+        member.facts.leads = Some(2);
+        member.pass(1);
+        assert_has(&member.said(), NAME);
+        assert_eq!(member.restore(Target::Newest), member.text.letters());
+        assert_eq!(other.restore(Target::Newest), "abc");
+    }
+}
+
+#[test]
+fn one_wrong_clock_of_three_dates_nothing() {
+    for (skew, peers) in
+        [(-7_200_000, 2), (7_200_000, 2), (-7_200_000, 1), (7_200_000, 1), (1001, 2)]
+    {
+        let mut member = Member::with("a");
+        member.facts.peers = vec![Some(Peer::new(START, 0, None)); peers];
+        member.facts.clock = member.facts.clock.saturating_add_signed(skew);
+        member.write("bc", 3);
+        assert_eq!([5, 6, 8, 9].map(|it| member.restore(second(it))), ["a", "ab", "ab", "abc"]);
+    }
+}
+
+#[test]
+fn a_time_that_a_wrong_clock_has_made_ambiguous_is_refused() {
+    let mut member = Member::with("a");
+    member.facts.clock -= 7_200_000;
+    member.write("bc", 3);
+    assert_eq!(member.said().matches("the clock is 7200 s behind").count(), 1);
+    member.facts.clock += 7_200_000;
+    member.write("d", 3);
+    assert_has(&member.restore(second(4)), "revision 3 or about revision 1");
+    assert_has(&member.restore(second(1)), "revision 0 or about revision 3");
+    assert_eq!(member.restore(second(12)), "abcd");
+    let logs = member.history().catalogue().unwrap().logs;
+    assert!(logs.is_sorted_by_key(|log| log.end.millis));
+}
+
+#[test]
+fn the_drill_compares_hashes_and_tells_which_damage_matters() {
+    let mut member = Member::new(5, keep(0, 0));
+    member.write("abc", 3);
+    let whole = verify(&member).unwrap();
+    assert!(whole.is_chained && whole.replayed.is_newest && !whole.has_damage);
+    assert_eq!(whole.compared.unwrap().0.revision, 1);
+    let (fulls, files) = (member.store.paths("/full/"), member.store.files.lock().clone());
+
+    member.store.rot("/log/", 0);
+    let older = verify(&member).unwrap();
+    assert!(!older.has_damage && older.compared.is_none());
+    assert_has(&older.replayed.unusable[0], "only older points");
+
+    member.store.files.lock().clone_from(&files);
+    member.store.rot("/full/", 1);
+    assert!(verify(&member).unwrap().has_damage);
+    member.store.fail(&format!("get {}", &fulls[1][NAME.len() + 1..]), ErrorKind::PermissionDenied);
+    assert!(!verify(&member).unwrap().has_damage);
+    member.store.fail("get log", ErrorKind::PermissionDenied);
+    member.store.count("get");
+    assert!(matches!(verify(&member), Err(Error::Store { .. })));
+    assert_eq!(member.store.count("get"), 3, "a denied call is not repeated");
+    member.store.heal();
+
+    member.store.files.lock().clone_from(&files);
+    member.store.files.lock().insert(fulls[0].clone(), ".#".into());
+    assert_has(&verify(&member).unwrap_err().to_string(), "leads to another state");
+}
+
+#[test]
+fn a_newest_file_that_is_gone_is_named_and_empty_files_are_not_listed() {
+    let member = Member::with("ab");
+    member.store.lose(&member.store.paths("/log/")[1]);
+    let drill = verify(&member).unwrap();
+    assert!(drill.has_damage);
+    assert_has(&drill.replayed.unusable[0], "is missing, which reached revision 2");
+    assert_eq!(member.history().restorable().unwrap().spans()[0].to.revision, 1);
+    member.store.files.lock().values_mut().for_each(Vec::clear);
+    for lost in ["none", "/seal/", "/full/"] {
+        member.store.lose(lost);
+        assert!(member.history().restorable().unwrap().spans().is_empty());
+        assert!(!member.archive().is_empty().unwrap());
+    }
+    member.store.lose("");
+    assert!(member.archive().is_empty().unwrap());
+}
+
+#[test]
+fn a_command_that_was_changed_with_the_checksum_of_its_file_is_refused() {
+    let member = Member::with("a");
+    let path = member.store.paths("/log/").remove(0);
+    let mut bytes = member.store.files.lock()[&path].clone();
+    bytes.splice(bytes.len() - 9.., *b"x");
+    let sum =
+        crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &[path.as_bytes(), &bytes].concat());
+    bytes.extend(sum.to_le_bytes());
+    member.store.files.lock().insert(path, bytes);
+    assert_has(&member.restore(Target::Newest), "another hash than the cluster recorded");
+}

@@ -1,0 +1,142 @@
+//! When files are written, and how often the store is called.
+
+use std::io::ErrorKind;
+
+use raft_archive::{Target, Work};
+
+use crate::harness::{Member, assert_has, keep};
+
+#[test]
+fn commands_wait_for_the_interval_and_idle_ones_for_a_write() {
+    let mut member = Member::with("abcdefghij");
+    member.write("klmnop", 1);
+    member.write(&".".repeat(30), 1);
+    assert_eq!((member.store.count("put log"), member.lag()), (13, 0));
+    assert_eq!((member.store.count("list full"), member.store.count("get full")), (5, 5));
+    assert_eq!(member.history().origin().unwrap().unwrap(), "n1");
+}
+
+#[test]
+fn many_bytes_are_written_at_once_in_bounded_files_and_read_back_slowly() {
+    let mut member = Member::with("a");
+    for (mebibytes, files) in [(7, 1), (10, 3)] {
+        for _ in 0..mebibytes {
+            member.text.push(&vec![b'x'; 1 << 20], member.facts.now);
+        }
+        member.pass(0);
+        assert_eq!(member.store.paths("/log/").len(), files);
+    }
+    member.pass(3);
+    member.store.count("get log");
+    member.pass(60);
+    assert_eq!(member.store.count("get log"), 5);
+}
+
+#[test]
+fn a_slow_store_is_listed_less_often() {
+    let mut member = Member::with("").copy(true);
+    member.holds = Some(Work::List);
+    member.pass(2);
+    member.holds = None;
+    member.store.count("list log");
+    member.pass(19);
+    assert_eq!(member.store.count("list log"), 1);
+    member.pass(1);
+    assert_eq!(member.store.count("list log"), 1);
+}
+
+#[test]
+fn a_file_that_cannot_be_confirmed_is_not_uploaded_again_within_an_hour() {
+    for calls in ["get log", "put seal"] {
+        let mut member = Member::new(9000, keep(0, 0));
+        member.pass(0);
+        member.store.fail(calls, ErrorKind::PermissionDenied);
+        member.write("abcdef", 600);
+        assert_eq!((member.store.count("put log"), member.lag()), (1, 3000));
+        assert_has(&member.report().failure.unwrap(), "permission denied");
+        member.pass(610);
+        assert_eq!(member.store.count("put log"), 1);
+    }
+    let mut member = Member::with("");
+    member.store.fail("confirm log", ErrorKind::TimedOut);
+    member.write("a.", 3);
+    assert_eq!((member.store.count("put log"), member.lag()), (1, 0));
+}
+
+#[test]
+fn a_list_shows_that_an_upload_has_failed_if_no_read_can() {
+    let mut member = Member::with("");
+    member.store.fail("get log", ErrorKind::Other);
+    member.store.fail("put log", ErrorKind::Other);
+    member.write("a", 3);
+    member.pass(17);
+    assert_eq!(member.store.count("put log"), 2);
+}
+
+#[test]
+fn full_backups_that_fail_are_overdue_and_tried_ever_more_rarely() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.pass(0);
+    member.store.fail("put full", ErrorKind::Other);
+    member.write("a", 10);
+    member.pass(70);
+    assert_eq!((member.lag(), member.report().full_overdue.as_secs()), (0, 70));
+    assert_eq!((member.store.count("put full"), member.said().matches("failed").count()), (9, 8));
+    // After an outage of the whole store, the next attempt does not wait.
+    member.store.fail("list", ErrorKind::Other);
+    member.pass(15);
+    member.store.heal();
+    member.pass(4);
+    assert_eq!((member.fulls(), member.report().failure), (vec![0, 1], None));
+}
+
+#[test]
+fn a_start_from_a_snapshot_is_a_gap_only_if_commands_are_lacking() {
+    for (lacking, said) in [("", ""), ("b", "entries after the last one did not reach the store!")]
+    {
+        let mut member = Member::with("a").copy(true);
+        member.apply(lacking);
+        member.forget();
+        member.write("c", 3);
+        assert_eq!(member.said(), said);
+        assert_eq!(member.restore(Target::Newest), format!("a{lacking}c"));
+    }
+}
+
+#[test]
+fn each_member_stores_its_last_writes_when_it_stops_even_without_a_quorum() {
+    for leads in [true, false] {
+        let mut member = Member::with("a").copy(leads);
+        member.holds = Some(Work::Cluster);
+        member.apply("b.");
+        assert_eq!((member.keeper.may_stop(), member.stop()), (None, Some(true)));
+        assert_eq!(member.restore(Target::Newest), "ab");
+    }
+}
+
+#[test]
+fn a_stop_takes_a_full_backup_only_if_the_log_cannot_do() {
+    for (lost, fulls) in [("none", [0]), ("", [1])] {
+        let mut member = Member::new(10, keep(0, 0));
+        member.pass(11);
+        member.apply("a");
+        member.store.lose(lost);
+        assert_eq!((member.stop(), member.fulls()), (Some(true), fulls.to_vec()));
+    }
+}
+
+#[test]
+fn a_stop_waits_for_a_slow_store_and_gives_up_after_three_failures() {
+    for (command, is_whole) in [("b", false), (".", true)] {
+        let mut member = Member::with("a");
+        member.apply(command);
+        member.store.fail("put", ErrorKind::Other);
+        member.holds = Some(Work::Log);
+        assert_eq!(member.stop(), None);
+        member.holds = None;
+        for expected in [None, Some(is_whole)] {
+            member.pass(1);
+            assert_eq!(member.keeper.may_stop(), expected);
+        }
+    }
+}
