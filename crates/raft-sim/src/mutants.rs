@@ -213,4 +213,9 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("H5", "LIVE", "A leader hands over to a preferred member that reaches no quorum."),
     mutant("B1", "EO", "A restore applies the commands twice that two files have."),
     mutant("B2", "DUR", "Backups count as restorable although they have a gap."),
+    mutant("B3", "DUR", "The wall clock alone decides that a backup is old."),
+    mutant("B4", "DUR", "A clock that is behind dates the backups."),
+    mutant("B5", "DUR", "A member remembers its backups, and does not look at them again."),
+    mutant("B6", "DUR", "Files of backups are joined by their indexes alone."),
+    mutant("B7", "DUR", "Only a leader reports the lag of the backups."),
 ];

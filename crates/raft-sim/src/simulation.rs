@@ -252,6 +252,7 @@ impl Simulation {
         }
         failure =
             failure.or_else(|| self.try_each_group(|simulation| simulation.check_clients()).err());
+        failure = failure.or_else(|| self.try_backups().err());
         if let Some(failure) = &mut failure {
             if self.group_count() > 1 {
                 failure.statement = format!("in group {}, {}", self.group.id(), failure.statement);

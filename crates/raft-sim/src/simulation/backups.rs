@@ -1,232 +1,259 @@
-//! Continuous backups in the runs with healing: each replica keeps a tail, and its leaders write to
-//! one store that fails now and then. The code is that of `raft-archive`, which `raftd` uses.
+//! Continuous backups: each run with healing ends with some minutes of the keepers of `raftd`.
 //!
-//! The state that is backed up is a hash of the commands, and its revision is their number. Every
-//! point that the catalogue offers must restore to the committed commands up to there, and all that
-//! a writer calls restorable must be offered.
+//! The run has checked consensus by then, so a cluster here is a committed log. Its members lag,
+//! restart, lead after their term and have flags and clocks of their own. It can be cloned or set
+//! back, and all clusters write to one store.
 
-use std::collections::BTreeMap;
-use std::io::{self, Read};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+mod checks;
+mod log;
+mod member;
+mod store;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raft_archive::{
-    Archive, Content, Error, History, Identities, Recipients, Replay, Retention, Store, Tail,
-    Target, Writer,
-};
-use raft_core::{Checksum, Entries, PayloadKind, Role, Term};
+use raft_archive::Retention;
 
+use self::log::{Command, Log};
+use self::member::{Flags, Member};
+use self::store::{Destination, Sickness};
 use super::Simulation;
-use crate::choice::{Choices, Site, mix};
+use crate::choice::{Choices, Site};
 use crate::oracle::{Check, Failure};
 
-/// The backups of one group.
-#[derive(Debug, Default)]
-pub(crate) struct Backups {
-    files: Files,
-    /// The state after each committed command, with its index.
-    states: Vec<(u64, State)>,
-    replicas: BTreeMap<usize, Replica>,
+const SITE: Site = Site::Snapshot;
+
+/// Times are milliseconds since 1970.
+const START: u64 = 1_800_000_000_000;
+const STEP: u64 = 500;
+const STORM_STEPS: u64 = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Election,
+    CutOff,
+    Crash,
+    Stop,
+    /// A member starts from a snapshot, and keeps few commands.
+    ShortTail,
+    Sickness,
+    /// A member changes between version 0.2 and this one. That version fails the faults below.
+    Version,
+    Clock,
+    Vanish,
+    Rot,
+    Clone,
+    SetBack,
+    Keys,
+    Flags,
 }
 
-#[derive(Debug)]
-struct Replica {
-    /// The process, and the last entry that it has applied.
-    at: (u64, u64),
-    tail: Tail,
-    writer: Option<(Term, Writer)>,
+const FAULTS: [Fault; 14] = [
+    Fault::Election,
+    Fault::CutOff,
+    Fault::Crash,
+    Fault::Stop,
+    Fault::ShortTail,
+    Fault::Sickness,
+    Fault::Version,
+    Fault::Clock,
+    Fault::Vanish,
+    Fault::Rot,
+    Fault::Clone,
+    Fault::SetBack,
+    Fault::Keys,
+    Fault::Flags,
+];
+
+/// What all clusters share.
+struct World {
+    choices: Choices,
+    now: u64,
+    store: Destination,
+    retention: Retention,
+    /// The time between two full backups.
+    interval: Duration,
+    /// The faults that have happened.
+    faults: BTreeSet<Fault>,
+    /// The hash of each state that any cluster has had.
+    states: BTreeSet<u64>,
+    draws: u32,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct State {
-    revision: i64,
-    hash: u64,
-}
-
-/// So small that a short outage of the store leaves a gap.
-const TAIL_BYTES_MAX: usize = 4 << 10;
-
-const RETENTION: Retention = Retention { count: 3, age: Duration::ZERO };
-const INTERVAL: Duration = Duration::from_secs(5);
-
-impl Backups {
-    fn state_at(&self, index: u64) -> State {
-        let passed = self.states.partition_point(|(at, _)| *at <= index);
-        self.states[..passed].last().map(|(_, state)| *state).unwrap_or_default()
-    }
-
-    fn history(&self, faults: Option<&Choices>) -> History {
-        let store = Memory { files: self.files.clone(), faults: faults.cloned() };
-        Archive::new(Arc::new(store), Recipients::default()).history("group")
-    }
-
-    /// Restores one point, and checks that the newest one is at least this entry.
-    fn check(&self, choices: &Choices, written: u64) -> Result<(), String> {
-        let history = self.history(None);
-        let spans = history.catalogue().map_err(|error| error.to_string())?.spans();
-        if !spans.iter().any(|span| span.to.index >= written) {
-            return Err(format!("entry {written} was backed up, but the store has only {spans:?}"));
-        }
-        let span = choices.pick(Site::Snapshot, &spans);
-        let [from, to] = [span.from, span.to].map(|at| at.revision.unsigned_abs());
-        let revision =
-            choices.between(Site::Snapshot, from, to + 1).cast_signed().min(span.to.revision);
-        let mut state = State::default();
-        let restored =
-            history.restore(Target::Revision(revision), &Identities::default(), &mut state);
-        let at = restored.map_err(|error| format!("revision {revision} of {spans:?}: {error}"))?.at;
-        let expected = State { revision, ..self.state_at(at.index) };
-        if state == expected { Ok(()) } else { Err(format!("{at} is {state:?}, not {expected:?}")) }
-    }
+struct Cluster {
+    log: Log,
+    members: Vec<Member>,
+    leader: usize,
+    term: u64,
 }
 
 impl Simulation {
-    /// Passes applied entries to the tail of a replica, and lets a leader write some of the time.
-    pub(super) fn back_up(&mut self, machine: usize, entries: &Entries) -> Check {
-        let (Some(first), Some(last)) = (entries.iter().next(), entries.last()) else {
-            return Ok(());
-        };
-        if self.parameters.healing.is_none() || self.group.oracle.is_forked {
+    pub(super) fn try_backups(&self) -> Check {
+        if self.parameters.healing.is_none() {
             return Ok(());
         }
-        let (life, before) = (self.machines[machine].boot, first.id.index.get() - 1);
-        let (backups, millis) = (&mut self.group.backups, self.now / 1_000_000);
-        let mut state = backups.state_at(before);
-        let kept = backups.replicas.remove(&machine).filter(|replica| replica.at == (life, before));
-        let mut replica = kept.unwrap_or_else(|| {
-            let tail = Tail::new(0, TAIL_BYTES_MAX);
-            tail.reset(state.revision);
-            Replica { at: (life, before), tail, writer: None }
-        });
-        for entry in entries.iter().filter(|entry| entry.payload.kind() == PayloadKind::Command) {
-            let (index, command) = (entry.id.index.get(), entry.payload.bytes());
-            state = state.after(command);
-            replica.tail.push(index, state.revision, millis, command);
-            if backups.states.last().is_none_or(|(last, _)| *last < index) {
-                backups.states.push((index, state));
+        run(&self.choices).map_err(|text| Failure::new("backups", text))
+    }
+}
+
+fn run(choices: &Choices) -> Result<(), String> {
+    let mut faults = FAULTS.to_vec();
+    faults.retain(|fault| {
+        choices.chance(SITE, if *fault == Fault::Election { 800_000 } else { 250_000 })
+    });
+    let is_old = faults.contains(&Fault::Version);
+    faults.retain(|fault| !is_old || *fault <= Fault::Version);
+    let (count, age) = *choices.pick(SITE, &[(0, 25), (4, 0), (3, 20), (1, 0)]);
+    let retention = Retention { count, age: Duration::from_secs(age) };
+    let mut world = World {
+        choices: choices.clone(),
+        now: START,
+        store: Destination::new(choices),
+        retention,
+        faults: is_old.then_some(Fault::Version).into_iter().collect(),
+        states: BTreeSet::from([0]),
+        draws: 0,
+        interval: Duration::from_secs(*choices.pick(SITE, &[8, 8, 3600])),
+    };
+    let flags = vec![Flags { is_old, ..Flags::new(retention) }; *choices.pick(SITE, &[1, 3, 3])];
+    let mut clusters = vec![Cluster::start(Log::new(), &flags, &world)];
+    let rate = *choices.pick(SITE, &[15_000, 40_000, 150_000]);
+    let load = *choices.pick(SITE, &[50_000, 600_000]);
+    let mut storm = || {
+        for _ in 0..STORM_STEPS {
+            if !faults.is_empty()
+                && choices.chance(SITE, rate)
+                && let Some(clone) = clusters[0].suffer(*choices.pick(SITE, &faults), &mut world)
+            {
+                clusters.splice(1.., [clone]);
             }
+            world.step(&mut clusters, load)?;
         }
-        replica.at.1 = last.id.index.get();
-        let result = self.write_backups(machine, &mut replica, state);
-        self.group.backups.replicas.insert(machine, replica);
-        result.map_err(|text| Failure::on_node("backups", self.machines[machine].id, text))
+        world.calm_down(&mut clusters)
+    };
+    storm()
+        .map_err(|text| format!("{text}, after {} ms with {:?}", world.now - START, world.faults))
+}
+
+impl World {
+    fn choose(&self, count: usize) -> usize {
+        usize::try_from(self.choices.choose(SITE, count as u64)).unwrap_or(0)
     }
 
-    fn write_backups(
-        &self,
-        machine: usize,
-        replica: &mut Replica,
-        state: State,
-    ) -> Result<(), String> {
-        let Some(raft) = self.machines[machine].process().map(|it| it.raft.state()) else {
-            return Ok(());
-        };
-        let (term, leads) = (raft.current_term(), matches!(raft.role(), Role::Leader(_)));
-        if !leads && replica.writer.is_none() || !self.choices.chance(Site::Snapshot, 200_000) {
-            return Ok(());
-        }
-        let (backups, applied, millis) = (&self.group.backups, replica.at.1, self.now / 1_000_000);
-        let (history, now) =
-            (backups.history(Some(&self.choices)), replica.tail.position(applied, millis));
-        // This is what a linearizable read proves to a leader.
-        if replica.writer.is_none() && applied == self.group.oracle.committed() as u64 {
-            let tail = replica.tail.clone();
-            match history
-                .recent()
-                .and_then(|it| Writer::resume(history.clone(), &it, tail, (applied, now)))
-            {
-                Ok(writer) => replica.writer = Some((term, writer)),
-                Err(error @ Error::Forked(_)) => return Err(error.to_string()),
-                Err(_) => {}
+    fn has_had(&self, faults: &[Fault]) -> bool {
+        faults.iter().any(|fault| self.faults.contains(fault))
+    }
+
+    /// Lets time pass, in which a client writes with this chance in a million.
+    fn step(&mut self, clusters: &mut [Cluster], load: u64) -> Result<(), String> {
+        self.now += STEP;
+        for cluster in clusters {
+            // Clones often get equal commands, so that the last one does not tell them apart.
+            let writes = [Command::Write(0), Command::Write(1), Command::Write(1), Command::Other];
+            if self.choices.chance(SITE, load) {
+                cluster.log.append(self.choices.pick(SITE, &writes).clone(), self);
+            }
+            if self.now.is_multiple_of(4 * STEP) {
+                cluster.log.append(Command::Tick, self);
+            }
+            (0..cluster.members.len()).try_for_each(|number| cluster.step(number, self))?;
+            if self.now.is_multiple_of(13 * STEP) {
+                self.check_lags(cluster)?;
+                self.check_point(cluster)?;
             }
         }
-        // A writer goes on once more after its term, as its thread does.
-        let Some((since, mut writer)) = replica.writer.take() else { return Ok(()) };
-        if writer.write_log().is_ok()
-            && writer.full_due(millis, INTERVAL, u64::MAX).is_some()
-            && let Ok(full) = history.write_full(now, &mut |out| out.write_all(&state.encode()))
-        {
-            writer.full_written(now);
-            // A store that fails is pruned after the next full backup.
-            _ = history.prune(RETENTION, &full);
-        }
-        if writer.is_restorable() && self.choices.chance(Site::Snapshot, 300_000) {
-            backups.check(&self.choices, writer.written())?;
-        }
-        replica.writer = (leads && since == term).then_some((since, writer));
         Ok(())
     }
-}
 
-impl State {
-    fn after(self, command: &[u8]) -> Self {
-        let hash = mix(self.hash ^ u64::from(Checksum::of(command).get()));
-        Self { revision: self.revision + 1, hash }
-    }
-
-    fn encode(self) -> Vec<u8> {
-        [self.revision.to_le_bytes(), self.hash.to_le_bytes()].concat()
-    }
-}
-
-impl Replay for State {
-    fn load(&mut self, backup: &mut (dyn Read + Send)) -> io::Result<i64> {
-        let (mut revision, mut hash) = ([0; 8], [0; 8]);
-        backup.read_exact(&mut revision).and_then(|()| backup.read_exact(&mut hash))?;
-        *self = Self { revision: i64::from_le_bytes(revision), hash: u64::from_le_bytes(hash) };
-        Ok(self.revision)
-    }
-
-    fn apply(&mut self, command: &[u8], _: Option<i64>) -> Result<i64, String> {
-        *self = self.after(command);
-        Ok(self.revision)
-    }
-}
-
-type Files = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
-
-/// A store whose calls fail before or after their effect.
-#[derive(Debug)]
-struct Memory {
-    files: Files,
-    faults: Option<Choices>,
-}
-
-impl Memory {
-    fn may_fail(&self) -> io::Result<MutexGuard<'_, BTreeMap<String, Vec<u8>>>> {
-        if self.faults.as_ref().is_some_and(|choices| choices.chance(Site::Snapshot, 100_000)) {
-            return Err(io::ErrorKind::TimedOut.into());
+    /// Ends the faults. The backups then have to become whole, and to rest.
+    fn calm_down(&mut self, clusters: &mut [Cluster]) -> Result<(), String> {
+        self.store.fall_sick(Sickness::None);
+        let key = clusters[0].members[0].flags.key;
+        for cluster in &mut *clusters {
+            for member in &mut cluster.members {
+                let flags = Flags { key, skew: member.flags.skew, ..Flags::new(self.retention) };
+                member.cut_off_until = member.cut_off_until.min(self.now);
+                if std::mem::replace(&mut member.flags, flags) != flags {
+                    member.restart(&cluster.log, self);
+                }
+            }
         }
-        Ok(self.files.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut result = Ok(());
+        for _ in 0..30 {
+            let puts = self.store.puts();
+            (0..24).try_for_each(|_| self.step(clusters, 0))?;
+            result = if self.store.puts() == puts {
+                clusters.iter().try_for_each(|cluster| self.check_whole(cluster))
+            } else {
+                Err("an idle cluster keeps writing".to_owned())
+            };
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
     }
 }
 
-impl Store for Memory {
-    fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        content(&mut bytes)?;
-        self.may_fail()?.insert(path.to_owned(), bytes);
-        self.may_fail().map(drop)
+impl Cluster {
+    fn start(log: Log, flags: &[Flags], world: &World) -> Self {
+        let members = flags.iter().map(|flags| Member::start(*flags, &log, world)).collect();
+        Self { log, members, leader: 0, term: 1 }
     }
 
-    fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
-        let bytes = self.may_fail()?.get(path).cloned().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(io::Cursor::new(bytes)))
+    /// Returns the clone, if that is the fault.
+    fn suffer(&mut self, fault: Fault, world: &mut World) -> Option<Self> {
+        world.faults.insert(fault);
+        let (size, choices) = (self.members.len(), world.choices.clone());
+        let number = world.choose(size);
+        let member = &mut self.members[number];
+        match fault {
+            Fault::Election => {
+                (self.leader, self.term) = (number, self.term + 1);
+                self.log.append(Command::Other, world);
+            }
+            Fault::CutOff => member.cut_off_until = world.now + choices.choose(SITE, 15_000),
+            Fault::Stop => member.stop(world.now),
+            Fault::Sickness => world.store.fall_sick(*choices.pick(SITE, &Sickness::ALL)),
+            Fault::Clock => {
+                self.members[0].flags.skew =
+                    *choices.pick(SITE, &[0, -7_200_000, 345_600_000, 9000]);
+            }
+            Fault::Vanish => world.store.lose(),
+            Fault::Rot => world.store.rot(),
+            Fault::Clone | Fault::SetBack => {
+                let flags: Vec<Flags> = self.members.iter().map(|member| member.flags).collect();
+                let log = self.log.without_last(*choices.pick(SITE, &[0, 2, 20]));
+                let copy = Self::start(log, &flags, world);
+                if fault == Fault::Clone {
+                    return Some(copy);
+                }
+                *self = copy;
+            }
+            Fault::Crash | Fault::ShortTail | Fault::Version | Fault::Keys | Fault::Flags => {
+                let flags = &mut member.flags;
+                flags.is_old ^= fault == Fault::Version;
+                flags.key ^= u64::from(fault == Fault::Keys);
+                // The last member keeps the flags that the operator means.
+                flags.has_url ^= fault == Fault::Flags && number == 1;
+                if fault == Fault::Flags && number == 0 && size > 1 {
+                    flags.retention = Retention { count: 1, age: Duration::from_secs(1) };
+                }
+                member.restart(&self.log, world);
+            }
+        }
+        None
     }
+}
 
-    fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>> {
-        let (files, folder) = (self.may_fail()?, format!("{folder}/"));
-        let file = |(path, bytes): (&String, &Vec<u8>)| {
-            Some((path.strip_prefix(&folder)?.to_owned(), bytes.len() as u64))
-        };
-        Ok(files.range(format!("{folder}{from}")..).map_while(file).collect())
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn folders(&self) -> io::Result<Vec<String>> {
-        Ok(Vec::new())
-    }
-
-    fn delete(&self, paths: &[String]) -> io::Result<()> {
-        paths.iter().try_for_each(|path| self.may_fail().map(|mut files| drop(files.remove(path))))
+    #[test]
+    fn keepers_pass_all_checks_under_all_faults() {
+        for seed in 0..300 {
+            assert_eq!(run(&Choices::random(seed)), Ok(()), "seed {seed}");
+        }
     }
 }

@@ -349,7 +349,6 @@ impl Simulation {
             self.group.oracle.check_applied(id, entry)?;
         }
         self.narrate_apply(machine, &apply);
-        self.back_up(machine, apply.entries())?;
         let now = self.machines[machine].clock.at(self.now);
         let process = self.machines[machine].process_mut().expect("an applying process is up");
         let (applied, answers) = process

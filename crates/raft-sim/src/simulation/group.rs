@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use raft_core::{GroupId, NodeId, Ticket};
 
 use super::Simulation;
-use super::backups::Backups;
 use super::clients::{Client, OldRead, Probe};
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
@@ -32,7 +31,6 @@ pub(crate) struct Group {
     pub(crate) election_rules: ElectionRules,
     pub(crate) state_machine_checker: Box<dyn StateMachineChecker>,
     pub(crate) history: History,
-    pub(super) backups: Backups,
     pub(crate) clients: Vec<Client>,
     /// For each ticket, the number of the operation that it is an attempt of.
     pub(crate) attempts: BTreeMap<Ticket, usize>,
@@ -66,7 +64,6 @@ impl Group {
             election_rules,
             state_machine_checker,
             history: History::default(),
-            backups: Backups::default(),
             clients: Vec::new(),
             attempts: BTreeMap::new(),
             operations: 0,

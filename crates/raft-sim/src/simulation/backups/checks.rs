@@ -1,0 +1,199 @@
+//! What backups promise, checked with real restores.
+
+use std::time::Duration;
+
+use raft_archive::{Error, History, Identities, Piece, Target};
+
+use super::log::{Log, State};
+use super::store::Sickness;
+use super::{Cluster, Fault, SITE, START, STEP, World};
+
+/// The faults that change the store behind the back of a member.
+const SILENT: [Fault; 4] = [Fault::Vanish, Fault::Rot, Fault::Clone, Fault::SetBack];
+
+/// The faults after which some writes may never have reached the store.
+const LOSSY: [Fault; 4] = [Fault::ShortTail, Fault::Sickness, Fault::CutOff, Fault::Flags];
+
+/// A member has this long to notice a silent fault.
+const NOTICE_MILLIS: u64 = 30_000;
+
+/// Clocks and steps blur a time by this much.
+const BLUR_MILLIS: u64 = 2500;
+
+fn restore(history: &History, target: Target) -> Result<State, Error> {
+    let mut state = State::new(1 << 20);
+    history.restore(target, &Identities::default(), &mut state).map(|_| state)
+}
+
+impl World {
+    fn history_of(&self, log: &Log, key: Option<u64>) -> History {
+        self.store.history(log.last().history.as_ref().map_or("none", |it| &it.0), key)
+    }
+
+    /// Whether a restore with this key gives a state of this log that includes a revision.
+    fn brings_back(&self, log: &Log, key: u64, revision: i64) -> bool {
+        let history = self.history_of(log, Some(key));
+        let fulls =
+            std::iter::once_with(|| history.catalogue().unwrap_or_default().fulls).flatten();
+        let later = fulls.map(|full| full.end.revision).filter(|later| *later > revision);
+        let mut targets = std::iter::once(revision).chain(later).map(Target::Revision);
+        revision == 0 || targets.any(|it| restore(&history, it).is_ok_and(|it| log.has(&it)))
+    }
+
+    /// All writes that are older than the lag of a member can be restored with its key.
+    pub(super) fn check_lags(&self, cluster: &mut Cluster) -> Result<(), String> {
+        // A leader with a new key prunes the last files for the old one.
+        let (log, is_silent) =
+            (&cluster.log, self.has_had(&SILENT) || self.has_had(&[Fault::Keys]));
+        // Only the reading of all files finds rot.
+        let reading = if self.has_had(&[Fault::Rot]) { STEP * self.store.puts() as u64 } else { 0 };
+        for (number, member) in cluster.members.iter_mut().enumerate() {
+            let Some(keeper) = &member.keeper else { continue };
+            let lag = keeper.report(&member.facts).lag;
+            let safe_at = self.now.saturating_sub(1000 * lag.as_secs() + BLUR_MILLIS);
+            // A member cannot date the writes from before it last was away, except by the files.
+            let is_dated = !self.has_had(&[Fault::Clock, Fault::CutOff, Fault::Sickness])
+                && self.now > member.started_at + 5000;
+            let began =
+                log.last().history.as_ref().filter(|_| is_dated).map_or(u64::MAX, |it| it.1);
+            let known_since = member.started_at.max(member.cut_off_until).min(began);
+            let revision = log.revision_at(safe_at);
+            if safe_at < known_since || self.brings_back(log, member.flags.key, revision) {
+                member.errs_since = None;
+            } else if is_silent && self.store.sickness() == Sickness::Away {
+                // The time to notice a fault begins when the store answers again.
+                member.errs_since = Some(self.now);
+            } else if !is_silent
+                || self.now > *member.errs_since.get_or_insert(self.now) + NOTICE_MILLIS + reading
+            {
+                return Err(format!(
+                    "a lag is too low: member {number} reports {lag:?}, but revision {revision} \
+                     cannot be restored"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A restore gives a state that a cluster had, and none after the time that was asked for.
+    pub(super) fn check_point(&self, cluster: &Cluster) -> Result<(), String> {
+        let log = &cluster.log;
+        let time = self.now - self.choices.choose(SITE, 30_000);
+        let then = log.0.iter().rfind(|entry| entry.committed_at <= time);
+        let Some((name, _)) = then.and_then(|entry| entry.history.as_ref()) else { return Ok(()) };
+        let targets = [Target::Newest, Target::Time(time), Target::Revision(log.revision_at(time))];
+        let (history, target) =
+            (self.store.history(name, None), *self.choices.pick(SITE, &targets));
+        let is_forked = self.has_had(&[Fault::Clone, Fault::SetBack]);
+        let is_dated = !is_forked && (cluster.members.len() > 1 || !self.has_had(&[Fault::Clock]));
+        match restore(&history, target) {
+            Ok(state) if !self.states.contains(&state.hash) => {
+                Err(format!("a restore gives a state that no cluster had, for {target:?}"))
+            }
+            Ok(State { revision, .. })
+                if target == Target::Time(time)
+                    && is_dated
+                    && revision > log.revision_at(time + BLUR_MILLIS) =>
+            {
+                Err(format!("a restore to a time gives a later write: {revision} at {time}"))
+            }
+            Err(error @ Error::Replay { .. }) => Err(error.to_string()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// The oldest revision that the retention keeps.
+    fn oldest_kept(&self, log: &Log) -> i64 {
+        let mut fulls = self.store.fulls_ever(self.history_of(log, None).name());
+        // Version 0.2 counts two full backups of one state as two.
+        fulls.dedup_by(|one, other| one == other && !self.has_had(&[Fault::Version]));
+        let by_count = self.retention.count.checked_sub(1).and_then(|number| fulls.get(number));
+        let by_count =
+            by_count.map_or(0, |it| log.0.get(*it).unwrap_or_else(|| log.last()).revision);
+        let age = Some(1000 * self.retention.age.as_secs()).filter(|age| *age > 0);
+        by_count.max(age.map_or(0, |age| log.revision_at(self.now - age + STEP)))
+    }
+
+    /// No point within the retention was lost by the deletions since the last call.
+    pub(super) fn check_pruning(&self, log: &Log) -> Result<(), String> {
+        let Some(before) = self.store.before_pruning() else { return Ok(()) };
+        let (after, oldest) = (self.history_of(log, None), self.oldest_kept(log));
+        let before = before.history(after.name(), None);
+        for target in [oldest, oldest + 1, log.last().revision].map(Target::Revision) {
+            if let Err(error) = restore(&after, target)
+                && restore(&before, target).is_ok_and(|state| log.has(&state))
+            {
+                return Err(format!("pruning has lost a point that is kept: {target:?}: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A member that stops has stored its writes if it says so, and if nothing is in its way.
+    pub(super) fn check_stop(
+        &self,
+        log: &Log,
+        key: u64,
+        revision: i64,
+        is_whole: bool,
+    ) -> Result<(), String> {
+        let is_easy = !self.has_had(&LOSSY)
+            && !self.has_had(&[Fault::Keys, Fault::Version])
+            && self.now > START + 15_000;
+        if (is_whole || is_easy) && !self.has_had(&SILENT) && !self.brings_back(log, key, revision)
+        {
+            return Err(format!("a member has stopped without revision {revision} in the backups"));
+        }
+        Ok(())
+    }
+
+    /// The backups of a healthy cluster have all writes, and all members say so.
+    pub(super) fn check_whole(&self, Cluster { log, members, .. }: &Cluster) -> Result<(), String> {
+        let mut reports =
+            members.iter().filter_map(|it| Some(it.keeper.as_ref()?.report(&it.facts)));
+        if let Some(report) =
+            reports.find(|it| it.lag + it.full_overdue > Duration::ZERO || it.failure.is_some())
+        {
+            return Err(format!("a member still reports {report:?}"));
+        }
+        let (key, newest, mut state) = (members[0].flags.key, log.last().revision, State::new(0));
+        let drill = self.history_of(log, Some(key)).verify(
+            Target::Newest,
+            &Identities::default(),
+            &mut state,
+        );
+        let drill = drill.map_err(|error| format!("the drill has failed: {error}"))?;
+        if drill.has_damage
+            || drill.replayed.at.revision != newest
+            || !self.brings_back(log, key, newest)
+        {
+            return Err(format!("the backups stay damaged or behind revision {newest}: {drill:?}"));
+        }
+        let history = self.history_of(log, None);
+        let files = history.restorable().map_err(|error| error.to_string())?;
+        let falls = |log: &&Piece| {
+            let earlier =
+                files.fulls.iter().chain(&files.logs).filter(|it| Some(it.end.index) == log.after);
+            log.end.check == 0 && earlier.map(|it| it.end.millis).min() > Some(log.end.millis)
+        };
+        if let Some(file) = files.logs.iter().find(falls) {
+            return Err(format!("the time falls at {}", file.end));
+        }
+        let is_unforked = !self.has_had(&[Fault::Clone, Fault::SetBack]);
+        if is_unforked
+            && log.0.iter().any(|it| it.history.is_some() && it.history != log.last().history)
+        {
+            return Err("the cluster has left its history without a cause".to_owned());
+        }
+        let first = self.store.fulls_ever(history.name()).last().and_then(|it| log.0.get(*it));
+        let oldest = self.oldest_kept(log).max(first.map_or(0, |entry| entry.revision));
+        let mut kept =
+            (oldest..=newest).filter(|_| !self.has_had(&SILENT) && !self.has_had(&LOSSY));
+        kept.try_for_each(|revision| {
+            let restored = restore(&history, Target::Revision(revision));
+            restored
+                .map(drop)
+                .map_err(|it| format!("the retention lacks revision {revision}: {it}"))
+        })
+    }
+}

@@ -1,0 +1,230 @@
+//! A member that runs the jobs of its keeper, as `raftd` does, or the writer of version 0.2.
+
+use std::time::Duration;
+
+use raft_archive::{
+    Done, Error, Facts, History, Job, Keeper, Peer, Retention, Schedule, Task, Work, Writer,
+};
+
+use super::log::{Command, Log, State};
+use super::store::Sickness;
+use super::{Cluster, Fault, SITE, STEP, World};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Flags {
+    pub(super) has_url: bool,
+    pub(super) key: u64,
+    pub(super) retention: Retention,
+    pub(super) is_old: bool,
+    /// The milliseconds by which its clock is ahead.
+    pub(super) skew: i64,
+}
+
+impl Flags {
+    pub(super) const fn new(retention: Retention) -> Self {
+        Self { has_url: true, key: 0, retention, is_old: false, skew: 0 }
+    }
+}
+
+pub(super) struct Member {
+    pub(super) flags: Flags,
+    state: State,
+    applied: usize,
+    pub(super) keeper: Option<Keeper>,
+    pub(super) facts: Facts,
+    writer: Option<Writer>,
+    /// The work that is under way, each with the time of its next step.
+    running: Vec<(u64, Running)>,
+    pub(super) started_at: u64,
+    pub(super) cut_off_until: u64,
+    /// When it began to stop, and at which revision.
+    stops: Option<(u64, i64)>,
+    /// Since when its lag is too low.
+    pub(super) errs_since: Option<u64>,
+}
+
+enum Running {
+    Job(Job),
+    Full(Box<Task>, Vec<u8>),
+    Done(Box<Done>),
+}
+
+impl Member {
+    pub(super) fn start(flags: Flags, log: &Log, world: &World) -> Self {
+        let is_short = world.has_had(&[Fault::ShortTail]);
+        let mut state = State::new(if is_short { 2 << 10 } else { 1 << 20 });
+        let applied = if is_short { log.0.len().saturating_sub(1 + world.choose(8)) } else { 0 };
+        let entry = &log.0[applied];
+        if applied > 0 {
+            let kept = if world.has_had(&[Fault::Version]) { &[][..] } else { &entry.kept };
+            state.install(entry.revision, entry.hash, kept);
+        }
+        let mut schedule = Schedule::new(world.interval, Duration::from_secs(1), flags.retention);
+        schedule.store_key = flags.key;
+        let keeper = Keeper::new(world.store.archive(flags.key), state.tail.clone(), schedule, 0);
+        Self {
+            flags,
+            state,
+            applied,
+            keeper: (flags.has_url && !flags.is_old).then_some(keeper),
+            facts: Facts::default(),
+            writer: None,
+            running: Vec::new(),
+            started_at: world.now,
+            cut_off_until: 0,
+            stops: None,
+            errs_since: None,
+        }
+    }
+
+    pub(super) fn restart(&mut self, log: &Log, world: &World) {
+        *self = Self::start(self.flags, log, world);
+    }
+
+    pub(super) fn stop(&mut self, now: u64) {
+        if let Some(keeper) = self.keeper.as_mut().filter(|_| self.stops.is_none()) {
+            keeper.stop();
+            self.stops = Some((now, self.state.revision));
+        }
+    }
+
+    fn apply(&mut self, log: &Log) {
+        let time = if self.flags.is_old { self.facts.clock } else { self.facts.now };
+        for (index, entry) in log.0.iter().enumerate().skip(self.applied + 1) {
+            let is_kept = !self.flags.is_old || !matches!(entry.command, Command::Seed(_));
+            if let Some(command) = entry.command.bytes().filter(|_| is_kept) {
+                self.state.step(index as u64, time, &command);
+            }
+            self.applied = index;
+        }
+        self.facts.applied = self.applied as u64;
+        self.facts.history = log.last().history.clone().map(|(name, _)| name);
+    }
+
+    /// Takes one step of some work, and returns the rest of it.
+    fn advance(&mut self, work: Running, log: &mut Log, world: &mut World) -> Option<Running> {
+        let (keeper, facts) = (self.keeper.as_mut()?, &self.facts);
+        let command = match work {
+            Running::Job(Job::Store(task)) => return Some(Running::Done(task.run().into())),
+            Running::Job(Job::Freeze) => {
+                return Some(Running::Full(keeper.freeze(facts)?.into(), self.state.encode()));
+            }
+            Running::Full(task, state) => {
+                return Some(Running::Done(task.run_with(&mut |out| out.write_all(&state)).into()));
+            }
+            Running::Done(done) => {
+                keeper.done(*done, facts);
+                return None;
+            }
+            Running::Job(Job::CatchUp) => None,
+            Running::Job(Job::Seed) => Some(Command::Seed(world.random())),
+            Running::Job(Job::Begin { term, millis, .. }) => (facts.leads == Some(term))
+                .then(|| Command::Name(History::new_name(millis, world.random()))),
+        };
+        if self.cut_off_until > world.now {
+            keeper.failed(Work::Cluster, "there is no quorum".to_owned(), facts);
+            return None;
+        }
+        if let Some(command) = command {
+            log.append(command, world);
+        }
+        self.apply(log);
+        self.keeper.as_mut()?.answered(&self.facts);
+        None
+    }
+
+    /// One round of a leader of version 0.2.
+    fn write_as_before(&mut self, log: &mut Log, world: &mut World) -> Result<(), Error> {
+        let (Facts { clock, applied, .. }, tail) = (self.facts.clone(), &self.state.tail);
+        let Some(name) = &self.facts.history else {
+            log.append(Command::Name(History::new_name(clock, world.random())), world);
+            return Ok(());
+        };
+        let (history, now) = (world.store.archive(0).history(name), tail.position(applied, clock));
+        let writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => {
+                Writer::resume(history.clone(), &history.recent()?, tail.clone(), (applied, now))?
+            }
+        };
+        let writer = self.writer.insert(writer);
+        writer.write_log()?;
+        if writer.full_due(clock, world.interval, u64::MAX).is_some() {
+            let full = history.write_full(now, &mut |out| out.write_all(&self.state.encode()))?;
+            writer.full_written(now);
+            history.prune(self.flags.retention, &full)?;
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// A number that no other call returns, also while a failing run is shrunk.
+    const fn random(&mut self) -> u32 {
+        self.draws += 1;
+        self.draws
+    }
+
+    /// When some work takes its next step.
+    fn soon(&self) -> u64 {
+        let steps =
+            if self.store.sickness() == Sickness::Slow { self.choices.choose(SITE, 12) } else { 0 };
+        self.now + STEP * (steps + u64::from(self.choices.chance(SITE, 150_000)))
+    }
+}
+
+impl Cluster {
+    /// Tells a member the time, and what its peers and the log say unless it is cut off.
+    fn inform(&mut self, number: usize, now: u64) {
+        let own_time = now - self.members[number].started_at;
+        let answer = |(_, Member { flags, .. }): (usize, &Member)| {
+            let clock = now.saturating_add_signed(flags.skew);
+            (!flags.is_old)
+                .then(|| Peer::new(clock, own_time, flags.has_url.then_some(flags.retention)))
+        };
+        let peers =
+            self.members.iter().enumerate().filter(|it| it.0 != number).map(answer).collect();
+        let member = &mut self.members[number];
+        (member.facts.now, member.facts.clock) =
+            (own_time, now.saturating_add_signed(member.flags.skew));
+        if member.cut_off_until <= now {
+            let leads = (self.leader == number).then_some(self.term);
+            member.writer.take_if(|_| member.facts.leads != leads);
+            (member.facts.leads, member.facts.peers) = (leads, peers);
+            member.apply(&self.log);
+        }
+    }
+
+    pub(super) fn step(&mut self, number: usize, world: &mut World) -> Result<(), String> {
+        self.inform(number, world.now);
+        let (member, log) = (&mut self.members[number], &mut self.log);
+        if member.flags.is_old && member.facts.leads.is_some() && member.cut_off_until <= world.now
+        {
+            if let Err(error @ Error::Forked(_)) = member.write_as_before(log, world) {
+                return Err(format!("version 0.2 cannot continue: {error}"));
+            }
+            return world.check_pruning(log);
+        }
+        for _ in 0..1000 {
+            let Some(keeper) = &mut member.keeper else { return Ok(()) };
+            let jobs = std::iter::from_fn(|| keeper.next_job(&member.facts));
+            member.running.extend(jobs.map(|job| (world.soon(), Running::Job(job))));
+            if let Some((since, revision)) = member.stops
+                && let Some(is_whole) =
+                    keeper.may_stop().or_else(|| (world.now > since + 10_000).then_some(false))
+            {
+                world.check_stop(log, member.flags.key, revision, is_whole)?;
+                member.restart(log, world);
+                return Ok(());
+            }
+            let Some(due) = member.running.iter().position(|(at, _)| *at <= world.now) else {
+                return Ok(());
+            };
+            let (_, work) = member.running.remove(due);
+            let rest = member.advance(work, log, world);
+            member.running.extend(rest.map(|rest| (world.soon(), rest)));
+            world.check_pruning(log)?;
+        }
+        Err(format!("the keeper of member {number} never pauses"))
+    }
+}
