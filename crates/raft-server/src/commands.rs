@@ -17,6 +17,7 @@ use self::demo::DemoOptions;
 use self::dev::DevOptions;
 use self::recover::RecoverOptions;
 use self::restore::RestoreOptions;
+use self::restore::drill::{self, DrillOptions};
 use crate::config::{Config, ConfigError, ETCD_VERSION, PRODUCT_VERSION, go_flags};
 
 /// A command of `raftd`.
@@ -32,6 +33,8 @@ pub enum Command {
     Demo(DemoOptions),
     /// Creates a data directory from a backup.
     Restore(RestoreOptions),
+    /// Verifies or exports continuous backups.
+    Backup(DrillOptions),
     /// Creates a new cluster from the data of a surviving member.
     Recover(RecoverOptions),
     /// Prints this text and exits.
@@ -63,6 +66,8 @@ impl Command {
             "demo" => DemoOptions::parse(rest).map(Self::Demo),
             "restore" if wants_help => Ok(Self::Print(restore::HELP.to_owned())),
             "restore" => RestoreOptions::parse(rest, environment).map(Self::Restore),
+            "backup" if wants_help => Ok(Self::Print(drill::HELP.to_owned())),
+            "backup" => DrillOptions::parse(rest).map(Self::Backup),
             "recover" if wants_help => Ok(Self::Print(recover::HELP.to_owned())),
             "recover" => RecoverOptions::parse(rest).map(Self::Recover),
             "help" => Ok(Self::Print(crate::config::help())),
@@ -106,8 +111,8 @@ fn unknown(word: &str) -> String {
     }
 }
 
-const COMMANDS: [&str; 7] =
-    ["check-config", "dev", "demo", "restore", "recover", "help", "version"];
+const COMMANDS: [&str; 8] =
+    ["check-config", "dev", "demo", "restore", "backup", "recover", "help", "version"];
 
 #[cfg(test)]
 mod tests {

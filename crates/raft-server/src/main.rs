@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         Ok(Command::Dev(options)) => dev::run(&options),
         Ok(Command::Demo(options)) => demo::run(&options),
         Ok(Command::Restore(options)) => restore::run(&options),
+        Ok(Command::Backup(options)) => restore::drill::run(&options),
         Ok(Command::Recover(options)) => recover::run(&options),
         Ok(Command::Print(text)) => print(&text),
         Err(error) => {

@@ -1,24 +1,85 @@
-//! `backup`: shows the continuous backups in a directory or a bucket. It needs no member or key.
+//! `backup`: the continuous backups in a directory or a bucket. It needs no member.
+
+use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 use raft_archive::{Archive, Location, Recipients};
 use tokio::task::spawn_blocking;
 
+use super::snapshot::restore::run_raftd;
 use crate::error::CliError;
 use crate::output::responses::Restorable;
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, WriteOut};
 
 /// The commands about continuous backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// List the revisions and times that can be restored
     List(ListArgs),
+    /// Rehearse a restore, and compare the hashes that the cluster recorded
+    ///
+    /// Runs raftd, which has to be beside raftctl or in PATH, and needs the memory of a member. It
+    /// writes nothing. The status is 0 only if the point restores and no file for it is damaged.
+    #[command(after_help = "Example:\n  raftctl backup verify /srv/backups --identity key.txt")]
+    Verify {
+        /// The --backup-url of the cluster
+        #[arg(env = "ETCD_BACKUP_URL")]
+        url: OsString,
+        #[command(flatten)]
+        point: PointArgs,
+    },
+    /// Save a point as a snapshot file that etcdutl restores
+    ///
+    /// Runs raftd, which has to be beside raftctl or in PATH. The file is not encrypted.
+    #[command(after_help = "Example:\n  raftctl backup export /srv/backups a.db --to-revision 100")]
+    Export {
+        /// The --backup-url of the cluster
+        url: OsString,
+        /// The file to create
+        file: OsString,
+        #[command(flatten)]
+        point: PointArgs,
+    },
+}
+
+/// A point of the backups; the newest by default.
+#[derive(Args, Debug)]
+pub(crate) struct PointArgs {
+    /// The state right after the write of this revision
+    #[arg(long, value_name = "N")]
+    to_revision: Option<OsString>,
+    /// The state at this time, such as 2026-03-01T12:00:00Z
+    #[arg(long, value_name = "TIME")]
+    to_time: Option<OsString>,
+    /// The history, if there are several
+    #[arg(long, value_name = "NAME")]
+    history: Option<OsString>,
+    /// File with the private key, for encrypted backups
+    #[arg(long, value_name = "FILE")]
+    identity: Option<OsString>,
+}
+
+impl PointArgs {
+    fn run(self, verb: &str, places: &[OsString], format: Format) -> Result<Report, CliError> {
+        let mut words = [&["backup".into(), verb.into()], places].concat();
+        for (flag, value) in [
+            ("--to-revision", self.to_revision),
+            ("--to-time", self.to_time),
+            ("--history", self.history),
+            ("--identity", self.identity),
+        ] {
+            words.extend(value.into_iter().flat_map(|value| [flag.into(), value]));
+        }
+        words.extend((format.write_out == WriteOut::Json).then(|| "--json".into()));
+        run_raftd(&format!("backup {verb}"), words)
+    }
 }
 
 /// List the revisions and times that can be restored.
 ///
 /// Each line is a span without a gap, and `raftd restore URL` restores any point of it. A bucket
-/// needs the same AWS_ variables as the members.
+/// needs the same AWS_ variables as the members. It judges files by their names and sizes, and
+/// `backup verify` reads them.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   raftctl backup list /srv/backups
@@ -31,7 +92,13 @@ pub(crate) struct ListArgs {
 
 /// Runs `backup`.
 pub(crate) async fn run(format: Format, command: BackupCommand) -> Result<Report, CliError> {
-    let BackupCommand::List(ListArgs { url }) = command;
+    let url = match command {
+        BackupCommand::List(ListArgs { url }) => url,
+        BackupCommand::Verify { url, point } => return point.run("verify", &[url], format),
+        BackupCommand::Export { url, file, point } => {
+            return point.run("export", &[url, file], format);
+        }
+    };
     let location: Location =
         url.parse().map_err(|error| CliError::Usage(format!("invalid URL: {error}")))?;
     let listed =
@@ -42,12 +109,19 @@ pub(crate) async fn run(format: Format, command: BackupCommand) -> Result<Report
 
 fn list(location: &Location) -> Result<Restorable, Box<dyn std::error::Error>> {
     let mut spans = Vec::new();
-    for history in Archive::new(location.open()?, Recipients::default()).histories()? {
-        let own = history.catalogue()?.spans();
-        spans.extend(own.into_iter().map(|span| (history.name().to_owned(), span)));
+    let archive = Archive::new(location.open()?, Recipients::default());
+    let histories = archive.histories()?;
+    if histories.is_empty() && archive.is_empty()? {
+        return Err("there are no backups; give the --backup-url of the cluster".into());
+    }
+    for history in histories {
+        // Keys that may list but not read still show the spans.
+        let origin = history.origin().ok().flatten().unwrap_or_default();
+        let own = history.restorable()?.spans().into_iter();
+        spans.extend(own.map(|span| (history.name().to_owned(), span, origin.clone())));
     }
     if spans.is_empty() {
-        return Err("there are no backups; give the --backup-url of the cluster".into());
+        return Err("all full backups are missing or damaged; a leader takes a new one".into());
     }
     Ok(Restorable(spans))
 }

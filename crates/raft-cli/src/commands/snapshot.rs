@@ -9,7 +9,7 @@
 //! The crates `raft-backup` and `raft-etcd` define the two formats.
 
 mod draft;
-mod restore;
+pub(super) mod restore;
 
 use core::time::Duration;
 use std::io::{self, IsTerminal as _, Write as _};

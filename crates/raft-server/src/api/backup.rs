@@ -39,7 +39,7 @@ use crate::member::state_machine::Machine;
 use crate::store::overtaken::replaces;
 use crate::store::proposer::read_refused;
 
-mod database;
+pub(crate) mod database;
 
 /// The messages of a backup.
 pub type BackupStream = BoxStream<pb::SnapshotResponse>;

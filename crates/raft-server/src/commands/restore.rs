@@ -6,11 +6,13 @@
 //!   `--initial-cluster` and token; then all begin with the same snapshot at the same entry.
 //! * The new cluster is another one than the old, whatever the flags: half of its id is made from
 //!   the file. No member of the old one can join it, nor one that was not restored.
-//! * Nothing is written before the whole file was verified and decoded, or into a directory that is
-//!   not empty. Everything is durable before the result is printed.
+//! * Nothing is written into a directory that is not empty. Until the whole file was verified and
+//!   decoded, the directory has only a marker, which keeps a member from serving an interrupted
+//!   restore. Everything is durable before the result is printed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -31,8 +33,10 @@ use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
 use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
+use crate::member::marker::{self, RESTORING};
 use crate::member::state_machine::Machine;
 
+pub mod drill;
 mod etcd;
 mod point;
 mod prefetch;
@@ -470,7 +474,7 @@ fn write_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         })?;
     }
     let _loading = Loading::begin();
-    let Source { machine, origin, mut hash, mut notes } = read(options)?;
+    let Source { machine, origin, mut hash, mut notes } = read_marked(options)?;
     if options.is_for_mirror {
         machine.mirror.begin(&machine.store);
         // A member that was restored without the flag has another state, and must not join.
@@ -484,10 +488,7 @@ fn write_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
             2 * bytes.next_power_of_two()
         ));
     }
-    let revision = match options.bump_revision {
-        0 => machine.store.revision(),
-        by => machine.store.bump_revision(by).ok_or(RestoreError::Revision)?,
-    };
+    let revision = machine.store.revision();
     let parent = ids::restored_half(&hash, options.bump_revision);
     let cluster = ClusterId::new(u128::from(parent) << 64 | u128::from(config.cluster_id()));
     let member = config.member_id();
@@ -505,6 +506,8 @@ fn write_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     };
     bootstrap(&mut storage, &raft_config(config, identity), &machine).map_err(unfinished)?;
     storage.close().map_err(|error| unfinished(StartError::Storage(error)))?;
+    marker::write(&config.data_dir, RESTORING, false)
+        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
     let keys = machine.store.stats().keys;
     // The outage lasts until the restore has ended, so another thread frees the millions of keys.
     // If none can be started, they are freed here.
@@ -520,6 +523,29 @@ struct Source {
     /// A hash that is equal for equal states. It goes into the id of the new cluster.
     hash: [u8; HASH_BYTES],
     notes: Vec<String>,
+}
+
+/// Marks the data directory, and reads the backup. A refusal leaves the directory as it was.
+fn read_marked(options: &RestoreOptions) -> Result<Source, RestoreError> {
+    let directory = &options.config.data_dir;
+    let (made, was_marked) = (missing(directory), directory.join(RESTORING).exists());
+    let parent = directory.parent().unwrap_or(directory);
+    fs::create_dir_all(parent)
+        .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(directory))
+        .and_then(|()| marker::write(directory, RESTORING, true))
+        .and_then(|()| made.iter().try_for_each(|made| File::open(made.join(".."))?.sync_all()))
+        .map_err(|error| RestoreError::Directory { directory: directory.clone(), error })?;
+    let source = read(options).and_then(|source| {
+        let by = options.bump_revision;
+        let is_bumped = by == 0 || source.machine.store.bump_revision(by).is_some();
+        is_bumped.then_some(source).ok_or(RestoreError::Revision)
+    });
+    if source.is_err() && !was_marked {
+        // The refusal is the error to report.
+        _ = marker::write(directory, RESTORING, false)
+            .and_then(|()| made.iter().try_for_each(fs::remove_dir));
+    }
+    source
 }
 
 /// Verifies and reads all of the backup.
@@ -570,7 +596,8 @@ fn read_backup(path: &Path) -> Result<Source, RestoreError> {
     Ok(Source { machine: machine.for_new_cluster(), origin, hash, notes: Vec::new() })
 }
 
-/// Refuses a directory in which there is anything but what a file system puts there itself.
+/// Refuses a directory in which there is anything but what a file system puts there itself, and
+/// the marker of an interrupted restore.
 fn check_empty(directory: &Path) -> Result<(), RestoreError> {
     let failed = |error| RestoreError::Directory { directory: directory.into(), error };
     let entries = match fs::read_dir(directory) {
@@ -580,7 +607,7 @@ fn check_empty(directory: &Path) -> Result<(), RestoreError> {
     };
     for entry in entries {
         let found = entry.map_err(failed)?.file_name();
-        if found != "lost+found" {
+        if found != "lost+found" && found != RESTORING {
             let (directory, found) = (directory.into(), found.into());
             return Err(RestoreError::NotEmpty { directory, found });
         }

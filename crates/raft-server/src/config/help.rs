@@ -55,6 +55,7 @@ Usage:
   raftd check-config ... check flags, variables, files and certificates, and start nothing;
                          with --print, also show the values in effect
   raftd restore FILE ... create the data directory of a new cluster from a backup
+  raftd backup ...       verify or export continuous backups
   raftd recover ...      make a new cluster from one member when a majority is lost
   raftd help             print this help
   raftd version          print the version

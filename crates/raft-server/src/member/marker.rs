@@ -20,6 +20,9 @@ pub(crate) const CORRUPT: &str = "CORRUPT";
 /// file may list addresses of that cluster.
 pub(crate) const JOINED: &str = "JOINED";
 
+/// A restore into this directory has begun and not ended.
+pub(crate) const RESTORING: &str = "RESTORING";
+
 /// One such flag, with its value in memory.
 #[derive(Debug)]
 pub(crate) struct Marker {

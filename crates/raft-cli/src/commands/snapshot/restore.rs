@@ -59,12 +59,17 @@ pub(crate) struct RestoreArgs {
 
 /// Replaces this process with `raftd restore`; returns only if that fails.
 pub(super) fn run(args: RestoreArgs) -> Result<Report, CliError> {
+    run_raftd("snapshot restore", args.words())
+}
+
+/// Replaces this process with raftd, which does the work of a command.
+pub(crate) fn run_raftd(command: &str, words: Vec<OsString>) -> Result<Report, CliError> {
     let beside = env::current_exe().ok().map(|own| own.with_file_name("raftd"));
     let raftd = beside.filter(|raftd| raftd.is_file()).unwrap_or_else(|| "raftd".into());
-    let error = Command::new(&raftd).args(args.words()).exec();
+    let error = Command::new(&raftd).args(words).exec();
     Err(CliError::Program {
         name: raftd.into(),
-        error: format!("{error}; snapshot restore needs the program raftd"),
+        error: format!("{error}; {command} needs the program raftd"),
     })
 }
 

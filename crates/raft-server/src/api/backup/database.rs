@@ -8,7 +8,8 @@
 //!   its own. Alarms are left out.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Read as _, Seek as _, Write};
 
 use raft_api::authpb;
 use raft_api::etcdserverpb as pb;
@@ -59,6 +60,21 @@ pub(super) fn send(
     let bytes = layout.bytes() + hash.len() as u64;
     pieces.send(hash)?;
     Ok(bytes)
+}
+
+/// Writes a store without members into an empty file, durably.
+pub(crate) fn save(store: Export, mut file: &File) -> io::Result<()> {
+    let backup =
+        Backup { store, applied: EntryId::ZERO, cluster: ClusterId::new(0), members: Vec::new() };
+    let mut out = BufWriter::with_capacity(PIECE_BYTES, file);
+    write(&backup, &mut out, write(&backup, io::sink(), Layout::default())?)?;
+    out.rewind()?;
+    let (mut hasher, mut piece) = (Context::new(&SHA256), vec![0; PIECE_BYTES]);
+    while let len @ 1.. = file.read(&mut piece)? {
+        hasher.update(&piece[..len]);
+    }
+    file.write_all(hasher.finish().as_ref())?;
+    file.sync_all()
 }
 
 impl From<io::Error> for Ended {

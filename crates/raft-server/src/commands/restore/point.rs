@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use raft_archive::{
-    Archive, History, Identities, Location, Position, Recipients, Replay, Replayed, Target,
+    Archive, History, Identities, Location, Position, Recipients, Replay, Replayed, Tail, Target,
     format_time, parse_time,
 };
 use raft_backup::Backup;
@@ -42,7 +42,8 @@ pub(super) const FLAGS: [Flag; 4] = [TO_REVISION, TO_TIME, HISTORY, IDENTITY];
 impl Point {
     /// Reads the flags, if `source` is a URL or a directory with histories.
     pub(super) fn read(source: Option<&str>, parsed: &mut Parsed) -> Option<Self> {
-        let Some(source) = source.filter(|it| is_location(it)) else {
+        let Some(source) = source.filter(|it| is_location(it) || is_out_of_reach(it, parsed))
+        else {
             let given = FLAGS.iter().find(|flag| parsed.text(flag.name).is_some())?;
             parsed.problems.push(format!(
                 "--{} needs the --backup-url of the cluster in the place of a file, and {:?} is no \
@@ -52,6 +53,11 @@ impl Point {
             ));
             return None;
         };
+        Self::at(source, parsed)
+    }
+
+    /// Reads the flags for the backups at this URL.
+    pub(super) fn at(source: &str, parsed: &mut Parsed) -> Option<Self> {
         let target = match (parsed.text(TO_REVISION.name), parsed.text(TO_TIME.name)) {
             (None, None) => Ok(Target::Newest),
             (Some(_), None) => Ok(Target::Revision(parsed.number(&TO_REVISION, 1, (1, i64::MAX)))),
@@ -77,16 +83,12 @@ impl Point {
     pub(super) fn restore(&self) -> Result<Source, RestoreError> {
         let failed =
             |cause: String| RestoreError::Backups { location: self.location.to_string(), cause };
-        let keys = self.identity.as_deref().map(read_keys).transpose().map_err(failed)?;
-        let history = self.history().map_err(failed)?;
-        let mut state = Replayer { machine: Machine::default(), shown_at: clock::now() };
-        let replayed = history.restore(self.target, &keys.unwrap_or_default(), &mut state);
+        let (history, keys, mut state) = self.open().map_err(failed)?;
+        let replayed = history.restore(self.target, &keys, &mut state);
         let (replayed, machine) =
             (replayed.map_err(|error| failed(error.to_string()))?, state.machine);
         let at = replayed.at;
-        let mut notes: Vec<_> =
-            replayed.unusable.iter().map(|cause| format!("passed over: {cause}")).collect();
-        notes.extend(caveat(self.target, &replayed).map(str::to_owned));
+        let notes = self.notes(&replayed);
         // Members that restore different points get different clusters, and refuse each other.
         let mut hash = Sha256::new_with_prefix(history.name());
         hash.update([at.revision.to_le_bytes(), machine.store.digest().to_le_bytes()].concat());
@@ -99,16 +101,37 @@ impl Point {
         })
     }
 
+    pub(super) fn open(&self) -> Result<(History, Identities, Replayer), String> {
+        let keys = self.identity.as_deref().map(read_keys).transpose()?.unwrap_or_default();
+        let mut state = Replayer { machine: Machine::default(), shown_at: clock::now() };
+        Ok((self.history(&mut state)?, keys, state))
+    }
+
+    /// What the operator has to know about a result.
+    pub(super) fn notes(&self, replayed: &Replayed) -> Vec<String> {
+        let passed = replayed.unusable.iter().map(|cause| format!("passed over: {cause}"));
+        passed.chain(caveat(self.target, replayed).map(str::to_owned)).collect()
+    }
+
     /// The history to restore. It is not guessed among several: the newest may be that of an empty
     /// cluster, or of a member that was restored a minute ago.
-    fn history(&self) -> Result<History, String> {
+    fn history(&self, state: &mut Replayer) -> Result<History, String> {
         let store = self.location.open().map_err(|error| error.to_string())?;
-        let all =
-            Archive::new(store, Recipients::default()).histories().map_err(|it| it.to_string())?;
+        let (archive, mut failures) = (Archive::new(store, Recipients::default()), 0);
+        let all = loop {
+            failures += 1;
+            match archive.histories() {
+                Err(error) if is_passing(&error) && state.retries(&error, failures) => {}
+                all => break all.map_err(|error| error.to_string())?,
+            }
+        };
         let is_wanted = |it: &&History| self.history.as_ref().is_none_or(|name| name == it.name());
         let names = all.iter().map(History::name).collect::<Vec<_>>().join(", ");
         match all.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
             [history] => Ok(history.clone()),
+            _ if all.is_empty() && !archive.is_empty().map_err(|it| it.to_string())? => {
+                Err("all full backups are missing; put a copy of them back".to_owned())
+            }
             _ if all.is_empty() => {
                 Err("there are no backups right there; give the --backup-url of the cluster as it \
                      is, with its whole prefix and without the name of a history"
@@ -120,6 +143,12 @@ impl Point {
             )),
         }
     }
+}
+
+/// Whether the first call has reached a store that is busy. Other errors mean a wrong URL or key.
+fn is_passing(error: &raft_archive::Error) -> bool {
+    let kinds = [io::ErrorKind::ResourceBusy, io::ErrorKind::TimedOut];
+    matches!(error, raft_archive::Error::Store { error, .. } if kinds.contains(&error.kind()))
 }
 
 /// Why the result may be another state than the operator expects.
@@ -154,6 +183,14 @@ fn is_location(source: &str) -> bool {
         || (!path.exists() && source.parse() != Ok(Location::Directory(path.into())))
 }
 
+/// Whether a source may be a directory with backups that is denied or not mounted.
+fn is_out_of_reach(source: &str, parsed: &Parsed) -> bool {
+    let (path, has_point) =
+        (Path::new(source), FLAGS.iter().any(|it| parsed.text(it.name).is_some()));
+    let is_listed = Location::Directory(path.into()).open().and_then(|it| it.folders()).is_ok();
+    !is_listed && (path.is_dir() || has_point && !path.is_file())
+}
+
 /// No file of keys is larger.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
@@ -166,7 +203,7 @@ fn read_keys(path: &Path) -> Result<Identities, String> {
 }
 
 /// The state machine of a member, without a node around it.
-struct Replayer {
+pub(super) struct Replayer {
     machine: Machine,
     shown_at: Instant,
 }
@@ -182,7 +219,7 @@ impl Replayer {
         if shown_at.elapsed() >= PROGRESS_INTERVAL {
             *shown_at = clock::now();
             // A closed standard error is no reason to stop.
-            _ = writeln!(io::stderr(), "raftd restore: {text}");
+            _ = writeln!(io::stderr(), "raftd: {text}");
         }
     }
 }
@@ -220,11 +257,19 @@ impl Replay for Replayer {
         Ok(store.revision())
     }
 
+    fn chain_hash(&self) -> u64 {
+        self.machine.tail.as_ref().map_or(0, Tail::hash)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        self.machine.digest()
+    }
+
     #[expect(clippy::disallowed_methods, reason = "no event tells that a store is back")]
     fn retries(&mut self, error: &raft_archive::Error, failures: usize) -> bool {
         let goes_on = failures < ATTEMPTS;
         if goes_on {
-            _ = writeln!(io::stderr(), "raftd restore: {error}; trying again");
+            _ = writeln!(io::stderr(), "raftd: {error}; trying again");
             std::thread::sleep(RETRY_PAUSE);
         }
         goes_on

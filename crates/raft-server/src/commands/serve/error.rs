@@ -45,6 +45,15 @@ pub enum ServeError {
         /// The directory.
         path: String,
     },
+    /// A restore into the data directory has not ended.
+    #[error(
+        "data directory {path} has an unfinished restore; if raftd restore no longer runs, empty \
+         the directory and restore again"
+    )]
+    UnfinishedRestore {
+        /// The directory.
+        path: String,
+    },
     /// The directory in `--wal-dir` cannot be used.
     #[error("--wal-dir {path} cannot be used")]
     LogDirectory {
@@ -142,6 +151,7 @@ impl ServeError {
             | Self::Storage { .. }
             | Self::EtcdDirectory { .. }
             | Self::MixedDirectory { .. }
+            | Self::UnfinishedRestore { .. }
             | Self::LogDirectory { .. }
             | Self::Recovered { .. }
             | Self::UnreadableFence { .. }

@@ -9,6 +9,7 @@ use crate::commands::data_dir;
 use crate::commands::recover::write::fence_of;
 use crate::config::Config;
 use crate::member::join::{MemberIdentity, has_running_peer};
+use crate::member::marker::RESTORING;
 
 /// Opens the data directory, if it is one for this member.
 pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
@@ -31,6 +32,9 @@ pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), S
 /// Checks the data directory without opening or changing it.
 pub(crate) fn check_directory(config: &Config) -> Result<(), ServeError> {
     let path = config.data_dir.display().to_string();
+    if config.data_dir.join(RESTORING).exists() {
+        return Err(ServeError::UnfinishedRestore { path });
+    }
     match fence_of(&config.data_dir) {
         Ok(Some(fence)) => return Err(ServeError::Recovered { path, fence }),
         Ok(None) => {}

@@ -1,0 +1,142 @@
+//! `raftd backup verify` and `export`: restores of continuous backups that make no member.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use raft_archive::{Verified, format_time};
+use serde_json::{Value, json};
+
+use super::point::FLAGS;
+use super::{Point, Source};
+use crate::api::backup::database;
+use crate::commands::huge_pages::Loading;
+use crate::config::ConfigError;
+use crate::config::go_flags::{self, Flag, Kind};
+
+/// The help of `raftd backup`.
+pub const HELP: &str = "\
+Usage:
+
+  raftd backup verify URL [--to-revision N | --to-time TIME] [--history NAME] [--identity FILE]
+                          [--json]
+  raftd backup export URL FILE [the same options]
+
+Does the work of 'raftctl backup verify' and 'raftctl backup export', whose help tells more.
+
+Exit status: 0 done, 1 refused, failed or damaged.
+";
+
+const JSON: Flag = Flag { name: "json", kind: Kind::Switch, example: "true" };
+
+/// The options of `raftd backup`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrillOptions {
+    point: Point,
+    /// The file to export to; `None` to verify.
+    file: Option<PathBuf>,
+    is_json: bool,
+}
+
+impl DrillOptions {
+    /// Parses the arguments of `raftd backup`.
+    pub fn parse(arguments: &[String]) -> Result<Self, ConfigError> {
+        let count = arguments.iter().take_while(|word| !word.starts_with('-')).count();
+        let mut parsed = go_flags::parse(&arguments[count..], &[&FLAGS[..], &[JSON]].concat());
+        let (url, file) = match &arguments[..count] {
+            [verb, url] if verb == "verify" => (url, None),
+            [verb, url, file] if verb == "export" => (url, Some(file.into())),
+            _ => {
+                let text = "write raftd backup verify URL, or export URL FILE, then the flags";
+                return Err(ConfigError { violations: vec![text.to_owned()] });
+            }
+        };
+        match Point::at(url, &mut parsed).filter(|_| parsed.problems.is_empty()) {
+            Some(point) => Ok(Self { point, file, is_json: parsed.is_on(JSON.name) }),
+            None => Err(ConfigError { violations: parsed.problems }),
+        }
+    }
+
+    fn verify(&self) -> Result<(), String> {
+        let (history, keys, mut state) = self.point.open()?;
+        let Verified { replayed, has_damage, is_chained, compared, .. } =
+            history.verify(self.point.target, &keys, &mut state).map_err(|it| it.to_string())?;
+        let (at, name) = (replayed.at, history.name());
+        let log = if is_chained {
+            "the commands have the hash that the cluster recorded"
+        } else {
+            "the revisions are right; version 0.2 recorded no hash of the commands"
+        };
+        let state = compared.map_or_else(
+            || "the full backup has its hash; no usable older files lead to it".to_owned(),
+            |(full, hash)| {
+                format!(
+                    "a replay to revision {} gives the recorded hash {hash:016x}",
+                    full.revision
+                )
+            },
+        );
+        let text =
+            format!("restores   {at} in the history {name}\nlog        {log}\nstate      {state}");
+        let json = json!({
+            "history": name,
+            "revision": at.revision,
+            "time": format_time(at.millis),
+            "damaged": has_damage,
+        });
+        self.print(text, json, &self.point.notes(&replayed));
+        if has_damage {
+            return Err(
+                "files are missing or damaged; a running leader writes the newest anew".into()
+            );
+        }
+        Ok(())
+    }
+
+    fn export(&self, path: &Path) -> Result<(), String> {
+        let failed = |error: io::Error| format!("cannot write {}: {error}", path.display());
+        if path.exists() {
+            return Err(format!("{} exists; name another file, or remove it", path.display()));
+        }
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(format!(".{}.part", std::process::id()));
+        let mut options = OpenOptions::new();
+        let file = options.read(true).write(true).create_new(true).mode(0o600).open(&partial);
+        let file = file.map_err(failed)?;
+        let written = self.point.restore().map_err(|error| error.to_string()).and_then(|source| {
+            database::save(source.machine.store.export(), &file)
+                .and_then(|()| fs::rename(&partial, path))
+                .and_then(|()| File::open(path.with_file_name("."))?.sync_all())
+                .map_err(failed)?;
+            Ok(source)
+        });
+        // The first error is the one to report.
+        let Source { machine, origin, notes, .. } =
+            written.inspect_err(|_| _ = fs::remove_file(&partial))?;
+        let (revision, keys) = (machine.store.revision(), machine.store.stats().keys);
+        let text = format!("exported   {keys} keys at revision {revision}, of {origin}");
+        self.print(text, json!({ "revision": revision, "keys": keys }), &notes);
+        Ok(())
+    }
+
+    fn print(&self, mut text: String, mut json: Value, notes: &[String]) {
+        text.extend(notes.iter().flat_map(|note| ["\nnote       ", note]));
+        json["notes"] = notes.into();
+        // If stdout is closed, the exit status still reports the result.
+        _ = writeln!(io::stdout(), "{}", if self.is_json { json.to_string() } else { text });
+    }
+}
+
+/// Verifies or exports a point, and returns the exit status.
+pub fn run(options: &DrillOptions) -> ExitCode {
+    let _loading = Loading::begin();
+    let result = match &options.file {
+        Some(file) => options.export(file),
+        None => options.verify().map_err(|error| format!("{}: {error}", options.point.location)),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    _ = writeln!(io::stderr(), "raftd backup: {error}");
+    ExitCode::FAILURE
+}
