@@ -55,6 +55,7 @@ use crate::store::handover::Handover;
 use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
+use crate::store::revocations::Revocations;
 use crate::store::turns::Turns;
 use crate::store::watchers::Watchers;
 use crate::telemetry::decisions::Decisions;
@@ -95,6 +96,8 @@ pub struct Member {
     pub(crate) turns: Turns,
     /// The long answers to writes.
     pub(crate) handover: Handover,
+    /// `None` without `--audit-prefixes`.
+    pub(crate) revocations: Option<Revocations>,
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
     /// Whether this member may answer from its own store.
@@ -107,6 +110,7 @@ pub struct Member {
     pub backups: Arc<Semaphore>,
     /// The backups to `--backup-url`.
     pub(crate) continuous_backups: Option<Arc<Backups>>,
+    pub(crate) backup_peers: backups::peers::Peers,
     /// What this member has decided by itself.
     pub(crate) decisions: Decisions,
     pub(crate) process: Arc<survey::Process>,

@@ -8,5 +8,6 @@ pub(crate) mod overtaken;
 pub mod proposer;
 pub mod protobuf;
 pub mod quota;
+pub(crate) mod revocations;
 pub(crate) mod turns;
 pub mod watchers;

@@ -220,6 +220,15 @@ groups:
           summary: "the backups of {{ $labels.job }} are not up to date"
           description: "Recent writes could not be restored. The log of {{ $labels.instance }} has the reason."
 
+      - alert: RaftdBackupsFail
+        expr: raftd_backup_full_overdue_seconds > 600 or increase(raftd_backup_failures_total[10m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "full backups or the pruning of {{ $labels.job }} keep failing"
+          description: "A restore takes ever longer, or the store fills up. The log of the leader has the reason."
+
       - alert: RaftdCertificateExpires
         expr: raftd_certificate_expiration_timestamp_seconds - time() < 21 * 86400
         for: 1h

@@ -73,11 +73,7 @@ impl Waiter {
         let from = origin.from;
         let joining = Self::join_now(api.clone(), origin, name, lease, value);
         // The task finishes even if the client disconnects, so that no key is left over.
-        let task = match from {
-            Some(from) => tokio::spawn(audit::CLIENT.scope(from, joining)),
-            None => tokio::spawn(joining),
-        };
-        task.await.map_err(|_| EtcdError::Stopped)?
+        tokio::spawn(on_behalf_of(from, joining)).await.map_err(|_| EtcdError::Stopped)?
     }
 
     async fn join_now(
@@ -222,11 +218,19 @@ impl Waiter {
             target_union: Some(TargetUnion::ModRevision(self.modified)),
             ..Default::default()
         };
-        async move {
+        on_behalf_of(origin.from, async move {
             let delete = pb::DeleteRangeRequest { key, ..Default::default() };
             // If the deletion fails, the key ends with its lease.
             _ = api.execute(&origin, Some(same), [Op::RequestDeleteRange(delete)]).await;
-        }
+        })
+    }
+}
+
+/// Runs work outside of its call, so that its audit lines have the address of the client.
+async fn on_behalf_of<T>(from: Option<std::net::SocketAddr>, work: impl Future<Output = T>) -> T {
+    match from {
+        Some(from) => audit::CLIENT.scope(from, work).await,
+        None => work.await,
     }
 }
 

@@ -33,7 +33,8 @@ use crate::frontend::accept::{ClientListener, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
-use crate::member::backups::{Backups, back_up, look_before_founding};
+use crate::member::backups::peers::Peers;
+use crate::member::backups::{self, Backups, back_up, look_before_founding};
 use crate::member::clones::store_name;
 use crate::member::corruption_check::compare_data;
 use crate::member::freshness::{CatchUp, follow_cluster};
@@ -51,6 +52,7 @@ use crate::member::{Member, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
+use crate::store::revocations::Revocations;
 use crate::store::turns::Turns;
 use crate::telemetry::certificate_expiry::watch_certificates;
 use crate::telemetry::decisions::Decisions;
@@ -144,12 +146,13 @@ async fn run_node(
         error = failed(&mut background, &mut acceptors) => Err(ServeError::Task(error)),
     };
     background.abort_all();
-    stop_node(&member, acceptors, matches!(ended, Ok(End::StartAgain))).await;
+    stop_node(&member, acceptors, ended.as_ref().ok().copied()).await;
     ended
 }
 
 /// Ends the calls of clients, and then the node.
-async fn stop_node(member: &Member, mut acceptors: JoinSet<()>, starts_again: bool) {
+async fn stop_node(member: &Arc<Member>, mut acceptors: JoinSet<()>, end: Option<End>) {
+    let starts_again = end == Some(End::StartAgain);
     if starts_again {
         tracing::info!("this member starts again with what it has learned of its cluster");
     } else {
@@ -161,6 +164,7 @@ async fn stop_node(member: &Member, mut acceptors: JoinSet<()>, starts_again: bo
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
         tracing::warn!("clients were still connected when the time to stop was over");
     }
+    backups::finish(member, end == Some(End::Stopped)).await;
     member.raft.shutdown().await;
     // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a
     // process at once.
@@ -196,11 +200,9 @@ async fn accept_clients(
 /// Starts the background tasks of a member. They end when the set is dropped.
 fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> JoinSet<()> {
     let mut background = JoinSet::new();
-    if let Some(backups) = &member.continuous_backups {
-        background.spawn(back_up(Arc::clone(member), Arc::clone(backups)));
-        if looks_for_backups {
-            background.spawn(look_before_founding(Arc::clone(member), Arc::clone(backups)));
-        }
+    background.spawn(back_up(Arc::clone(member)));
+    if let Some(backups) = member.continuous_backups.clone().filter(|_| looks_for_backups) {
+        background.spawn(look_before_founding(Arc::clone(member), backups));
     }
     if member.config.compacts_to_fit {
         let own = Arc::clone(member);
@@ -289,6 +291,17 @@ fn log_start(config: &Config, identity: MemberIdentity) {
     }
 }
 
+fn machine_for(config: &Config, backups: Option<&Backups>) -> Machine {
+    let metrics = if config.has_extensive_metrics { Metrics::extensive() } else { Metrics::new() };
+    Machine {
+        tokens: Tokens::new(config.users.token_ttl),
+        metrics: Arc::new(metrics),
+        tail: backups.map(|backups| backups.tail.clone()),
+        revocations: (!config.audit_prefixes.is_empty()).then(Revocations::default),
+        ..Machine::default()
+    }
+}
+
 /// Recovers the node and connects to its peers.
 fn start_node(
     config: Config,
@@ -297,15 +310,12 @@ fn start_node(
     continuous_backups: Option<Arc<Backups>>,
     process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
-    let is_extensive = config.has_extensive_metrics;
-    let metrics = Arc::new(if is_extensive { Metrics::extensive() } else { Metrics::new() });
-    let (tokens, counted) = (Tokens::new(config.users.token_ttl), Arc::clone(&metrics));
-    let (tail, doorkeeper) =
-        (continuous_backups.as_ref().map(|it| it.tail.clone()), Doorkeeper::default());
-    let machine = Machine { tokens: tokens.clone(), metrics: counted, tail, ..Machine::default() };
+    let machine = machine_for(&config, continuous_backups.as_deref());
+    let (tokens, metrics) = (machine.tokens.clone(), Arc::clone(&machine.metrics));
+    let doorkeeper = Doorkeeper::default();
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
-    let handover = machine.handover.clone();
+    let (handover, revocations) = (machine.handover.clone(), machine.revocations.clone());
     let transport = transport::transport(
         &config,
         announced.clone(),
@@ -354,12 +364,14 @@ fn start_node(
         quota,
         turns: Turns::of_member(),
         handover,
+        revocations,
         corrupt,
         catch_up,
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
         backups,
         continuous_backups,
+        backup_peers: Peers::default(),
         decisions: Decisions::default(),
         process,
         stopping: watch::Sender::new(false),

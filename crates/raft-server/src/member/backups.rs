@@ -1,44 +1,35 @@
-//! Continuous backups: the leader brings the applied commands to the store, and takes a full backup
-//! when one is due. `raft-archive` has the rules.
+//! Continuous backups: a member informs the keeper of `raft-archive`, and runs its jobs.
 //!
 //! * Every call of the store runs on a thread of its own, and holds nothing that a write needs.
 //! * The name of the history is in the replicated state, which a restore clears. So two clusters
 //!   that were restored from the same backup do not mix their entries.
 //! * An empty cluster with `auto` looks for backups before it founds a new one.
 
+mod jobs;
+pub(crate) mod peers;
+
 use std::error::Error;
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_api::etcdserverpb as pb;
-use raft_archive::{Archive, Cause, History, Piece, Position, Tail, Writer};
-use raft_backup::{Encoder, Header};
-use raft_runtime::{Consistency, FatalError, Raft, SnapshotSource, StateMachine as _, Term};
-use tokio::sync::{Semaphore, oneshot};
+use raft_archive::{Archive, Event, Facts, Keeper, Report, Schedule, Tail};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use super::Member;
-use super::state_machine::{Machine, announcement};
 use crate::clock;
-use crate::config::ids::MemberId;
-use crate::config::{BackupConfig, PRODUCT_VERSION};
+use crate::config::BackupConfig;
 
 /// The commands that a member keeps for the store. A longer outage costs a full backup.
 const TAIL_BYTES_MAX: usize = 64 << 20;
 
-/// This many waiting bytes are written before the interval has passed.
-const BATCH_BYTES: usize = 8 << 20;
-
-/// A full backup is due once the commands after the last one exceed this, and twice the store.
-const LOG_BYTES_MIN: u64 = 1 << 30;
-
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The shortest and the longest pause after a failure.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_mins(5));
+/// A member that stops waits this long for the store.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(10);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -48,17 +39,16 @@ pub(crate) struct Backups {
     config: BackupConfig,
     archive: Archive,
     pub(crate) tail: Tail,
-    /// A full backup outlasts the leadership that began it, and the next one waits for it.
-    one_full: Arc<Semaphore>,
+    keeper: Mutex<Keeper>,
+    /// The jobs go on while the member stops.
+    jobs: tokio::sync::Mutex<JoinSet<()>>,
     state: Mutex<State>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
-    /// All that was applied before this time can be restored; `None` unless this member leads.
-    pub(crate) safe_until: Option<Instant>,
-    /// The last failure, until the backups are whole again.
-    pub(crate) failure: Option<String>,
+    /// When a failure was last logged, until the backups are whole again.
+    failed_at: Option<u64>,
     /// Why this empty member founds no cluster.
     pub(crate) objection: Option<String>,
     /// Whether this empty member has seen that there are no backups.
@@ -67,18 +57,104 @@ pub(crate) struct State {
 
 impl Backups {
     pub(crate) fn open(config: &BackupConfig) -> io::Result<Self> {
-        let (tail, one_full) = (Tail::new(1, TAIL_BYTES_MAX), Arc::new(Semaphore::new(1)));
+        let (archive, tail) = (config.open()?, Tail::new(1, TAIL_BYTES_MAX));
+        let schedule = Schedule::new(config.interval, config.log_interval, config.retention);
+        let keeper =
+            Keeper::new(archive.clone(), tail.clone(), schedule, clock::monotonic_millis());
         Ok(Self {
             config: config.clone(),
-            archive: config.open()?,
+            archive,
             tail,
-            one_full,
+            keeper: keeper.into(),
+            jobs: JoinSet::new().into(),
             state: Mutex::default(),
         })
     }
 
     pub(crate) fn state(&self) -> State {
         self.state.lock().clone()
+    }
+
+    /// Calls the keeper with the facts of this moment.
+    fn ask<T>(&self, member: &Member, call: impl FnOnce(&mut Keeper, &Facts) -> T) -> T {
+        let (mut keeper, mut facts) = (self.keeper.lock(), Facts::default());
+        (facts.now, facts.clock) = (clock::monotonic_millis(), clock::unix_millis());
+        let leads = member.leader() == member.id() && member.must_have_right_data().is_ok();
+        facts.leads = leads.then(|| member.raft.term().get());
+        facts.applied = member.raft.applied_index().get();
+        facts.history = jobs::history_of(member);
+        facts.state_bytes = member.store.bytes();
+        facts.peers = member.backup_peers.facts(member);
+        let (name, system, cluster) =
+            (&member.config.name, rustix::system::uname(), member.cluster_id);
+        facts.origin =
+            format!("{name} of cluster {cluster:x} on {}", system.nodename().to_string_lossy());
+        call(&mut keeper, &facts)
+    }
+
+    pub(crate) fn report(&self, member: &Member) -> Report {
+        let mut report = self.ask(member, |keeper, facts| keeper.report(facts));
+        let location = &self.config.location;
+        report.failure = report.failure.map(|error| format!("backups to {location} fail: {error}"));
+        report
+    }
+
+    /// Runs the jobs of the keeper until it lets the member stop. Returns whether the store then
+    /// has all writes.
+    async fn run(self: &Arc<Self>, member: &Arc<Member>) -> bool {
+        let mut running = self.jobs.lock().await;
+        loop {
+            let (jobs, may_stop) = self.ask(member, |keeper, facts| {
+                (
+                    std::iter::from_fn(|| keeper.next_job(facts)).collect::<Vec<_>>(),
+                    keeper.may_stop(),
+                )
+            });
+            self.log(member);
+            if let Some(is_whole) = may_stop {
+                return is_whole;
+            }
+            for job in jobs {
+                running.spawn(jobs::run(job, Arc::clone(member), Arc::clone(self)));
+            }
+            tokio::select! {
+                Some(_) = running.join_next() => {}
+                () = sleep(POLL_INTERVAL.min(self.config.log_interval)) => {}
+            }
+        }
+    }
+
+    /// Counts and logs what has happened. A failure that lasts is logged once a minute.
+    fn log(&self, member: &Member) {
+        let (metrics, decisions, events) =
+            (&member.metrics, &member.decisions, self.keeper.lock().events());
+        for event in events {
+            match event {
+                Event::Full { piece, cause, is_after_gap } => {
+                    let (end, bytes) = (piece.end, piece.bytes);
+                    decisions
+                        .record(format!("took a full backup of {end}, {bytes} bytes: {cause}"));
+                    metrics.full_backups.inc();
+                    metrics.backup_gaps.add(is_after_gap.into());
+                }
+                Event::Pruned(files) => decisions
+                    .record(format!("deleted {files} files of backups: the retention has passed")),
+                Event::Warning(text) => {
+                    tracing::warn!("backups to {}: {text}", self.config.location);
+                }
+                Event::Failed | _ => metrics.backup_failures.inc(),
+            }
+        }
+        let (failure, now) = (self.report(member).failure, clock::monotonic_millis());
+        let failed_at = &mut self.state.lock().failed_at;
+        match failure {
+            Some(text) if failed_at.is_none_or(|at| now - at > 60_000) => {
+                tracing::error!("{text}; writes go on, and this member keeps trying");
+                *failed_at = Some(now);
+            }
+            None if failed_at.take().is_some() => tracing::info!("backups are written again"),
+            Some(_) | None => {}
+        }
     }
 }
 
@@ -88,12 +164,12 @@ pub(crate) async fn look_before_founding(member: Arc<Member>, backups: Arc<Backu
     let location = &backups.config.location;
     while member.has_never_had_leader() {
         let archive = backups.archive.clone();
-        let objection = match on_thread(move || Ok(archive.histories()?.len())).await {
-            Ok(0) => {
+        let objection = match on_thread(move || Ok(archive.is_empty()?)).await {
+            Ok(true) => {
                 backups.state.lock().is_unused = true;
                 break;
             }
-            Ok(_) => format!(
+            Ok(false) => format!(
                 "this member is empty and {location} has backups, so it founds no new cluster: \
                  start the members that have data; if all disks are lost, stop each member, move \
                  its data directory away and run raftd restore {location} with its flags; to begin \
@@ -110,228 +186,33 @@ pub(crate) async fn look_before_founding(member: Arc<Member>, backups: Arc<Backu
     backups.state.lock().objection = None;
 }
 
-/// Writes backups whenever this member leads.
-pub(crate) async fn back_up(member: Arc<Member>, backups: Arc<Backups>) {
-    let lead = |term| Leadership::begin(&member, &backups, term).run();
-    // The error says that the node has stopped, which `serve` reports.
-    _ = member.raft.while_leading(lead).await;
+/// Keeps the backups of a member, and asks its peers about theirs.
+pub(crate) async fn back_up(member: Arc<Member>) {
+    // The clocks of the peers have to be known before the first file gets its time.
+    peers::ask_all(&member).await;
+    let keep = async {
+        if let Some(backups) = &member.continuous_backups {
+            backups.run(&member).await;
+        }
+    };
+    tokio::join!(keep, peers::keep_asking(&member));
 }
 
-/// The work of one leader.
-#[derive(Clone)]
-struct Leader {
-    member: Arc<Member>,
-    backups: Arc<Backups>,
-    /// Its proposals fail once the term has ended.
-    raft: Raft,
-}
-
-/// Ends the reports of a leader when it is dropped.
-struct Leadership(Leader);
-
-impl Drop for Leadership {
-    fn drop(&mut self) {
-        *self.0.backups.state.lock() = State::default();
-    }
-}
-
-impl Leadership {
-    fn begin(member: &Arc<Member>, backups: &Arc<Backups>, term: Term) -> Self {
-        backups.state.lock().safe_until = Some(Instant::now());
-        let raft = member.raft.while_leading_in(term);
-        Self(Leader { member: Arc::clone(member), backups: Arc::clone(backups), raft })
-    }
-
-    async fn run(self) {
-        loop {
-            let Err(error) = self.0.continue_history().await;
-            self.0.report(&error);
-            sleep(RETRY_PAUSE.0).await;
+/// Ends the backups of a member that serves no client any more. After a clean stop, the store gets
+/// the last writes.
+pub(crate) async fn finish(member: &Arc<Member>, is_clean: bool) {
+    let Some(backups) = &member.continuous_backups else { return };
+    if is_clean && member.must_have_right_data().is_ok() && backups.tail.last_index() > 0 {
+        backups.keeper.lock().stop();
+        if timeout(FLUSH_TIME_MAX, backups.run(member)).await != Ok(true) {
+            let (location, revision) = (&backups.config.location, member.store.revision());
+            tracing::warn!(
+                "this member stops, and the backups in {location} may lack writes up to revision \
+                 {revision}; keep its data directory until raftctl backup verify shows them"
+            );
         }
     }
-}
-
-impl Leader {
-    async fn continue_history(&self) -> Result<std::convert::Infallible, Failure> {
-        let (config, tail) = (&self.backups.config, &self.backups.tail);
-        let (history, mut writer) = self.resume().await?;
-        let (mut full, mut pause) = (JoinSet::new(), Duration::ZERO);
-        loop {
-            self.member.must_have_right_data()?;
-            let (began, written) = (Instant::now(), writer.written());
-            let mut result = Ok(());
-            if tail.last_index() > written {
-                (result, writer) = on_thread(move || Ok((writer.write_log(), writer))).await?;
-            }
-            match full.try_join_next().transpose()? {
-                Some(Ok(Piece { end, .. })) => {
-                    writer.full_written(end);
-                    pause = Duration::ZERO;
-                }
-                Some(Err(error)) => {
-                    self.report(&error);
-                    pause = (2 * pause).clamp(RETRY_PAUSE.0, RETRY_PAUSE.1);
-                }
-                None => {}
-            }
-            if let Err(error) = result {
-                self.report(&error.into());
-                sleep(RETRY_PAUSE.0).await;
-                continue;
-            }
-            let log_bytes_max = LOG_BYTES_MIN.max(2 * self.member.store.bytes());
-            let due = writer.full_due(clock::unix_millis(), config.interval, log_bytes_max);
-            if let Some(cause) = due.filter(|_| full.is_empty()) {
-                full.spawn(self.clone().write_full(history.clone(), cause, pause));
-            }
-            if writer.is_restorable() {
-                self.note_safe(began, pause.is_zero());
-            }
-            while began.elapsed() < config.log_interval
-                && tail.bytes_after(writer.written()) < BATCH_BYTES
-            {
-                sleep(POLL_INTERVAL.min(config.log_interval)).await;
-            }
-        }
-    }
-
-    /// Finds the place at which the history of this cluster goes on, or begins a history.
-    async fn resume(&self) -> Result<(History, Writer), Failure> {
-        self.raft.barrier(Consistency::Linearizable).await?;
-        let id = MemberId::of(["backups"], "").get();
-        let label = format!("backups {} ", self.member.raft_cluster);
-        let stored =
-            self.member.announced.get(id).and_then(|stored| stored.peer_urls.into_iter().next());
-        let name = stored.as_deref().and_then(|text| text.strip_prefix(&label));
-        let mut cause = "this cluster has none".to_owned();
-        if let Some(name) = name.filter(|name| History::is_name(name)) {
-            match self.resume_history(name).await? {
-                Ok(resumed) => return Ok(resumed),
-                Err(forked) => cause = forked.to_string(),
-            }
-        }
-        let name =
-            History::new_name(clock::unix_millis(), getrandom::u32().map_err(|it| it.to_string())?);
-        // As with a cluster flag, members of earlier versions keep this and pass it on.
-        let flag = pb::Member {
-            id,
-            peer_urls: vec![label + &name],
-            is_learner: true,
-            ..pb::Member::default()
-        };
-        self.raft.propose(announcement(&flag)).await?;
-        self.member.decisions.record(format!("beginning the history {name} of backups: {cause}"));
-        Ok(self.resume_history(&name).await??)
-    }
-
-    async fn resume_history(
-        &self,
-        name: &str,
-    ) -> Result<Result<(History, Writer), raft_archive::Error>, Failure> {
-        let (history, tail) = (self.backups.archive.history(name), self.backups.tail.clone());
-        let (listed, seen) = (history.clone(), tail.clone());
-        let stored = on_thread(move || Ok(listed.recent()?)).await?;
-        let now = self.raft.inspect(Consistency::Linearizable, move |applied| {
-            (applied.index.get(), seen.position(applied.index.get(), clock::unix_millis()))
-        });
-        let writer = Writer::resume(history.clone(), &stored, tail, now.await?);
-        Ok(writer.map(|writer| (history, writer)))
-    }
-
-    /// Takes a full backup after a pause, and deletes what the retention no longer keeps.
-    async fn write_full(
-        self,
-        history: History,
-        cause: Cause,
-        pause: Duration,
-    ) -> Result<Piece, Failure> {
-        sleep(pause).await;
-        let permit = Arc::clone(&self.backups.one_full).acquire_owned().await?;
-        let (end, header, sources) = self.freeze().await?;
-        let target = history.clone();
-        let piece = on_thread(move || {
-            let _permit = permit;
-            // Requests get the processor first. Only Linux has a priority for each thread.
-            if cfg!(target_os = "linux") {
-                _ = rustix::process::nice(10);
-            }
-            let mut state = Some((header, sources));
-            Ok(target.write_full(end, &mut |out| {
-                encode(state.take().ok_or(io::ErrorKind::Other)?, out)
-            })?)
-        });
-        let (piece, decisions) = (piece.await?, &self.member.decisions);
-        decisions.record(format!("took a full backup of {end}, {} bytes: {cause}", piece.bytes));
-        let metrics = &self.member.metrics;
-        metrics.full_backups.inc();
-        metrics.backup_gaps.add((cause == Cause::Gap).into());
-        let retention = self.backups.config.retention;
-        match on_thread(move || Ok(history.prune(retention, &piece)?)).await {
-            Ok(0) => {}
-            Ok(files) => decisions
-                .record(format!("deleted {files} files of backups: the retention has passed")),
-            Err(error) => self.report(&error),
-        }
-        Ok(piece)
-    }
-
-    /// Freezes the state between two entries, twice: the header needs its length.
-    async fn freeze(&self) -> Result<(Position, Header, Sources), Failure> {
-        let (member, tail) = (&self.member, self.backups.tail.clone());
-        let (store, mirror) = (member.store.clone(), member.mirror.clone());
-        let machine = Machine { store, mirror, ..Machine::default() };
-        let frozen = self.raft.inspect(Consistency::Stale, move |applied| {
-            let end = tail.position(applied.index.get(), clock::unix_millis());
-            (applied, end, machine.store.stats().keys, [machine.snapshot(), machine.snapshot()])
-        });
-        let (applied, end, keys, [first, second]) = frozen.await?;
-        let text = |error: FatalError| error.to_string();
-        let header = Header {
-            cluster: member.raft_cluster,
-            applied,
-            revision: end.revision.unsigned_abs(),
-            keys,
-            state_bytes: 0,
-            server_version: PRODUCT_VERSION.to_owned(),
-            members: member.members_for_backup().await,
-        };
-        Ok((end, header, [first.map_err(text)?, second.map_err(text)?]))
-    }
-
-    fn note_safe(&self, until: Instant, is_healthy: bool) {
-        let mut state = self.backups.state.lock();
-        state.safe_until = Some(until);
-        if state.failure.take_if(|_| is_healthy).is_some() {
-            tracing::info!("backups are written again");
-        }
-    }
-
-    /// Counts a failure, and logs the first of a series.
-    fn report(&self, error: &Failure) {
-        self.member.metrics.backup_failures.inc();
-        let text = format!("backups to {} fail: {error}", self.backups.config.location);
-        if self.backups.state.lock().failure.replace(text.clone()).is_none() {
-            tracing::error!("{text}; writes go on, and this member keeps trying");
-        }
-    }
-}
-
-type Sources = [Box<dyn SnapshotSource>; 2];
-
-/// Writes a backup in raftd's own format.
-fn encode(
-    (mut header, [mut first, second]): (Header, Sources),
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    while let Some(chunk) = first.next_chunk().map_err(io::Error::other)? {
-        header.state_bytes += chunk.len() as u64;
-    }
-    drop(first);
-    let mut encoder = Encoder::new(&header, second);
-    while let Some(piece) = encoder.next_piece().map_err(io::Error::other)? {
-        out.write_all(&piece)?;
-    }
-    Ok(())
+    backups.jobs.lock().await.shutdown().await;
 }
 
 /// Runs work that may block for ever. The runtime would wait for one of its own threads at the end

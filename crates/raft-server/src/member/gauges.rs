@@ -24,8 +24,10 @@ impl Member {
         self.refresh_network(&network);
         self.refresh_store();
         metrics.show_features(self.config.checks);
-        let safe_until = self.continuous_backups.as_ref().and_then(|it| it.state().safe_until);
-        metrics.backup_lag.set(safe_until.map_or(0.0, |at| at.elapsed().as_secs_f64()));
+        let report = self.continuous_backups.as_ref().map(|backups| backups.report(self));
+        let lag = report.as_ref().map(|it| it.lag).or_else(|| self.backup_peers.lag());
+        metrics.backup_lag.set(lag.unwrap_or_default().as_secs_f64());
+        metrics.backup_overdue.set(report.map_or(0.0, |it| it.full_overdue.as_secs_f64()));
         *metrics.node.lock() = measured.families();
     }
 

@@ -72,16 +72,19 @@ async fn revoke(
     command: Bytes,
     caller: Option<&Caller>,
 ) -> Result<Response, Status> {
-    let prefixes = &member.config.audit_prefixes;
-    if !prefixes.is_empty() {
-        // A member that is behind would not know all keys of the lease.
-        member.log.linearizable().await?;
-    }
-    let audited = Audited::revocation(prefixes, caller, &member.store, lease);
+    let Some(revocations) = &member.revocations else { return member.log.propose(command).await };
+    // If no answer comes, the lines have the keys of this moment, so the member must not be behind.
+    member.log.linearizable().await?;
+    let (prefixes, deleted) = (&member.config.audit_prefixes, revocations.watch(lease));
+    let mut audited = Audited::new(caller);
+    audited.revokes(prefixes, &member.store.lease_keys(lease));
     let answer = member.log.propose(command).await;
-    if let Some(audited) = audited {
-        audited.end(answer.as_ref());
+    if let Ok(Response::Lease(revoked)) = &answer
+        && let Some((_, keys)) = deleted.lock().iter().find(|it| it.0 == revoked.revision)
+    {
+        audited.revokes(prefixes, keys);
     }
+    audited.end(answer.as_ref());
     answer
 }
 

@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use self::rules::Rules;
 use super::Member;
+use super::backups::peers::Told;
 use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
 use super::transport::member_addresses;
@@ -91,6 +92,8 @@ pub(super) struct Answer {
     /// Where it has found data, while it is empty or was just restored.
     #[prost(string, repeated, tag = "10")]
     pub(super) found: Vec<String>,
+    #[prost(message, optional, tag = "11")]
+    pub(super) backups: Option<Told>,
 }
 
 /// What a proof signs. A replay can only ask for the same member in the same cluster.
@@ -233,7 +236,10 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let has_leader = member.raft.leader().is_some();
     let mut found = Vec::from_iter(member.process.found.lock().clone());
     found.retain(|_| membership.id() == EntryId::ZERO);
-    Answer { is_empty, process, has_leader, voters, found, ..answer }.encode_to_vec().into()
+    let backups = Some(Told::by(&member));
+    Answer { is_empty, process, has_leader, voters, found, backups, ..answer }
+        .encode_to_vec()
+        .into()
 }
 
 impl Member {

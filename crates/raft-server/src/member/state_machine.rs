@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
-use raft_api::prost::Message;
+use raft_api::prost::{self, Message};
 use raft_archive::Tail;
-use raft_kv::{Action, Answer, LeaseChange, Proposal, SharedStore};
+use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedStore};
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
@@ -28,6 +28,7 @@ use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
 use crate::store::handover::Handover;
+use crate::store::revocations::Revocations;
 use crate::store::watchers::Watchers;
 use crate::telemetry::logging::name_member;
 use crate::telemetry::metrics::{BatchClock, Metrics};
@@ -37,6 +38,18 @@ const ANNOUNCEMENT: u8 = 0xa0;
 
 /// Set in the length of the announcements of a snapshot if the state of a mirror follows them.
 const HAS_MIRROR: u64 = 1 << 63;
+
+/// The id in the announcement of a seed of the chain hash. No member has it.
+const SEED_ID: u64 = 0;
+
+/// What a snapshot keeps for the tail, in front of the announcements. Earlier versions read it as
+/// an empty announcement and drop the field, so they never pass on a hash that is out of date.
+#[derive(Message)]
+#[prost(prost_path = "prost")]
+struct Kept {
+    #[prost(bytes = "vec", tag = "100")]
+    tail: Vec<u8>,
+}
 
 /// The announcements of members by id, and the cluster flags. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -101,6 +114,7 @@ impl Announced {
             name_member(member.id, &member.name);
             members.insert(member.id, member);
         }
+        members.remove(&SEED_ID);
         self.change(|all| *all = members);
         Ok(())
     }
@@ -119,6 +133,13 @@ pub fn announcement(member: &Member) -> Bytes {
     out.put_u8(ANNOUNCEMENT);
     out.put_slice(&member.encode_to_vec());
     out.freeze()
+}
+
+/// A command that begins the chain hash of backups anew. For earlier versions it clears a flag that
+/// was never set.
+pub(crate) fn seed(random: u64) -> Bytes {
+    let client_urls = vec![format!("seed {random:x}")];
+    announcement(&Member { id: SEED_ID, client_urls, is_learner: true, ..Member::default() })
 }
 
 /// Whether a command may use the reserve of a full disk: it makes the store smaller, or an operator
@@ -140,6 +161,12 @@ const fn has_changed_lease(action: &Action<'_>, answer: &Answer) -> bool {
         && answer.is_ok()
 }
 
+/// Whether a command has changed only the time that leases have left, which no restore keeps.
+const fn is_idle(action: &Action<'_>, answer: &Answer) -> bool {
+    matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. }))
+        && !matches!(answer, Ok(Response::Lease(changed)) if changed.ended > 0)
+}
+
 /// The state machine of a member. The server keeps clones of its parts to read them.
 #[derive(Debug)]
 pub struct Machine {
@@ -155,6 +182,8 @@ pub struct Machine {
     pub(crate) mirror: Mirror,
     /// The long answers, for the calls that wait for them.
     pub(crate) handover: Handover,
+    /// `None` without `--audit-prefixes`.
+    pub(crate) revocations: Option<Revocations>,
     /// Where applied commands are counted.
     pub metrics: Arc<Metrics>,
     /// Measures the time of applied commands.
@@ -174,6 +203,7 @@ impl Default for Machine {
             tokens: Tokens::default(),
             mirror: Mirror::default(),
             handover: Handover::default(),
+            revocations: None,
             metrics: Arc::default(),
             clock: BatchClock::default(),
             tail: None,
@@ -183,18 +213,26 @@ impl Default for Machine {
 
 impl Machine {
     /// Drops what belongs to the cluster of a backup: its members, its mirror, the time of leases.
-    pub(crate) fn for_new_cluster(self) -> Self {
+    pub(crate) fn for_new_cluster(mut self) -> Self {
+        self.tail = None;
         self.announced.clear();
         self.mirror.end();
         self.store.restart_leases();
         self
     }
 
+    /// The tail, once the cluster has backups. A member without `--backup-url` keeps the chain hash
+    /// in a short one, because it may get the flag later.
+    fn tail(&mut self) -> &Tail {
+        self.tail.get_or_insert_with(|| Tail::new(0, 64 << 10))
+    }
+
     /// Passes a command that was just applied to watches and backups.
-    fn publish(&self, id: EntryId, command: &[u8]) {
+    fn publish(&self, id: EntryId, command: &[u8], is_idle: bool) {
         self.watchers.wake();
         if let Some(tail) = &self.tail {
-            tail.push(id.index.get(), self.store.revision(), clock::unix_millis(), command);
+            let push = if is_idle { Tail::push_idle } else { Tail::push };
+            push(tail, id.index.get(), self.store.revision(), clock::monotonic_millis(), command);
         }
     }
 
@@ -211,12 +249,15 @@ impl Machine {
             self.watchers.catch_up();
             self.store.stats()
         });
+        self.revocations.iter().for_each(|it| it.before(command, &self.store));
         let mirrored = self.mirror.is_running().then(|| self.store.revision());
         let (is_new, mut is_of_lease) = (self.metrics.is_new(id.index), false);
         if is_new {
             self.clock.begin();
         }
+        let mut can_wait = false;
         let see = |action: &Action<'_>, answer: &Answer| {
+            can_wait = is_idle(action, answer);
             is_of_lease = has_changed_lease(action, answer);
             if is_new {
                 self.metrics.applied(action, answer, self.clock.lap());
@@ -237,7 +278,7 @@ impl Machine {
         if mirrored.is_some_and(|revision| is_of_lease || self.store.revision() != revision) {
             self.mirror.end();
         }
-        self.publish(id, command);
+        self.publish(id, command, can_wait);
         Ok(answer)
     }
 
@@ -255,7 +296,11 @@ impl Machine {
         };
         self.store.restore(&mut cursor)?;
         self.mirror.restore(mirror);
-        self.tail.iter().for_each(|tail| tail.reset(self.store.revision()));
+        let kept = Kept::decode_length_delimited(announced.clone()).unwrap_or_default().tail;
+        if self.tail.is_some() || !kept.is_empty() {
+            let revision = self.store.revision();
+            self.tail().restore(revision, clock::monotonic_millis(), &kept);
+        }
         self.watchers.wake();
         self.announced.replace(announced)
     }
@@ -268,6 +313,10 @@ impl StateMachine for Machine {
                 let member = Member::decode(body).map_err(|error| {
                     FatalError::new(format!("announcement in entry {id}: {error}"))
                 })?;
+                if member.id == SEED_ID {
+                    let (revision, now) = (self.store.revision(), clock::monotonic_millis());
+                    self.tail().push_seed(id.index.get(), revision, now, command);
+                }
                 self.announced.insert(member);
                 Ok(Bytes::new())
             }
@@ -277,7 +326,7 @@ impl StateMachine for Machine {
             }
             Some((&MIRROR, body)) => {
                 let answer = self.mirror.apply(body, &self.store);
-                self.publish(id, command);
+                self.publish(id, command, false);
                 Ok(answer)
             }
             Some(_) | None => self.apply_to_store(id, command, None),
@@ -308,7 +357,9 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        let announced = self.announced.encode();
+        let kept = self.tail.as_ref().and_then(Tail::snapshot).map(|tail| Kept { tail });
+        let mut announced = kept.map(|it| it.encode_length_delimited_to_vec()).unwrap_or_default();
+        announced.extend(self.announced.encode());
         let mut head = BytesMut::with_capacity(8 + announced.len());
         let mirror = self.mirror.encode();
         head.put_u64_le(announced.len() as u64 | if mirror.is_some() { HAS_MIRROR } else { 0 });
@@ -382,6 +433,20 @@ mod tests {
             assert_eq!(range.unwrap().count, 1, "in chunks of {len}");
             assert_eq!(other.digest(), machine.digest());
         }
+    }
+
+    #[test]
+    fn a_snapshot_carries_the_chain_hash_unless_an_earlier_version_has_passed_it_on() {
+        let (mut machine, mut other) = (Machine::default(), Machine::default());
+        machine.apply(EntryId::ZERO, &seed(7)).unwrap();
+        let bytes = machine.snapshot().unwrap().read_all().unwrap();
+        let passed_on = Member::decode_length_delimited(&bytes[8..]).unwrap();
+        assert!(passed_on.encode_to_vec().is_empty());
+        other.restore(&mut Some(Bytes::from(bytes))).unwrap();
+        assert!(other.tail().hash() == machine.tail().hash() && other.tail().hash() != 0);
+        assert_eq!(other.announced.get(SEED_ID), None);
+        other.restore(&mut *machine.for_new_cluster().snapshot().unwrap()).unwrap();
+        assert_eq!(other.tail().hash(), 0);
     }
 
     /// A snapshot in chunks of one length.

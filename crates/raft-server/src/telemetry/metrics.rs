@@ -151,9 +151,11 @@ families! {
     failures_tolerated: Gauge = Gauge::new(), "raftd_failures_tolerated",
         "Healthy voters that may fail before the quorum is lost.";
     backup_lag: Gauge = Gauge::new(), "raftd_backup_lag_seconds",
-        "On the leader, the time after which writes cannot be restored from --backup-url yet.";
+        "Age of the oldest write that a restore from --backup-url could not bring back.";
+    backup_overdue: Gauge = Gauge::new(), "raftd_backup_full_overdue_seconds",
+        "For how long a full backup has been due.";
     backup_failures: Counter = Counter::new(), "raftd_backup_failures_total",
-        "Attempts to write, verify or prune backups that failed.";
+        "Calls of the store of backups that failed, and faults that were found in it.";
     backup_gaps: Counter = Counter::new(), "raftd_backup_gaps_total",
         "Full backups that were taken because entries before them had not reached the store.";
     full_backups: Counter = Counter::new(), "raftd_backup_full_total",

@@ -261,7 +261,8 @@ async fn a_store_that_hangs_delays_no_write_and_shows_in_metrics_and_console() {
 async fn a_large_store_is_backed_up_and_older_backups_are_pruned() {
     let bucket = Bucket::start().await;
     let place = Place::of(&bucket);
-    let mut cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
+    let mut cluster =
+        place.cluster(1, &["--backup-log-interval=100ms", "--backup-retention-count=1"]).await;
     let client = cluster.client(0);
     // The member needs an older backup that it can prune.
     place.wait_for(1).await;
@@ -269,8 +270,7 @@ async fn a_large_store_is_backed_up_and_older_backups_are_pruned() {
         client.write(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
     }
     cluster.kill(0).await;
-    cluster
-        .set_flags(0, &["--backup-interval=1ms", "--backup-retention-count=1"].map(str::to_owned));
+    cluster.set_flags(0, &["--backup-interval=1ms".to_owned()]);
     cluster.restart(0).await;
     cluster.log(0).wait_for(0, "the retention has passed").await;
     let span = place.wait_for(19).await;
@@ -325,4 +325,64 @@ async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
     cluster.restart(0).await;
     cluster.log(0).wait_for(lines, "took a full backup").await;
     assert_eq!(place.spans().await[0], old[0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_members_report_a_leader_without_backups_and_a_clean_stop_loses_no_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let place = Place(dir.path().join("backups").display().to_string(), Vec::new());
+    let mut cluster = place.cluster(3, &[]).await;
+    let origin = place.wait_for(1).await["origin"].to_string();
+    assert!(origin.contains(&format!(" of cluster {:x} on ", cluster.cluster_id(0))), "{origin}");
+    cluster.stop(0).await;
+    cluster.set_flags(0, &["--backup-url=".to_owned()]);
+    cluster.restart(0).await;
+    let request = pb::MoveLeaderRequest { target_id: cluster.member_id(0) };
+    let lead = || async { cluster.client(cluster.leader().await).move_leader(request).await };
+    eventually("the member without backups leads", lead).await;
+    cluster.log(0).wait_for(0, "no backups are written while this member leads").await;
+    let revision =
+        eventually("a write", || async { cluster.client(1).write("k", "v").await }).await;
+    eventually("the leader repeats the lag of the others", || async {
+        (metric(&cluster, "raftd_backup_lag_seconds ").await > 1.0).then_some(()).ok_or("not yet")
+    })
+    .await;
+    cluster.stop(1).await;
+
+    let (file, url) = (dir.path().join("point.db").display().to_string(), &*place.0);
+    let backup = |words: &[&str]| Command::new(raftctl()).arg("backup").args(words).output();
+    let drill = backup(&["verify", url, "-w", "json"]).await.unwrap();
+    assert!(drill.status.success(), "{drill:?}");
+    assert_eq!(serde_json::from_slice::<Value>(&drill.stdout).unwrap()["revision"], revision);
+    for status in [0, 1] {
+        assert_eq!(backup(&["export", url, &file]).await.unwrap().status.code(), Some(status));
+    }
+    let exported = Place(file, Vec::new()).store(&cluster, &[]).await.unwrap();
+    assert_equal(&exported, &cluster.client(0), revision).await;
+    let history = std::fs::read_dir(url).unwrap().next().unwrap().unwrap().path();
+    std::fs::remove_dir_all(history.join("log")).unwrap();
+    assert_eq!(backup(&["verify", url]).await.unwrap().status.code(), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_restore_is_not_served_and_can_be_repeated() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let mut cluster = place.cluster(1, &[]).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    cluster.stop(0).await;
+    cluster.wipe(0);
+    bucket.set(Link::Hangs);
+    let marker = cluster.data_dir(0).join("RESTORING");
+    tokio::select! {
+        output = place.restore(&cluster, 0, &[]) => panic!("{output:?}"),
+        _ = eventually("the restore has begun", || async { marker.metadata() }) => {}
+    }
+    let refused =
+        run(&[cluster.arguments(0), vec!["--backup-url=".to_owned()]].concat(), &[]).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has an unfinished restore"));
+    bucket.set(Link::Works);
+    assert!(place.restore(&cluster, 0, &[]).await.status.success());
+    cluster.restart(0).await;
+    assert_eq!(cluster.client(0).read_all("k", false).await.unwrap().count, 1);
 }

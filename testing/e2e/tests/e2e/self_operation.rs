@@ -292,3 +292,35 @@ async fn an_audit_line_has_user_address_and_revision_and_never_the_value() {
     assert_eq!(shown.collect::<Vec<_>>(), expected);
     assert_eq!(cluster.log(0).find("hidden"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_put_just_before_its_lease_is_revoked_has_both_audit_lines() {
+    let flags = vec!["--audit-prefixes=a/".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let (client, mut written) = (cluster.client(0), 0);
+    for id in 1..=50 {
+        client.lease_grant(pb::LeaseGrantRequest { id, ttl: 600 }).await.unwrap();
+        let put = client.put(pb::PutRequest { lease: id, ..put("a/k", "v") });
+        let (put, _) = tokio::join!(put, client.lease_revoke(pb::LeaseRevokeRequest { id }));
+        written += usize::from(put.is_ok());
+    }
+    client.write("a/last", "v").await.unwrap();
+    cluster.log(0).wait_for(0, "a/last").await;
+    let lines = cluster.log(0).lines().into_iter().filter(|line| line.contains("lease revoke"));
+    assert_eq!(lines.count(), written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_lines_of_a_client_that_leaves_the_queue_of_a_lock_have_its_address() {
+    let flags = vec!["--audit-prefixes=a/".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let (client, log) = (cluster.client(0), cluster.log(0));
+    client.write("a/holder", "v").await.unwrap();
+    tokio::select! {
+        _ = client.lock(raft_api::v3lockpb::LockRequest { name: "a".into(), lease: 0 }) => {}
+        _ = log.wait_for(0, r#""revision":3,"operation":"put""#) => {}
+    }
+    log.wait_for(0, r#""operation":"delete""#).await;
+    let mut lines = log.lines().into_iter().filter(|line| line.contains("key written"));
+    assert!(lines.all(|line| line.contains(r#""from":"127.0.0.1:"#)));
+}

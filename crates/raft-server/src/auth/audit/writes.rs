@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
-use raft_kv::{Command, RequestOp, Response, ResponseOp, SharedStore, TxnRequest, TxnResponse};
+use raft_kv::{Command, RequestOp, Response, ResponseOp, SharedBytes, TxnRequest, TxnResponse};
 
 use super::TARGET;
 use crate::auth::Caller;
@@ -51,29 +51,21 @@ impl Audited {
         if prefixes.is_empty() {
             return None;
         }
-        Self::new(caller, writes_of(prefixes, command, None))
+        let mut audited = Self::new(caller);
+        audited.writes = writes_of(prefixes, command, None);
+        (!audited.writes.is_empty()).then_some(audited)
+    }
+
+    /// A request of this caller that has no writes yet.
+    pub(crate) fn new(caller: Option<&Caller>) -> Self {
+        let user = caller.map(|caller| caller.user().to_owned());
+        Self { writes: Vec::new(), user, from: CLIENT.try_get().ok() }
     }
 
     /// Notes the keys that the revocation of a lease deletes.
-    pub(crate) fn revocation(
-        prefixes: &[String],
-        caller: Option<&Caller>,
-        store: &SharedStore,
-        lease: i64,
-    ) -> Option<Self> {
-        if prefixes.is_empty() {
-            return None;
-        }
-        let keys = store.lease_keys(lease);
+    pub(crate) fn revokes(&mut self, prefixes: &[String], keys: &[SharedBytes]) {
         let writes = keys.iter().filter_map(|key| Write::of(prefixes, "lease revoke", key, &[]));
-        Self::new(caller, writes.collect())
-    }
-
-    fn new(caller: Option<&Caller>, writes: Vec<Write>) -> Option<Self> {
-        (!writes.is_empty()).then(|| {
-            let user = caller.map(|caller| caller.user().to_owned());
-            Self { writes, user, from: CLIENT.try_get().ok() }
-        })
+        self.writes = writes.collect();
     }
 
     /// Keeps the writes that the answer shows to have happened.

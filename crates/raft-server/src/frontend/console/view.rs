@@ -79,10 +79,10 @@ fn decisions(member: &Member, events: &[EventRecord]) -> Vec<Value> {
     all.map(|(at, text)| json!({ "at": at, "text": text })).collect()
 }
 
-/// The state of continuous backups, if this member writes them.
+/// The state of continuous backups, if this member has the flag.
 fn backups(member: &Member) -> Option<Value> {
-    let state = member.continuous_backups.as_ref()?.state();
-    Some(json!({ "lag": millis(state.safe_until?.elapsed()), "failure": state.failure }))
+    let state = member.continuous_backups.as_ref()?.report(member);
+    Some(json!({ "lag": millis(state.lag), "failure": state.failure }))
 }
 
 /// The cluster, as this member knows it, with the views of all.

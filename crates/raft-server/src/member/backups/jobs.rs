@@ -1,0 +1,107 @@
+//! Does what the keeper of the backups asks for.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use raft_api::etcdserverpb as pb;
+use raft_archive::{Done, History, Job, Keeper};
+use raft_backup::{Encoder, Header};
+use raft_runtime::{Consistency, SnapshotSource, StateMachine as _, Term};
+
+use super::{Backups, Failure, on_thread};
+use crate::config::PRODUCT_VERSION;
+use crate::config::ids::MemberId;
+use crate::member::Member;
+use crate::member::state_machine::{Machine, announcement, seed};
+
+pub(super) async fn run(job: Job, member: Arc<Member>, backups: Arc<Backups>) {
+    let work = job.work();
+    if let Err(error) = attempt(job, &member, &backups).await {
+        backups.ask(&member, |keeper, facts| keeper.failed(work, error.to_string(), facts));
+    }
+}
+
+async fn attempt(job: Job, member: &Arc<Member>, backups: &Arc<Backups>) -> Result<(), Failure> {
+    let raft = &member.raft;
+    let done = |done| backups.ask(member, |keeper, facts| keeper.done(done, facts));
+    match job {
+        Job::Store(task) => return on_thread(|| Ok(task.run())).await.map(done),
+        Job::Freeze => return write_full(member, backups).await.map(|it| it.map_or((), done)),
+        Job::CatchUp => _ = raft.barrier(Consistency::Linearizable).await?,
+        Job::Seed => _ = raft.propose(seed(getrandom::u64().map_err(|it| it.to_string())?)).await?,
+        Job::Begin { term, millis, cause } => {
+            let name = History::new_name(millis, getrandom::u32().map_err(|it| it.to_string())?);
+            // As with a cluster flag, members of earlier versions keep this and pass it on.
+            let (id, label) = flag_of(member);
+            let peer_urls = vec![label + &name];
+            let flag = pb::Member { id, peer_urls, is_learner: true, ..pb::Member::default() };
+            raft.while_leading_in(Term::new(term)).propose(announcement(&flag)).await?;
+            member.decisions.record(format!("beginning the history {name} of backups: {cause}"));
+        }
+    }
+    backups.ask(member, Keeper::answered);
+    Ok(())
+}
+
+/// The id of the announcement with the name of the history, and the text before that name.
+fn flag_of(member: &Member) -> (u64, String) {
+    (MemberId::of(["backups"], "").get(), format!("backups {} ", member.raft_cluster))
+}
+
+pub(super) fn history_of(member: &Member) -> Option<String> {
+    let (id, label) = flag_of(member);
+    let text = member.announced.get(id)?.peer_urls.pop()?;
+    text.strip_prefix(&label).filter(|name| History::is_name(name)).map(str::to_owned)
+}
+
+/// Freezes the state between two entries, twice because the header needs its length, and stores it.
+async fn write_full(member: &Arc<Member>, backups: &Arc<Backups>) -> Result<Option<Done>, Failure> {
+    let (store, mirror, tail) = (member.store.clone(), member.mirror.clone(), backups.tail.clone());
+    let machine = Machine { store, mirror, tail: Some(tail), ..Machine::default() };
+    let (own, backups, members) =
+        (Arc::clone(member), Arc::clone(backups), member.members_for_backup().await);
+    let frozen = member.raft.inspect(Consistency::Stale, move |applied| {
+        let (task, stats) = (backups.ask(&own, Keeper::freeze)?, machine.store.stats());
+        let header = Header {
+            cluster: own.raft_cluster,
+            applied,
+            revision: stats.revision.unsigned_abs(),
+            keys: stats.keys,
+            state_bytes: 0,
+            server_version: PRODUCT_VERSION.to_owned(),
+            members,
+        };
+        Some((
+            task,
+            machine.snapshot().and_then(|first| Ok((header, [first, machine.snapshot()?]))),
+        ))
+    });
+    let Some((task, state)) = frozen.await? else { return Ok(None) };
+    let mut state = Some(state.map_err(|error| error.to_string())?);
+    on_thread(move || {
+        // Requests get the processor first. Only Linux has a priority for each thread.
+        if cfg!(target_os = "linux") {
+            _ = rustix::process::nice(10);
+        }
+        Ok(Some(task.run_with(&mut |out| encode(state.take().ok_or(io::ErrorKind::Other)?, out))))
+    })
+    .await
+}
+
+type Sources = [Box<dyn SnapshotSource>; 2];
+
+/// Writes a backup in raftd's own format.
+fn encode(
+    (mut header, [mut first, second]): (Header, Sources),
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    while let Some(chunk) = first.next_chunk().map_err(io::Error::other)? {
+        header.state_bytes += chunk.len() as u64;
+    }
+    drop(first);
+    let mut encoder = Encoder::new(&header, second);
+    while let Some(piece) = encoder.next_piece().map_err(io::Error::other)? {
+        out.write_all(&piece)?;
+    }
+    Ok(())
+}
