@@ -51,6 +51,9 @@ pub(crate) struct Server {
     /// Compares puts with continuous backups and without, instead of comparing with etcd.
     #[arg(long)]
     backups: bool,
+    /// Where those backups go, instead of a directory beside the logs. They are left there.
+    #[arg(long, requires = "backups")]
+    backup_url: Option<String>,
     #[command(flatten)]
     setup: Setup,
 }
@@ -67,7 +70,8 @@ impl Server {
     pub(crate) fn run(&self) -> Result<Report, BenchError> {
         let conditions = Conditions::observe(&self.setup.dir)?;
         if self.backups {
-            let rows = stage::backups(&self.setup, &self.scale(), &self.clients)?;
+            let url = self.backup_url.as_deref();
+            let rows = stage::backups(&self.setup, &self.scale(), &self.clients, url)?;
             let (machine, conditions) = conditions.json(&Peers::default());
             return Ok(Report { rows, machine, conditions, time_line: None });
         }

@@ -168,17 +168,19 @@ impl Stage {
     }
 }
 
-/// Compares puts to members that write backups into a directory with puts to members that do not.
+/// Compares puts to members that write backups with puts to members that do not.
 pub(super) fn backups(
     setup: &Setup,
     scale: &Scale,
     clients: &[usize],
+    url: Option<&str>,
 ) -> Result<Vec<Row>, BenchError> {
     let (dir, raftd) = (&setup.dir, setup.raftd()?);
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
     let store = tempfile::tempdir_in(dir).map_err(BenchError::server("get a directory"))?;
-    let flags = |_: &Members| vec![format!("--backup-url={}", store.path().display())];
+    let url = url.map_or_else(|| store.path().display().to_string(), str::to_owned);
+    let flags = |_: &Members| vec![format!("--backup-url={url}")];
     let mut with =
         System::new(runtime.block_on(Members::start_with("raftd", &raftd, dir, 3, flags))?);
     let mut without = System::new(runtime.block_on(Members::start("no backups", &raftd, dir))?);
