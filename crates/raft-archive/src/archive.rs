@@ -45,27 +45,26 @@ impl Archive {
 
     /// The histories that have a full backup, oldest first.
     pub fn histories(&self) -> Result<Vec<History>, Error> {
+        self.histories_with(|history| Ok(!history.list(FULL_FOLDER, 0)?.is_empty()))
+    }
+
+    /// The histories that are not absent, oldest first. Some may be damaged or denied.
+    pub fn all_histories(&self) -> Result<Vec<History>, Error> {
+        self.histories_with(|history| match history.list(FULL_FOLDER, 0) {
+            Err(error) if error.is_denied() => Ok(true),
+            fulls => Ok(!fulls?.is_empty() || !history.files(0)?.1.is_empty()),
+        })
+    }
+
+    fn histories_with(
+        &self,
+        test: fn(&History) -> Result<bool, Error>,
+    ) -> Result<Vec<History>, Error> {
         let mut names = self.store.folders().map_err(Error::of("list", "the histories"))?;
         names.retain(|name| History::is_name(name));
         names.sort();
-        let mut histories = Vec::new();
-        for history in names.iter().map(|name| self.history(name)) {
-            if !history.list(FULL_FOLDER, 0)?.is_empty() {
-                histories.push(history);
-            }
-        }
-        Ok(histories)
-    }
-
-    /// Whether no history has any file. One without a full backup is damaged, and not absent.
-    pub fn is_empty(&self) -> Result<bool, Error> {
-        let names = self.store.folders().map_err(Error::of("list", "the histories"))?;
-        for name in names.iter().filter(|name| History::is_name(name)) {
-            if !self.history(name).files(u64::MAX)?.1.is_empty() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let all = names.iter().map(|name| self.history(name));
+        all.filter_map(|it| test(&it).map(|passes| passes.then_some(it)).transpose()).collect()
     }
 
     /// The history of this name, which need not exist yet.

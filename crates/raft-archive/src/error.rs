@@ -68,8 +68,8 @@ pub enum Error {
     },
     /// The clocks that dated the backups contradict each other about the target.
     #[error(
-        "the clock of the cluster was wrong around that time, which may mean revision {} or about \
-         revision {}; choose the point with --to-revision",
+        "a clock was wrong or a member was behind around that time, which may mean revision {} or \
+         about revision {}; choose the point with --to-revision",
         .0[0],
         .0[1]
     )]
@@ -77,6 +77,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the store has denied access.
+    pub fn is_denied(&self) -> bool {
+        self.kind() == Some(io::ErrorKind::PermissionDenied)
+    }
+
     /// The kind of an error of the store.
     pub(crate) fn kind(&self) -> Option<io::ErrorKind> {
         if let Self::Store { error, .. } = self { Some(error.kind()) } else { None }

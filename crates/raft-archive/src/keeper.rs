@@ -3,6 +3,7 @@
 //! Every member lists the store and reads files back. The leader also writes and prunes, and any
 //! member writes its last commands when it stops.
 
+mod absences;
 mod facts;
 mod lane;
 mod pruning;
@@ -12,6 +13,7 @@ mod task;
 mod uploads;
 mod view;
 
+use self::absences::Absences;
 use self::facts::millis;
 pub use self::facts::{Facts, Peer, Schedule};
 use self::lane::Lanes;
@@ -37,8 +39,7 @@ pub struct Keeper {
     lanes: Lanes,
     events: Vec<Event>,
     started_at: u64,
-    /// When this member first had all committed entries. It does not know the age of those.
-    replayed_at: Option<u64>,
+    absences: Absences,
     /// The term in which it leads.
     leads: Option<u64>,
     /// Whether it has caught up, and listed the store, since it began to lead or to stop.
@@ -110,7 +111,7 @@ impl Keeper {
             lanes: Lanes::default(),
             events: Vec::new(),
             started_at: now,
-            replayed_at: None,
+            absences: Absences::default(),
             leads: None,
             caught_up: Step::Wanted,
             listed: Step::Wanted,
@@ -136,7 +137,7 @@ impl Keeper {
     /// Begins to store all commands that were applied, until [`may_stop`](Self::may_stop).
     pub fn stop(&mut self) {
         (self.stops_after, self.next_list_at) = (Some(self.tail.last_index()), 0);
-        self.listed = Step::Wanted;
+        (self.listed, self.lanes[Work::Log].unsealed) = (Step::Wanted, None);
         self.lanes.0.iter_mut().for_each(|lane| (lane.failures, lane.not_before) = (0, 0));
     }
 
@@ -154,8 +155,8 @@ impl Keeper {
             }
         }
         let full = &self.lanes[Work::Full];
-        if self.view.planned.take_if(|_| !full.is_busy && full.unsealed.is_none()).is_some() {
-            self.view.assess();
+        if !full.is_busy && full.unsealed.is_none() {
+            self.view.drop_plan();
         }
         self.view.compare(&self.tail, facts.applied);
         let since = self.due.map_or(facts.now, |(_, since)| since);
@@ -207,18 +208,17 @@ impl Keeper {
             self.caught_up = Step::Begun;
             return Some(Job::CatchUp);
         }
+        let first = self.history.is_none().then(|| "this cluster has none".to_owned());
         let job = if self.tail.hash() == 0 {
             Job::Seed
-        } else {
-            let term = self.leads?;
-            let first = self.history.is_none().then(|| "this cluster has none".to_owned());
-            let cause = first.or_else(|| self.fork())?;
+        } else if let Some((term, cause)) = self.leads.zip(first.or_else(|| self.fork())) {
             if self.history.is_some() {
-                self.events.push(Event::Failed);
-                self.events.push(Event::Warning(cause.clone()));
+                self.events.extend([Event::Failed, Event::Warning(cause.clone())]);
             }
             self.is_beginning = true;
             Job::Begin { term, millis: facts.time(0), cause }
+        } else {
+            return self.absences.is_due(facts.now).then_some(Job::CatchUp);
         };
         // A proposal that fails may still be committed.
         self.caught_up = Step::Wanted;

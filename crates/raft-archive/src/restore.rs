@@ -96,14 +96,10 @@ fn patiently<T>(
     loop {
         failures += 1;
         match call(state) {
-            Err(error) if !is_denied(&error) && state.retries(&error, failures) => {}
+            Err(error) if !error.is_denied() && state.retries(&error, failures) => {}
             result => return result,
         }
     }
-}
-
-fn is_denied(error: &Error) -> bool {
-    error.kind() == Some(ErrorKind::PermissionDenied)
 }
 
 /// Keeps the error of the store, which a decoder would report as damage.
@@ -128,7 +124,7 @@ struct Run<'a> {
     unusable: Vec<String>,
     /// The error of the first file that was denied, or that no key has opened.
     locked: Option<Error>,
-    /// Whether a file was absent or damaged.
+    /// Whether a file was absent or damaged, or the newest full backup did not open.
     has_damage: bool,
     /// The full backup that was loaded, and its digest if that is wanted.
     loaded: Option<(File, Option<u64>)>,
@@ -242,11 +238,11 @@ impl<'a> Run<'a> {
                 }
                 Ok(Err(_)) if attempts.next().is_some() => {}
                 Ok(Err(error)) => break (Error::of("use", &path)(error).to_string(), None),
-                Err(error) if is_denied(&error) => break (error.to_string(), Some(error)),
+                Err(error) if error.is_denied() => break (error.to_string(), Some(error)),
                 Err(error) => return Err(error),
             }
         };
-        self.has_damage |= locked.is_none();
+        self.has_damage |= locked.is_none() || file.is_full() && self.target == Target::Newest;
         self.locked = self.locked.take().or(locked);
         self.unusable.push(cause);
         self.files.iter_mut().filter(|it| it.has_name_of(file)).for_each(|it| it.is_missing = true);

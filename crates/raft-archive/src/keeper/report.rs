@@ -86,7 +86,7 @@ impl Keeper {
             return Some(true);
         }
         let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
-        let goes_on = self.leads.is_some() && lanes[Work::Cluster].is_busy
+        let goes_on = self.leads.is_some() && self.caught_up != Step::Done
             || works.iter().any(|lane| lane.is_busy || (1..3).contains(&lane.failures));
         let is_hopeless = works.iter().any(|lane| lane.failures >= 3);
         (is_hopeless || !goes_on)
@@ -121,7 +121,8 @@ impl Keeper {
         };
         let Some(applied_at) = self.tail.first_write_after(end.piece.end) else { return 0 };
         // A write from before the start of this member may be as old as the last file.
-        let is_replayed = self.replayed_at.is_none_or(|at| applied_at <= at);
-        facts.since(applied_at).max(if is_replayed { since(end.clock()) } else { 0 })
+        let is_replayed = self.absences.is_replayed(applied_at);
+        let committed_at = self.absences.around([applied_at; 2], facts.now).unwrap_or(applied_at);
+        facts.since(committed_at).max(if is_replayed { since(end.clock()) } else { 0 })
     }
 }

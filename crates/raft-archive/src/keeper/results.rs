@@ -21,10 +21,10 @@ impl Keeper {
     /// Notes that a job has worked that needs the cluster.
     pub fn answered(&mut self, facts: &Facts) {
         self.observe(facts);
+        self.absences.confirm(self.lanes[Work::Cluster].began_at, facts.now);
         self.lanes[Work::Cluster].is_busy = false;
         if self.caught_up == Step::Begun {
             self.caught_up = Step::Done;
-            self.replayed_at.get_or_insert(facts.now);
             self.view.rename(Past::Asked, Past::Uncommitted);
         }
     }
@@ -164,9 +164,7 @@ impl Keeper {
             known.read_at = now;
             known.strikes = match read {
                 Ok(read) if known.stored.get_or_insert(*read) == read => 0,
-                Err(error)
-                    if !is_lost(error) && error.kind() != Some(ErrorKind::PermissionDenied) =>
-                {
+                Err(error) if !is_lost(error) && !error.is_denied() => {
                     known.strikes.saturating_add(1)
                 }
                 Ok(_) | Err(_) => STRIKES_MAX,

@@ -153,6 +153,7 @@ impl Task {
     fn prune(&self, oldest: &File, damaged: &[File]) -> Result<Outcome, Error> {
         match self.history.measure(&oldest.piece) {
             Ok(read) if oldest.seal.is_none_or(|seal| seal.stored == read) => {}
+            Err(error) if !is_lost(&error) => return Err(error),
             read => return Ok(Outcome::Read(*oldest, read)),
         }
         let (files, until) = (self.history.files(0)?.1, oldest.index());

@@ -1,7 +1,7 @@
 //! When a keeper writes which file, and with which times.
 
 use super::facts::millis;
-use super::lane::Work;
+use super::lane::{Lane, Work};
 use super::task::{Call, Dates};
 use super::{Facts, Keeper, Task};
 use crate::piece::PIECE_BYTES;
@@ -22,8 +22,8 @@ pub(super) enum Due {
 /// A full backup is due once the commands after the last one exceed this, and twice the state.
 const LOG_BYTES_MIN: u64 = 1 << 30;
 
-/// A file that cannot be read back for this long is uploaded anew.
-const UNSEALED_MILLIS_MAX: u64 = 3_600_000;
+/// A file that cannot be read back for this long is uploaded anew. The time doubles with each.
+const UNSEALED_MILLIS: u64 = 20_000;
 
 impl Keeper {
     pub(super) fn full_due(&self, facts: &Facts) -> Option<Due> {
@@ -45,7 +45,9 @@ impl Keeper {
             Due::Because(Cause::Gap)
         } else if leads && view.way.iter().any(|file| file.seal.is_none()) {
             Due::Unsealed
-        } else if leads && (view.is_marred || !is_good(newest.file.index())) {
+        } else if leads
+            && (view.is_marred || !view.has_keys(&newest.file) || !is_good(newest.file.index()))
+        {
             Due::Unusable
         } else if log_bytes > LOG_BYTES_MIN.max(facts.state_bytes.saturating_mul(2)) {
             Due::Because(Cause::Log)
@@ -56,6 +58,7 @@ impl Keeper {
     }
 
     pub(super) fn wants_full(&mut self) -> bool {
+        self.view.drop_plan();
         if self.due.is_none() {
             self.lanes[Work::Full].forgive();
         }
@@ -116,7 +119,8 @@ impl Keeper {
             || lane.failure.is_some()
             || self.stops_after > Some(after)
             || self.tail.bytes_after(after) >= PIECE_BYTES;
-        let is_due = self.tail.first_write_after(end.piece.end).is_some()
+        let first_write = self.tail.first_write_after(end.piece.end);
+        let is_due = first_write.is_some()
             && facts.since(lane.began_at) >= millis(self.schedule.log_interval);
         (is_urgent || is_due).then_some(())?;
         // The file ends where another one begins or ends, so that the chain can go on there.
@@ -131,12 +135,16 @@ impl Keeper {
         dates.bounds[1] = times.min().unwrap_or(u64::MAX);
         let mut file = self.name(Some(after), to, dates)?;
         file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
+        let absent_at =
+            first_write.and_then(|it| self.absences.around([it, to.at.millis], facts.now));
+        file.seal.as_mut()?.late = absent_at.map_or(0, |since| to.at.millis - since);
         Some(Call::Log(file, parts, dates))
     }
 
     pub(super) fn seal_again(&mut self, work: Work, facts: &Facts) -> Option<Call> {
-        let unsealed = &mut self.lanes[work].unsealed;
-        unsealed.take_if(|(_, since)| facts.since(*since) > UNSEALED_MILLIS_MAX);
+        let Lane { unsealed, failure, .. } = &mut self.lanes[work];
+        let patience = UNSEALED_MILLIS.max(facts.since(failure.as_ref()?.0) / 2);
+        unsealed.take_if(|(_, since)| facts.since(*since) > patience);
         unsealed.map(|(file, _)| Call::Seal(file))
     }
 

@@ -159,6 +159,12 @@ impl View {
         self.known.insert(known.file.key(), known);
     }
 
+    pub(super) fn drop_plan(&mut self) {
+        if self.planned.take().is_some() {
+            self.assess();
+        }
+    }
+
     /// Compares new files with the commands that this member has applied.
     pub(super) fn compare(&mut self, tail: &Tail, applied: u64) {
         let (applied, mut proven) = (applied.max(tail.last_index()), None);

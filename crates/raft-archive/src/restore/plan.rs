@@ -70,7 +70,13 @@ pub(super) fn must_be_unambiguous(
 ) -> Result<(), Error> {
     let is_before = |file: &File, millis| file.clock().saturating_add(SKEW_MILLIS_MAX) < millis;
     let (earlier, later) = files.split_at(files.partition_point(|file| file.index() <= at.index));
-    let by_later = later.iter().rfind(|file| is_before(file, millis));
+    let next = later.iter().filter(|it| it.piece.after.is_some_and(|after| after <= at.index));
+    // The next commands may have been dated by a member that was behind, or by a clock ahead.
+    let late = |file: &File| file.seal.map_or(0, |seal| seal.late);
+    let next = next.min_by_key(|file| (late(file), file.clock()));
+    let by_next = next.filter(|it| late(it) > 0 && it.clock().saturating_sub(late(it)) < millis);
+    let until = next.filter(|it| *it != used).map_or(0, File::clock).max(millis);
+    let by_later = later.iter().rfind(|file| is_before(file, until)).or(by_next);
     // If a clock that was behind has dated the last commands, they may be of any later time.
     let is_raised = is_before(used, used.piece.end.millis);
     let mut earlier = earlier.iter().filter(|file| file.piece.end.revision < at.revision);

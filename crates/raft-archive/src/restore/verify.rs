@@ -10,7 +10,8 @@ use crate::{Error, History, Identities, Position};
 pub struct Verified {
     /// What a restore gives.
     pub replayed: Replayed,
-    /// Whether that restore met a file that is absent or damaged.
+    /// Whether that restore met a file that is absent or damaged. For the newest state, a full
+    /// backup that is denied or for other keys counts too.
     pub has_damage: bool,
     /// Whether the chain hash was compared after each file. Version 0.2 records none.
     pub is_chained: bool,

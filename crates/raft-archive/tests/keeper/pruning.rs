@@ -118,3 +118,12 @@ fn a_store_that_goes_back_behind_a_pruning_is_continued() {
     member.write("c", 16);
     assert_eq!(member.restore(Target::Newest), "abc");
 }
+
+#[test]
+fn a_pruning_keeps_failing_while_the_oldest_backup_to_keep_cannot_be_read() {
+    let mut member = leader("a", keep(2, 0));
+    member.store.fail(&format!("get full/{:020}", 2), ErrorKind::PermissionDenied);
+    member.write("b", 10);
+    member.pass(600);
+    assert_eq!((member.fulls().len(), member.report().failure.is_some()), (3, true));
+}

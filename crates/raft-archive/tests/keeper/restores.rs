@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use raft_archive::{Error, Identities, Peer, Target, Verified};
+use raft_archive::{Error, Identities, Peer, Target, Verified, Work};
 
 use crate::harness::{Member, NAME, START, Text, assert_has, keep};
 
@@ -95,7 +95,10 @@ fn the_drill_compares_hashes_and_tells_which_damage_matters() {
     member.store.rot("/full/", 1);
     assert!(verify(&member).unwrap().has_damage);
     member.store.fail(&format!("get {}", &fulls[1][NAME.len() + 1..]), ErrorKind::PermissionDenied);
-    assert!(!verify(&member).unwrap().has_damage);
+    assert!(verify(&member).unwrap().has_damage);
+    let point =
+        member.history().verify(Target::Revision(3), &Identities::default(), &mut Text::new());
+    assert!(!point.unwrap().has_damage);
     member.store.fail("get log", ErrorKind::PermissionDenied);
     member.store.count("get");
     assert!(matches!(verify(&member), Err(Error::Store { .. })));
@@ -119,10 +122,15 @@ fn a_newest_file_that_is_gone_is_named_and_empty_files_are_not_listed() {
     for lost in ["none", "/seal/", "/full/"] {
         member.store.lose(lost);
         assert!(member.history().restorable().unwrap().spans().is_empty());
-        assert!(!member.archive().is_empty().unwrap());
+        assert!(!member.archive().all_histories().unwrap().is_empty());
     }
     member.store.lose("");
-    assert!(member.archive().is_empty().unwrap());
+    assert!(member.archive().all_histories().unwrap().is_empty());
+    for (kind, found) in [(ErrorKind::PermissionDenied, Some(1)), (ErrorKind::TimedOut, None)] {
+        member.store.heal();
+        member.store.fail("list", kind);
+        assert_eq!(member.archive().all_histories().ok().map(|all| all.len()), found);
+    }
 }
 
 #[test]
@@ -136,4 +144,29 @@ fn a_command_that_was_changed_with_the_checksum_of_its_file_is_refused() {
     bytes.extend(sum.to_le_bytes());
     member.store.files.lock().insert(path, bytes);
     assert_has(&member.restore(Target::Newest), "another hash than the cluster recorded");
+}
+
+#[test]
+fn a_time_at_which_the_clock_was_ahead_is_refused_once_it_is_corrected() {
+    let mut member = Member::with("a");
+    member.facts.clock += 600_000;
+    member.write("b", 3);
+    member.facts.clock -= 600_000;
+    member.write("c", 9);
+    assert_has(&member.restore(second(7)), "revision 1 or about revision 3");
+    assert_eq!(member.restore(second(2)), "");
+}
+
+#[test]
+fn writes_that_a_member_applies_after_an_absence_may_be_as_old_as_that() {
+    let mut member = Member::with("a");
+    member.pass(7);
+    member.holds = Some(Work::Cluster);
+    member.pass(30);
+    member.apply("b");
+    assert_eq!(member.lag(), 30);
+    member.holds = None;
+    member.write("c", 3);
+    assert_has(&member.restore(second(11)), "revision 1 or about revision 2");
+    assert_eq!([10, 41].map(|it| member.restore(second(it))), ["a", "ab"]);
 }

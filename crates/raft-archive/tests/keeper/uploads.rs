@@ -46,15 +46,15 @@ fn a_slow_store_is_listed_less_often() {
 }
 
 #[test]
-fn a_file_that_cannot_be_confirmed_is_not_uploaded_again_within_an_hour() {
+fn a_file_that_cannot_be_confirmed_is_uploaded_ever_more_rarely() {
     for calls in ["get log", "put seal"] {
         let mut member = Member::new(9000, keep(0, 0));
         member.pass(0);
         member.store.fail(calls, ErrorKind::PermissionDenied);
         member.write("abcdef", 600);
-        assert_eq!((member.store.count("put log"), member.lag()), (1, 3000));
+        assert_eq!((member.store.count("put log"), member.lag()), (8, 3000));
         assert_has(&member.report().failure.unwrap(), "permission denied");
-        member.pass(610);
+        member.stop();
         assert_eq!(member.store.count("put log"), 1);
     }
     let mut member = Member::with("");

@@ -1,6 +1,7 @@
 //! `backup`: the continuous backups in a directory or a bucket. It needs no member.
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 
 use clap::{Args, Subcommand};
 use raft_archive::{Archive, Location, Recipients};
@@ -108,20 +109,31 @@ pub(crate) async fn run(format: Format, command: BackupCommand) -> Result<Report
 }
 
 fn list(location: &Location) -> Result<Restorable, Box<dyn std::error::Error>> {
-    let mut spans = Vec::new();
+    let (mut spans, mut faults) = (Vec::new(), Vec::new());
     let archive = Archive::new(location.open()?, Recipients::default());
-    let histories = archive.histories()?;
-    if histories.is_empty() && archive.is_empty()? {
+    let histories = archive.all_histories()?;
+    if histories.is_empty() {
         return Err("there are no backups; give the --backup-url of the cluster".into());
     }
     for history in histories {
         // Keys that may list but not read still show the spans.
         let origin = history.origin().ok().flatten().unwrap_or_default();
-        let own = history.restorable()?.spans().into_iter();
-        spans.extend(own.map(|span| (history.name().to_owned(), span, origin.clone())));
+        let name = history.name();
+        match history.restorable().map(|files| files.spans()) {
+            Ok(own) if own.is_empty() => {
+                faults.push(format!("all full backups of {name} are missing or damaged"));
+            }
+            Ok(own) => spans.extend(own.iter().map(|it| (name.to_owned(), *it, origin.clone()))),
+            Err(error) if error.is_denied() => faults.push(error.to_string()),
+            Err(error) => return Err(error.into()),
+        }
     }
     if spans.is_empty() {
-        return Err("all full backups are missing or damaged; a leader takes a new one".into());
+        return Err(faults.join("; ").into());
+    }
+    for fault in faults {
+        // A closed standard error is no reason to hide the other histories.
+        _ = writeln!(io::stderr(), "Warning: {fault}");
     }
     Ok(Restorable(spans))
 }

@@ -446,6 +446,10 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let Config { data_dir, wal_dir, .. } = &*options.config;
     let place = std::path::absolute(data_dir).unwrap_or_default();
     let mut made = missing(&place);
+    if place.join(RESTORING).exists() && Owner::of(&place).is_none() {
+        // An interrupted restore has made the directory, and has not given it away.
+        made.push(&place);
+    }
     let owner = place.ancestors().nth(made.len()).and_then(Owner::of);
     made.extend(wal_dir.iter().flat_map(|log| missing(log).into_iter().chain([log.as_path()])));
     let mut restored = write_directory(options)?;

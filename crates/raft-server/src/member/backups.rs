@@ -164,7 +164,7 @@ pub(crate) async fn look_before_founding(member: Arc<Member>, backups: Arc<Backu
     let location = &backups.config.location;
     while member.has_never_had_leader() {
         let archive = backups.archive.clone();
-        let objection = match on_thread(move || Ok(archive.is_empty()?)).await {
+        let objection = match on_thread(move || Ok(archive.all_histories()?.is_empty())).await {
             Ok(true) => {
                 backups.state.lock().is_unused = true;
                 break;

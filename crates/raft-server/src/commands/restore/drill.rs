@@ -88,9 +88,7 @@ impl DrillOptions {
         });
         self.print(text, json, &self.point.notes(&replayed));
         if has_damage {
-            return Err(
-                "files are missing or damaged; a running leader writes the newest anew".into()
-            );
+            return Err("files are missing, damaged or for other keys; see the notes".into());
         }
         Ok(())
     }

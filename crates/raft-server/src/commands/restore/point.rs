@@ -120,7 +120,7 @@ impl Point {
         let (archive, mut failures) = (Archive::new(store, Recipients::default()), 0);
         let all = loop {
             failures += 1;
-            match archive.histories() {
+            match archive.all_histories() {
                 Err(error) if is_passing(&error) && state.retries(&error, failures) => {}
                 all => break all.map_err(|error| error.to_string())?,
             }
@@ -129,9 +129,6 @@ impl Point {
         let names = all.iter().map(History::name).collect::<Vec<_>>().join(", ");
         match all.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
             [history] => Ok(history.clone()),
-            _ if all.is_empty() && !archive.is_empty().map_err(|it| it.to_string())? => {
-                Err("all full backups are missing; put a copy of them back".to_owned())
-            }
             _ if all.is_empty() => {
                 Err("there are no backups right there; give the --backup-url of the cluster as it \
                      is, with its whole prefix and without the name of a history"
@@ -159,7 +156,7 @@ fn caveat(target: Target, replayed: &Replayed) -> Option<&'static str> {
         }
         Target::Time(millis) if millis.saturating_sub(replayed.at.millis) > QUIET_MILLIS => Some(
             "no write has a time just before that one: the cluster was idle, or its writes have \
-             the time of a restart; --to-revision reaches each of them",
+             the time of a restart or of a wrong clock; --to-revision reaches each of them",
         ),
         Target::Revision(_) if replayed.may_be_later => Some(
             "only a full backup has this revision, so it may have later changes to users, roles \

@@ -17,8 +17,8 @@ const LOSSY: [Fault; 4] = [Fault::ShortTail, Fault::Sickness, Fault::CutOff, Fau
 /// A member has this long to notice a silent fault.
 const NOTICE_MILLIS: u64 = 30_000;
 
-/// Clocks and steps blur a time by this much.
-const BLUR_MILLIS: u64 = 2500;
+/// Clocks, steps and absences that are too short to notice blur a time by this much.
+const BLUR_MILLIS: u64 = 4500;
 
 fn restore(history: &History, target: Target) -> Result<State, Error> {
     let mut state = State::new(1 << 20);
@@ -51,13 +51,13 @@ impl World {
             let Some(keeper) = &member.keeper else { continue };
             let lag = keeper.report(&member.facts).lag;
             let safe_at = self.now.saturating_sub(1000 * lag.as_secs() + BLUR_MILLIS);
-            // A member cannot date the writes from before it last was away, except by the files.
-            let is_dated = !self.has_had(&[Fault::Clock, Fault::CutOff, Fault::Sickness])
+            // A member cannot date the writes from before its start, except by the files.
+            let is_dated = !self.has_had(&[Fault::Clock, Fault::Sickness])
                 && self.now > member.started_at + 5000;
             let began =
                 log.last().history.as_ref().filter(|_| is_dated).map_or(u64::MAX, |it| it.1);
-            let known_since = member.started_at.max(member.cut_off_until).min(began);
-            let revision = log.revision_at(safe_at);
+            let known_since = member.started_at.min(began);
+            let revision = log.revision_at(safe_at).min(member.state.revision);
             if safe_at < known_since || self.brings_back(log, member.flags.key, revision) {
                 member.errs_since = None;
             } else if is_silent && self.store.sickness() == Sickness::Away {

@@ -28,7 +28,7 @@ impl Flags {
 
 pub(super) struct Member {
     pub(super) flags: Flags,
-    state: State,
+    pub(super) state: State,
     applied: usize,
     pub(super) keeper: Option<Keeper>,
     pub(super) facts: Facts,
