@@ -69,7 +69,7 @@ pub enum Error {
     /// The clocks that dated the backups contradict each other about the target.
     #[error(
         "a clock was wrong or a member was behind around that time, which may mean revision {} or \
-         about revision {}; choose the point with --to-revision",
+         about revision {}, with other users or leases; choose another time, or --to-revision",
         .0[0],
         .0[1]
     )]

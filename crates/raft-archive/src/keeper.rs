@@ -111,7 +111,7 @@ impl Keeper {
             lanes: Lanes::default(),
             events: Vec::new(),
             started_at: now,
-            absences: Absences::default(),
+            absences: Absences::new(now),
             leads: None,
             caught_up: Step::Wanted,
             listed: Step::Wanted,
@@ -135,7 +135,12 @@ impl Keeper {
     }
 
     /// Begins to store all commands that were applied, until [`may_stop`](Self::may_stop).
-    pub fn stop(&mut self) {
+    pub fn stop(&mut self, facts: &Facts) {
+        for work in [Work::List, Work::Log] {
+            // A call that hangs must not use up the time of the stop.
+            let lane = &mut self.lanes[work];
+            lane.is_busy &= facts.since(lane.began_at) <= 3000;
+        }
         (self.stops_after, self.next_list_at) = (Some(self.tail.last_index()), 0);
         (self.listed, self.lanes[Work::Log].unsealed) = (Step::Wanted, None);
         self.lanes.0.iter_mut().for_each(|lane| (lane.failures, lane.not_before) = (0, 0));

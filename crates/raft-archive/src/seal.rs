@@ -32,8 +32,10 @@ pub(crate) struct Seal {
     pub(crate) check: u32,
     /// The milliseconds by which the time in the name is ahead of the writer's clock.
     pub(crate) raised: u64,
-    /// The milliseconds before its end in which the writer may have applied commands late.
-    pub(crate) late: u64,
+    /// The milliseconds by which half of the clocks were later.
+    pub(crate) early: u64,
+    /// From and to how many milliseconds before its end the writer may have applied commands late.
+    pub(crate) late: [u64; 2],
     /// The writer of a full backup had known those up to this entry for so many milliseconds.
     pub(crate) waited: [u64; 2],
     /// The retention of that writer: its count, and its age in milliseconds.
@@ -95,11 +97,11 @@ impl File {
     /// The path of its seal below the history. Those of full backups sort last, so that a list
     /// from any entry on has them all. The rest is packed, because some stores take only short names.
     pub(crate) fn seal_path(&self) -> Option<String> {
-        let Seal { keys, stored, check, raised, late, waited, kept } = self.seal?;
+        let Seal { keys, stored, check, raised, early, late, waited, kept } = self.seal?;
         let Piece { after, end, is_encrypted, .. } = self.piece;
         let name =
             [end.revision.cast_unsigned(), end.millis, after.unwrap_or(0), is_encrypted.into()];
-        let rest = [keys, check.into(), raised, late];
+        let rest = [keys, check.into(), raised, early, late[0], late[1]];
         let mut bytes = Vec::new();
         for mut number in [&name[..], &self.link, &stored, &rest, &waited, &kept].concat() {
             while number >= 0x80 {
@@ -120,8 +122,9 @@ impl File {
         let bytes = URL_SAFE_NO_PAD.decode(packed).ok()?;
         let numbers: Vec<u64> = bytes.split_inclusive(|byte| *byte < 0x80).map(number).collect();
         let (&[revision, millis, after, encrypted], rest) = numbers.split_first_chunk()?;
-        let [from, to, sum, bytes, keys, check, raised, late, known, waited, kept @ ..]: [u64; 12] =
-            rest.try_into().ok()?;
+        let (&[from, to, sum, bytes, keys, check, raised, early], rest) =
+            rest.split_first_chunk()?;
+        let (&[late, waited, kept], []) = rest.as_chunks() else { return None };
         let end = Position {
             index: index.parse().ok()?,
             revision: revision.cast_signed(),
@@ -130,8 +133,7 @@ impl File {
         };
         let (after, check) = ((!name.starts_with('f')).then_some(after), check.try_into().ok()?);
         let piece = Piece { after, end, is_encrypted: encrypted == 1, bytes: 0 };
-        let seal =
-            Seal { keys, stored: [sum, bytes], check, raised, late, waited: [known, waited], kept };
+        let seal = Seal { keys, stored: [sum, bytes], check, raised, early, late, waited, kept };
         Some(Self { piece, link: [from, to], seal: Some(seal), is_missing: true })
     }
 }
@@ -142,13 +144,13 @@ mod tests {
 
     /// Names are in the stores of users, so they must not change.
     #[test]
-    fn the_name_of_a_seal_has_an_index_and_sixteen_numbers() {
+    fn the_name_of_a_seal_has_an_index_and_eighteen_numbers() {
         for (kind, after, path) in [
             ("", 30, "log/00000000000000000042-r7-t128-c00000000-a30.log.age"),
             ("f", 0, "full/00000000000000000042-r7-t128-c00000000.backup.age"),
         ] {
             let packed = URL_SAFE_NO_PAD
-                .encode([7, 0x80, 1, after, 1, 1, 2, 3, 4, 5, 6, 7, 12, 8, 9, 10, 11]);
+                .encode([7, 0x80, 1, after, 1, 1, 2, 3, 4, 5, 6, 7, 12, 13, 14, 8, 9, 10, 11]);
             let name = format!("{kind}00000000000000000042-{packed}");
             let file = File::of_seal(&name).unwrap();
             let seal = Seal {
@@ -156,7 +158,8 @@ mod tests {
                 keys: 5,
                 check: 6,
                 raised: 7,
-                late: 12,
+                early: 12,
+                late: [13, 14],
                 waited: [8, 9],
                 kept: [10, 11],
             };

@@ -76,6 +76,11 @@ impl Facts {
     /// The median of the members' clocks, so that one wrong clock dates nothing. Of two in the
     /// middle it is the earlier one, unless the backups have a later time already.
     pub(super) fn time(&self, newest: u64) -> u64 {
+        self.time_and_doubt(newest).0
+    }
+
+    /// The same, with the milliseconds by which half of the clocks are later.
+    pub(super) fn time_and_doubt(&self, newest: u64) -> (u64, u64) {
         let theirs = self.peers.iter().flatten();
         let theirs = theirs.map(|peer| peer.clock.saturating_add(self.since(peer.heard_at)));
         let mut clocks: Vec<u64> = theirs.chain([self.clock]).collect();
@@ -83,7 +88,8 @@ impl Facts {
         let (early, late) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
         let median = if early.saturating_add(SKEW_MILLIS_MAX) < newest { late } else { early };
         // The own clock is more exact than one that was read over the network.
-        if median.abs_diff(self.clock) <= SKEW_MILLIS_MAX / 2 { self.clock } else { median }
+        let is_near = median.abs_diff(self.clock) <= SKEW_MILLIS_MAX / 2;
+        (if is_near { self.clock } else { median }, late - median)
     }
 
     /// The retentions that all have to give up a backup. `None` while no other member has told its

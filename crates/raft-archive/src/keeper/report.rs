@@ -14,7 +14,7 @@ use crate::{History, Piece};
 #[non_exhaustive]
 pub struct Report {
     /// The age of the oldest write that a restore with the keys of this member could not bring
-    /// back. While the store cannot be listed, it is at least the time since then.
+    /// back. While the store cannot be listed or no quorum answers, it is at least that time.
     pub lag: Duration,
     /// For how long a full backup has been due.
     pub full_overdue: Duration,
@@ -58,7 +58,9 @@ impl Keeper {
         let unlisted = trouble(Work::List).or_else(|| trouble(Work::Read));
         // A restore of the newest state stops at a file for other keys, also if it has no write.
         let locked = self.view.with_other_keys().map(|known| known.seen_at);
-        let doubts = unlisted.iter().map(|(since, _)| *since).chain(locked);
+        // A member without a quorum cannot know which writes were acknowledged.
+        let absent = self.absences.present(facts.now).map(|[since, _]| since);
+        let doubts = unlisted.iter().map(|(since, _)| *since).chain(locked).chain(absent);
         let lag =
             doubts.map(|it| facts.since(it)).fold(self.lag(facts, unlisted.is_some()), u64::max);
         let own =
@@ -66,7 +68,9 @@ impl Keeper {
         let own =
             own.into_iter().flatten().find(|_| self.leads.is_some() || self.stops_after.is_some());
         let patience = millis(self.schedule.log_interval).saturating_add(PATIENCE_MILLIS);
-        let is_late = self.leads.is_none() && lag.min(facts.since(self.started_at)) > patience;
+        let is_late = self.leads.is_none()
+            && absent.is_none()
+            && lag.min(facts.since(self.started_at)) > patience;
         let late = "they lack writes; if the leader logs no failure, give it the same --backup-url \
                     and --backup-recipients as this member";
         let failure = unlisted.or(own).map(|(_, error)| error).or_else(|| self.fork());
@@ -79,11 +83,14 @@ impl Keeper {
 
     /// After [`stop`](Self::stop): whether the store has all writes, or `None` while it is worth
     /// waiting for that.
-    pub fn may_stop(&self) -> Option<bool> {
+    pub fn may_stop(&self, facts: &Facts) -> Option<bool> {
         let (last, lanes) = (self.stops_after?, &self.lanes);
         let end = self.safe_end().filter(|_| self.listed == Step::Done).map(|it| it.piece.end);
         if end.is_some_and(|end| end.index >= last) {
-            return Some(true);
+            // A member that has not caught up since its start may have writes in its log alone.
+            return Some(
+                !self.absences.is_replayed(facts.now) || self.absences.present(facts.now).is_none(),
+            );
         }
         let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
         let goes_on = self.leads.is_some() && self.caught_up != Step::Done
@@ -122,7 +129,8 @@ impl Keeper {
         let Some(applied_at) = self.tail.first_write_after(end.piece.end) else { return 0 };
         // A write from before the start of this member may be as old as the last file.
         let is_replayed = self.absences.is_replayed(applied_at);
-        let committed_at = self.absences.around([applied_at; 2], facts.now).unwrap_or(applied_at);
+        let committed_at =
+            self.absences.around([applied_at; 2], facts.now).map_or(applied_at, |it| it[0]);
         facts.since(committed_at).max(if is_replayed { since(end.clock()) } else { 0 })
     }
 }

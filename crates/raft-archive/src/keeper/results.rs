@@ -126,13 +126,15 @@ impl Keeper {
     }
 
     fn take_file(&mut self, file: File, facts: &Facts) {
-        let raised = |file: &File| file.seal.map(|it| it.raised).filter(|it| *it > SKEW_MILLIS_MAX);
+        let raised = |file: &File| {
+            file.seal.map(|it| it.raised.max(it.early)).filter(|it| *it > SKEW_MILLIS_MAX)
+        };
         if let Some(millis) = raised(&file)
             && self.view.way.last().and_then(raised).is_none()
         {
             self.events.push(Event::Warning(format!(
-                "the clock is {} s behind the newest file, so --to-time cannot restore the next \
-                 writes; correct it, or if it is right, move the folder of the history away",
+                "a clock is {} s behind another or the newest file, so --to-time may be refused; \
+                 correct the clocks, or if they are right, move the folder of the history away",
                 millis / 1000
             )));
         }

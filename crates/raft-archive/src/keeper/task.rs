@@ -45,6 +45,8 @@ pub(super) enum Call {
 pub(super) struct Dates {
     /// One moment on the monotonic clock and on the wall clock.
     pub(super) now: [u64; 2],
+    /// The milliseconds by which half of the clocks are later.
+    pub(super) doubt: u64,
     /// The times of the files before and after.
     pub(super) bounds: [u64; 2],
 }

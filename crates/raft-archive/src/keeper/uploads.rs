@@ -135,9 +135,10 @@ impl Keeper {
         dates.bounds[1] = times.min().unwrap_or(u64::MAX);
         let mut file = self.name(Some(after), to, dates)?;
         file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
-        let absent_at =
+        let absence =
             first_write.and_then(|it| self.absences.around([it, to.at.millis], facts.now));
-        file.seal.as_mut()?.late = absent_at.map_or(0, |since| to.at.millis - since);
+        file.seal.as_mut()?.late =
+            absence.map_or([0; 2], |span| span.map(|it| to.at.millis.saturating_sub(it)));
         Some(Call::Log(file, parts, dates))
     }
 
@@ -152,7 +153,8 @@ impl Keeper {
     fn dates(&self, after: u64, facts: &Facts) -> Dates {
         let earlier = self.view.files().chain(&self.view.planned).filter(|it| it.index() <= after);
         let newest = earlier.map(|file| file.piece.end.millis).max().unwrap_or(0);
-        Dates { now: [facts.now, facts.time(newest)], bounds: [newest, u64::MAX] }
+        let (time, doubt) = facts.time_and_doubt(newest);
+        Dates { now: [facts.now, time], doubt, bounds: [newest, u64::MAX] }
     }
 
     /// Names a new file. A restore prefers it to others with its entries. It replaces only a lost
@@ -167,7 +169,13 @@ impl Keeper {
         let millis = times.fold(dates.of(at.millis), u64::max);
         let piece = self.history.as_ref()?.piece(after, Position { millis, check: 0, ..at });
         let raised = dates.of(at.millis).saturating_sub(dates.clock(at.millis));
-        let seal = Seal { keys: self.view.keys.0, check: at.check, raised, ..Seal::default() };
+        let seal = Seal {
+            keys: self.view.keys.0,
+            check: at.check,
+            raised,
+            early: dates.doubt,
+            ..Seal::default()
+        };
         Some(File { piece, link: [0, hash], seal: Some(seal), is_missing: false })
     }
 }

@@ -72,17 +72,25 @@ pub(super) fn must_be_unambiguous(
     let (earlier, later) = files.split_at(files.partition_point(|file| file.index() <= at.index));
     let next = later.iter().filter(|it| it.piece.after.is_some_and(|after| after <= at.index));
     // The next commands may have been dated by a member that was behind, or by a clock ahead.
-    let late = |file: &File| file.seal.map_or(0, |seal| seal.late);
-    let next = next.min_by_key(|file| (late(file), file.clock()));
-    let by_next = next.filter(|it| late(it) > 0 && it.clock().saturating_sub(late(it)) < millis);
+    let is_late = |file: &&File| {
+        let [from, to] =
+            file.seal.unwrap_or_default().late.map(|it| file.clock().saturating_sub(it));
+        (from..to).contains(&millis)
+    };
+    let next = next.min_by_key(|file| (is_late(file), file.clock()));
     let until = next.filter(|it| *it != used).map_or(0, File::clock).max(millis);
-    let by_later = later.iter().rfind(|file| is_before(file, until)).or(by_next);
-    // If a clock that was behind has dated the last commands, they may be of any later time.
+    let by_later = later.iter().rfind(|file| !file.is_missing && is_before(file, until));
+    // The last commands may have been dated by a clock that was behind.
     let is_raised = is_before(used, used.piece.end.millis);
-    let mut earlier = earlier.iter().filter(|file| file.piece.end.revision < at.revision);
+    let earlier = earlier.iter().filter(|file| file.index() < at.index);
     let by_earlier =
-        earlier.rfind(|it| (is_raised || it.is_unchained()) && is_before(used, it.clock()));
-    let mut others = by_later.into_iter().chain(by_earlier).map(|file| file.piece.end.revision);
-    let other = others.find(|revision| *revision != at.revision);
-    other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other])))
+        earlier.clone().rfind(|it| (is_raised || it.is_unchained()) && is_before(used, it.clock()));
+    let is_sure = |file: &File, time: u64| {
+        file.seal
+            .is_none_or(|it| it.early <= SKEW_MILLIS_MAX || time.saturating_add(it.early) <= millis)
+    };
+    let by_half = (!is_sure(used, at.millis))
+        .then(|| earlier.rev().find(|it| is_sure(it, it.clock())).unwrap_or(used));
+    let other = [by_later, next.filter(is_late), by_earlier, by_half].into_iter().flatten().next();
+    other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other.piece.end.revision])))
 }

@@ -248,9 +248,9 @@ impl Member {
     }
 
     pub(crate) fn stop(&mut self) -> Option<bool> {
-        self.keeper.stop();
+        self.keeper.stop(&self.facts);
         self.pass(0);
-        self.keeper.may_stop()
+        self.keeper.may_stop(&self.facts)
     }
 
     pub(crate) fn report(&self) -> Report {

@@ -173,3 +173,11 @@ fn files_of_the_earlier_version_count_until_they_change_and_a_leader_replaces_th
         assert_eq!(member.said(), "an earlier version wrote the last files");
     }
 }
+
+#[test]
+fn a_member_that_starts_without_a_quorum_does_not_call_the_backups_whole() {
+    let mut member = Member::with("a").copy(false);
+    member.holds = Some(Work::Cluster);
+    member.pass(40);
+    assert_eq!((member.lag(), member.report().failure, member.stop()), (40, None, Some(false)));
+}

@@ -51,9 +51,7 @@ fn a_cluster_leaves_a_history_that_has_another_past() {
 
 #[test]
 fn one_wrong_clock_of_three_dates_nothing() {
-    for (skew, peers) in
-        [(-7_200_000, 2), (7_200_000, 2), (-7_200_000, 1), (7_200_000, 1), (1001, 2)]
-    {
+    for (skew, peers) in [(-7_200_000, 2), (7_200_000, 2), (-7_200_000, 1), (1001, 2)] {
         let mut member = Member::with("a");
         member.facts.peers = vec![Some(Peer::new(START, 0, None)); peers];
         member.facts.clock = member.facts.clock.saturating_add_signed(skew);
@@ -67,7 +65,7 @@ fn a_time_that_a_wrong_clock_has_made_ambiguous_is_refused() {
     let mut member = Member::with("a");
     member.facts.clock -= 7_200_000;
     member.write("bc", 3);
-    assert_eq!(member.said().matches("the clock is 7200 s behind").count(), 1);
+    assert_eq!(member.said().matches("a clock is 7200 s behind").count(), 1);
     member.facts.clock += 7_200_000;
     member.write("d", 3);
     assert_has(&member.restore(second(4)), "revision 3 or about revision 1");
@@ -168,5 +166,18 @@ fn writes_that_a_member_applies_after_an_absence_may_be_as_old_as_that() {
     member.holds = None;
     member.write("c", 3);
     assert_has(&member.restore(second(11)), "revision 1 or about revision 2");
-    assert_eq!([10, 41].map(|it| member.restore(second(it))), ["a", "ab"]);
+    assert_eq!([9, 41].map(|it| member.restore(second(it))), ["a", "ab"]);
+}
+
+#[test]
+fn a_time_on_which_two_clocks_disagree_is_refused_also_without_a_new_revision() {
+    for (command, letters) in [("b", "ab"), (".", "a")] {
+        let mut member = Member::with("a");
+        member.facts.peers = vec![Some(Peer::new(START - 15_000, 0, None)), None];
+        member.write(command, 27);
+        member.stop();
+        assert_has(&member.said(), "a clock is 15 s behind");
+        assert_has(&member.restore(second(29)), "or about revision 1");
+        assert_eq!([14, 30].map(|it| member.restore(second(it))), ["a", letters]);
+    }
 }

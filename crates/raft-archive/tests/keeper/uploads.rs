@@ -109,7 +109,7 @@ fn each_member_stores_its_last_writes_when_it_stops_even_without_a_quorum() {
         let mut member = Member::with("a").copy(leads);
         member.holds = Some(Work::Cluster);
         member.apply("b.");
-        assert_eq!((member.keeper.may_stop(), member.stop()), (None, Some(true)));
+        assert_eq!((member.keeper.may_stop(&member.facts), member.stop()), (None, Some(true)));
         assert_eq!(member.restore(Target::Newest), "ab");
     }
 }
@@ -136,7 +136,19 @@ fn a_stop_waits_for_a_slow_store_and_gives_up_after_three_failures() {
         member.holds = None;
         for expected in [None, Some(is_whole)] {
             member.pass(1);
-            assert_eq!(member.keeper.may_stop(), expected);
+            assert_eq!(member.keeper.may_stop(&member.facts), expected);
         }
+    }
+}
+
+#[test]
+fn a_stop_repeats_an_upload_that_has_hung_for_seconds() {
+    for (seconds, result) in [(3, None), (4, Some(true))] {
+        let mut member = Member::with("a");
+        member.holds = Some(Work::Log);
+        member.write("b", 3);
+        member.pass(seconds);
+        (member.holds, member.held) = (None, Vec::new());
+        assert_eq!(member.stop(), result);
     }
 }

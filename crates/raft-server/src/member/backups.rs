@@ -107,7 +107,7 @@ impl Backups {
             let (jobs, may_stop) = self.ask(member, |keeper, facts| {
                 (
                     std::iter::from_fn(|| keeper.next_job(facts)).collect::<Vec<_>>(),
-                    keeper.may_stop(),
+                    keeper.may_stop(facts),
                 )
             });
             self.log(member);
@@ -203,12 +203,12 @@ pub(crate) async fn back_up(member: Arc<Member>) {
 pub(crate) async fn finish(member: &Arc<Member>, is_clean: bool) {
     let Some(backups) = &member.continuous_backups else { return };
     if is_clean && member.must_have_right_data().is_ok() && backups.tail.last_index() > 0 {
-        backups.keeper.lock().stop();
+        backups.ask(member, Keeper::stop);
         if timeout(FLUSH_TIME_MAX, backups.run(member)).await != Ok(true) {
             let (location, revision) = (&backups.config.location, member.store.revision());
             tracing::warn!(
-                "this member stops, and the backups in {location} may lack writes up to revision \
-                 {revision}; keep its data directory until raftctl backup verify shows them"
+                "this member stops, and the backups in {location} may lack writes; it has \
+                 revision {revision}, so keep its data directory and compare raftctl backup verify"
             );
         }
     }

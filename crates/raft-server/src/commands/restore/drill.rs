@@ -101,10 +101,13 @@ impl DrillOptions {
         let mut partial = path.as_os_str().to_owned();
         partial.push(format!(".{}.part", std::process::id()));
         let mut options = OpenOptions::new();
-        let file = options.read(true).write(true).create_new(true).mode(0o600).open(&partial);
-        let file = file.map_err(failed)?;
+        options.read(true).write(true).create_new(true).mode(0o600);
+        // A wrong path shows before the long replay, and an interrupted replay leaves no file.
+        options.open(&partial).and_then(|_| fs::remove_file(&partial)).map_err(failed)?;
         let written = self.point.restore().map_err(|error| error.to_string()).and_then(|source| {
-            database::save(source.machine.store.export(), &file)
+            options
+                .open(&partial)
+                .and_then(|file| database::save(source.machine.store.export(), &file))
                 .and_then(|()| fs::rename(&partial, path))
                 .and_then(|()| File::open(path.with_file_name("."))?.sync_all())
                 .map_err(failed)?;

@@ -57,7 +57,7 @@ impl World {
             let began =
                 log.last().history.as_ref().filter(|_| is_dated).map_or(u64::MAX, |it| it.1);
             let known_since = member.started_at.min(began);
-            let revision = log.revision_at(safe_at).min(member.state.revision);
+            let revision = log.revision_at(safe_at);
             if safe_at < known_since || self.brings_back(log, member.flags.key, revision) {
                 member.errs_since = None;
             } else if is_silent && self.store.sickness() == Sickness::Away {

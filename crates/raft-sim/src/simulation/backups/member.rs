@@ -28,7 +28,7 @@ impl Flags {
 
 pub(super) struct Member {
     pub(super) flags: Flags,
-    pub(super) state: State,
+    state: State,
     applied: usize,
     pub(super) keeper: Option<Keeper>,
     pub(super) facts: Facts,
@@ -83,7 +83,7 @@ impl Member {
 
     pub(super) fn stop(&mut self, now: u64) {
         if let Some(keeper) = self.keeper.as_mut().filter(|_| self.stops.is_none()) {
-            keeper.stop();
+            keeper.stop(&self.facts);
             self.stops = Some((now, self.state.revision));
         }
     }
@@ -210,8 +210,9 @@ impl Cluster {
             let jobs = std::iter::from_fn(|| keeper.next_job(&member.facts));
             member.running.extend(jobs.map(|job| (world.soon(), Running::Job(job))));
             if let Some((since, revision)) = member.stops
-                && let Some(is_whole) =
-                    keeper.may_stop().or_else(|| (world.now > since + 10_000).then_some(false))
+                && let Some(is_whole) = keeper
+                    .may_stop(&member.facts)
+                    .or_else(|| (world.now > since + 10_000).then_some(false))
             {
                 world.check_stop(log, member.flags.key, revision, is_whole)?;
                 member.restart(log, world);
