@@ -134,11 +134,11 @@ impl History {
         Ok(Some(String::from_utf8_lossy(&text).replace(char::is_control, "")))
     }
 
-    /// Lists all full backups, and the commands from an entry on, or from the newest full backup if
-    /// that is older. Returns that entry, and the sorted files.
+    /// Lists all full backups, and the commands from an entry on, which for `u64::MAX` is that of
+    /// the newest full backup. Returns that entry, and the sorted files.
     pub(crate) fn files(&self, from: u64) -> Result<(u64, Vec<File>), Error> {
         let fulls = self.list(FULL_FOLDER, 0)?;
-        let from = fulls.last().map_or(0, |full| full.end.index).min(from);
+        let from = if from == u64::MAX { fulls.last().map_or(0, |it| it.end.index) } else { from };
         // A seal is written after its file, so no new file seems to be missing in this order.
         let seals = self.names(SEAL_FOLDER, from)?;
         let mut files: Vec<File> = seals.iter().filter_map(|it| File::of_seal(&it.0)).collect();

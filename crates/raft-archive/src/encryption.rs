@@ -134,3 +134,26 @@ mod without_age {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_set_of_keys_has_another_fingerprint() {
+        let of = |keys: [&str; 2]| Recipients(keys.map(str::to_owned).to_vec()).fingerprint();
+        assert!(of(["a", "b"]) == of(["B", "a"]) && of(["a", "b"]) != of(["a", "c"]));
+        assert!(Recipients::parse(["age1"]).is_err() && Identities::parse(b"# none").is_err());
+        assert!(Identities::default().decrypt(Box::new(io::empty())).is_err());
+        assert_eq!(format!("{:?}", Identities::default()), "Identities { .. }");
+    }
+
+    #[cfg(feature = "age")]
+    #[test]
+    fn a_file_of_keys_may_have_comments_and_empty_lines() {
+        use age::secrecy::ExposeSecret as _;
+        let key = age::pq::Identity::generate().to_string();
+        let file = format!("# mine\n\n{}\n", key.expose_secret());
+        assert_eq!(Identities::parse(file.as_bytes()).unwrap().keys.len(), 1);
+    }
+}

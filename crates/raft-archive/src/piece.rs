@@ -239,13 +239,23 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_is_cut_off_or_of_a_later_version_is_called_so() {
+        let mut file = Vec::new();
+        write_log(&mut file, "f", [b""]).unwrap();
+        assert!(read_log("f", file.into()).unwrap().is_empty());
+        for file in [&b"RAFTLOG\x01abc"[..], b"RAFTLOG\x02and a checksum"] {
+            assert!(read_log("f", file.into()).unwrap_err().to_string().contains("later version"));
+        }
+    }
+
+    #[test]
     fn a_time_needs_its_zone() {
         let noon = parse_time("2026-03-01T12:00:00Z").unwrap();
         assert_eq!(format_time(noon + 5), "2026-03-01T12:00:00.005Z");
         for text in ["2026-03-01 13:30:00+01:30", "2026-03-01t07:00:00.000-05:00"] {
             assert_eq!(parse_time(text), Some(noon), "{text}");
         }
-        for text in ["2026-03-01T12:00:00", "yesterday", "", "2026-03-01T12:00:00+99:00", "äöüäö"]
+        for text in ["2026-03-01T12:00:00", "yesterday", "", "2026-03-01T12:00:00+24:00", "äöüäö"]
         {
             assert_eq!(parse_time(text), None, "{text}");
         }

@@ -296,6 +296,20 @@ impl Commands {
 mod tests {
     use super::*;
 
+    /// The hash is in the stores of users, so it must not change.
+    #[test]
+    fn a_snapshot_keeps_the_chain_hash_and_the_last_write() {
+        let tail = Tail::new(1, 0);
+        tail.push_seed(2, 1, 0, b"123456789");
+        assert_eq!(tail.hash(), 0xd075_df3d_7bb1_f1e4);
+        tail.push(3, 1, 0, b"write");
+        tail.push_idle(4, 1, 0, b"tick");
+        assert_eq!(tail.snapshot().unwrap(), [4, tail.hash(), 3].map(u64::to_le_bytes).concat());
+        assert_eq!([3, 4].map(|index| tail.bytes_after(index)), [36, 0]);
+        assert!(tail.between(4, 9).is_none());
+        assert_eq!(hash_after(checksum(b"x"), b"x"), 1);
+    }
+
     /// The tail has room for four chunks of one command each.
     #[test]
     fn the_memory_of_a_dropped_chunk_is_used_again_unless_a_writer_holds_it() {

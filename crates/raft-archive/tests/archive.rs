@@ -372,3 +372,69 @@ fn a_full_backup_that_no_key_opens_is_passed_over_if_other_files_have_its_entrie
     fs::remove_file(&place.files("log")[0]).unwrap();
     assert!(matches!(place.replay(Target::Newest), Err(Error::Key(_))));
 }
+
+#[test]
+fn a_span_has_the_bytes_of_its_own_files_and_other_folders_are_no_histories() {
+    let place = Place::new();
+    let writer = place.member().lead(&["a", "!", "b", "cd", "efg", "h"]);
+    let logs = place.files("log");
+    fs::remove_file(&logs[3]).unwrap();
+    let bytes: u64 = logs[1..3].iter().map(|log| log.metadata().unwrap().len()).sum();
+    assert_eq!(
+        (place.history.catalogue().unwrap().spans()[0].bytes, writer.written()),
+        (1 + bytes, 80)
+    );
+    assert!(!History::is_name("2026") && !History::is_name(&"x".repeat(25)));
+}
+
+#[test]
+fn a_new_writer_counts_the_log_after_the_full_backup_and_bounds_its_files() {
+    let place = Place::new();
+    let mut member = Member::new(&place.history, 64 << 20);
+    member.lead(&["a", "!", "b"]);
+    let mut writer = member.resume().unwrap();
+    assert_eq!(
+        [48, 49].map(|max| writer.full_due(0, Duration::MAX, max)),
+        [Some(Cause::Log), None]
+    );
+    (21..24).for_each(|index| member.tail.push(index, 2, 0, &vec![0; 4 << 20]));
+    writer.write_log().unwrap();
+    assert_eq!(place.files("log").len(), 4);
+}
+
+/// A state that notes its progress. A command is a revision. The first load fails and takes a file.
+struct Noting(Vec<String>, Option<PathBuf>);
+
+impl Replay for Noting {
+    fn load(&mut self, _: &mut (dyn Read + Send)) -> io::Result<i64> {
+        self.1
+            .take()
+            .map_or(Ok(0), |file| fs::remove_file(file).and(Err(io::ErrorKind::Other.into())))
+    }
+
+    fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String> {
+        Ok(until.unwrap_or_else(|| command[0].into()))
+    }
+
+    fn progress(&mut self, _: raft_archive::Position, (done, all): (u64, u64)) {
+        self.0.push(format!("{done}/{all}"));
+    }
+}
+
+#[test]
+fn a_restore_goes_on_by_another_file_if_one_vanishes_and_can_end_within_a_command() {
+    let place = Place::new();
+    let mut member = place.member();
+    let mut writers = [member.lead(&["!"]), member.resume().unwrap()];
+    for revision in [2_u8, 4] {
+        member.tail.push(revision.into(), revision.into(), 0, &[revision]);
+        writers[0].write_log().unwrap();
+    }
+    writers[1].write_log().unwrap();
+    let mut state = Noting(Vec::new(), place.files("log").pop());
+    let drill =
+        place.history.verify(Target::Revision(3), &Identities::default(), &mut state).unwrap();
+    assert_eq!((drill.replayed.at.revision, drill.has_damage, drill.is_chained), (3, true, false));
+    assert_eq!(state.0, ["0/98", "0/98", "49/98", "49/131"]);
+    assert_eq!((state.chain_hash(), state.digest()), (0, None));
+}

@@ -86,15 +86,18 @@ impl Client {
             request.headers_mut().entry(HOST).or_insert(host);
         }
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        // A store joins the parts of a large file, or deletes many files, before it answers a POST.
-        let is_slow = request.method() == http::Method::POST;
-        let limit = self.answer_time_max * if is_slow { 2 } else { 1 };
-        let limit = limit + time_to_send(request.body().content_length());
+        let limit = self.time_for(request.method(), request.body().content_length());
         let sent = async { connection.send_request(request).await.map_err(io::Error::other) };
         let response = within(limit, HttpErrorKind::Interrupted, sent).await?;
         self.connections.lock().push((origin, connection));
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
         Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+    }
+
+    fn time_for(&self, method: &http::Method, bytes: usize) -> Duration {
+        // A store joins the parts of a large file, or deletes many files, before it answers a POST.
+        self.answer_time_max * if method == http::Method::POST { 2 } else { 1 }
+            + time_to_send(bytes)
     }
 
     fn take_idle(&self, origin: &str) -> Option<Connection> {
@@ -135,4 +138,28 @@ async fn begin(
     // The request that is under way gets the error of the connection.
     tokio::spawn(work);
     Ok(connection)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn client() -> Client {
+        Client { connections: Mutex::default(), answer_time_max: Duration::from_secs(30) }
+    }
+
+    #[test]
+    fn large_requests_and_posts_get_more_time() {
+        assert_eq!(client().time_for(&http::Method::PUT, 1 << 20).as_secs(), 38);
+        assert_eq!(client().time_for(&http::Method::POST, 0).as_secs(), 60);
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_used_again_only_for_its_own_endpoint() {
+        let (client, (ours, _theirs)) = (client(), tokio::io::duplex(64));
+        let mut connection = begin(ours).await.unwrap();
+        connection.ready().await.unwrap();
+        client.connections.lock().push(("one".to_owned(), connection));
+        assert!(client.take_idle("other").is_none() && client.take_idle("one").is_some());
+    }
 }

@@ -239,6 +239,10 @@ mod tests {
         assert!(writer.list("h", "").unwrap().is_empty());
         put(&writer, "h/f").unwrap();
         assert_eq!(reader.list("h", "").unwrap().len(), 1);
+        assert_eq!(
+            reader.get("h").unwrap().read(&mut [0]).unwrap_err().kind(),
+            ErrorKind::IsADirectory
+        );
         assert!(reader.list("h/f", "").is_err());
         fs::remove_dir_all(dir.path().join("volume")).unwrap();
         assert!(put(&writer, "h/g").is_err() && put(&reader, "h/g").is_err());

@@ -121,6 +121,13 @@ mod tests {
         {
             assert!(checked(&[(key, "x\n")]).unwrap_err().starts_with(name));
         }
+        let key = (Key::AccessKeyId, "a b");
+        assert!(checked(&[key, (Key::Region, "eu-1")]).is_ok());
+        for other in
+            [(Key::Region, "eu 1"), (Key::Endpoint, "ftp://h"), (Key::Endpoint, "http://k@h")]
+        {
+            assert!(checked(&[key, other]).is_err(), "{other:?}");
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_archive::{
     Archive, Content, Event, Facts, History, Identities, Job, Keeper, Recipients, Replay, Report,
-    Retention, Schedule, Store, Tail, Target, Work,
+    Retention, Schedule, Store, Tail, Target, Task, Work,
 };
 
 pub(crate) const START: u64 = 1_800_000_000_000;
@@ -77,8 +77,8 @@ impl Store for Memory {
         )))
     }
 
-    fn list(&self, folder: &str, _: &str) -> io::Result<Vec<(String, u64)>> {
-        self.call("list", folder)?;
+    fn list(&self, folder: &str, from: &str) -> io::Result<Vec<(String, u64)>> {
+        self.call("list", &format!("{folder} {}", from.trim_start_matches('0')))?;
         let file = |(path, bytes): (&String, &Vec<u8>)| {
             Some((path.strip_prefix(folder)?[1..].to_owned(), bytes.len() as u64))
         };
@@ -245,6 +245,15 @@ impl Member {
             }
         }
         self.keeper.answered(&self.facts);
+    }
+
+    /// Takes the task that is held, and holds no more.
+    pub(crate) fn take(&mut self) -> Task {
+        self.holds = None;
+        let Some(Job::Store(task)) = self.held.pop() else {
+            return self.keeper.freeze(&self.facts).unwrap();
+        };
+        *task
     }
 
     pub(crate) fn stop(&mut self) -> Option<bool> {

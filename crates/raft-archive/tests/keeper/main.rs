@@ -4,6 +4,7 @@
 
 mod harness;
 mod pruning;
+mod races;
 mod reports;
 mod restores;
 mod uploads;

@@ -87,6 +87,7 @@ fn the_files_before_a_damaged_full_backup_stay() {
     member.write("b", 10);
     member.pass(5);
     assert_eq!(member.restore(Target::Revision(1)), "a");
+    assert_eq!(member.store.count("get full/00000000000000000002"), 2, "it no longer counts");
 }
 
 #[test]

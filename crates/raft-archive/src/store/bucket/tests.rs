@@ -79,3 +79,33 @@ fn absent_denied_and_unreachable_are_different_errors() {
     assert_eq!(kind(|_| (403, String::new())), ErrorKind::PermissionDenied);
     assert_eq!(kind(|_| (404, "no such route".into())), ErrorKind::Other);
 }
+
+#[test]
+fn a_file_is_read_whole_and_a_list_begins_at_its_name() {
+    let store =
+        bucket(|head| page(false, if head.contains("start-after=") { "c/f/7" } else { "" }, ""));
+    assert_eq!(store.list("f", "5").unwrap().len(), 1);
+    let file = store.get("f").unwrap().take(999);
+    assert_eq!(io::read_to_string(file).unwrap(), page(false, "", "").1);
+}
+
+#[test]
+fn only_a_large_file_is_sent_in_parts() {
+    let store = bucket(|_| (403, String::new()));
+    let mut upload = Upload {
+        bucket: &store,
+        s3: &store.s3,
+        path: store.path("f"),
+        part: vec![0; PART_BYTES - 2],
+        parts: None,
+    };
+    let written = [&b"abc"[..], b"", b"c"].map(|bytes| upload.write(bytes).ok());
+    assert_eq!(written, [Some(2), Some(0), None]);
+}
+
+#[test]
+fn a_busy_store_is_called_so_and_its_bucket_can_be_dropped_in_async_code() {
+    let store = bucket(|_| (503, String::new()));
+    assert_eq!(store.folders().unwrap_err().kind(), ErrorKind::ResourceBusy);
+    Builder::new_current_thread().build().unwrap().block_on(async { drop(store) });
+}

@@ -1,0 +1,174 @@
+//! Jobs that overlap, and files of two members for the same entries.
+
+use std::io::ErrorKind;
+
+use raft_archive::{Target, Work};
+
+use crate::harness::{Member, assert_has, keep};
+
+#[test]
+fn a_slow_list_does_not_hide_the_files_that_were_written_meanwhile() {
+    let mut member = Member::with("a");
+    member.holds = Some(Work::List);
+    member.pass(12);
+    let listed = member.take().run();
+    member.write("b", 3);
+    member.keeper.done(listed, &member.facts);
+    assert_eq!(member.said(), "this history had none");
+}
+
+#[test]
+fn the_log_goes_on_from_a_full_backup_that_is_still_under_way() {
+    let mut member = Member::new(3600, keep(0, 0));
+    member.holds = Some(Work::Full);
+    member.pass(0);
+    let full = member.take();
+    assert!(member.keeper.freeze(&member.facts).is_none());
+    member.write("ab", 3);
+    member.forget();
+    member.keeper.done(full.run_with(&mut |out| out.write_all(b"#")), &member.facts);
+    assert_eq!(member.restore(Target::Newest), "ab");
+}
+
+#[test]
+fn a_full_backup_ends_without_a_file_if_the_term_ends_or_the_state_fails() {
+    let mut member = Member::new(3600, keep(0, 0));
+    member.holds = Some(Work::Full);
+    member.pass(0);
+    let failed = member.take().run();
+    member.keeper.done(failed, &member.facts);
+    member.holds = Some(Work::Full);
+    member.pass(1);
+    assert!(matches!(member.held[..], [raft_archive::Job::Freeze]));
+    member.facts.leads = None;
+    assert!(member.keeper.freeze(&member.facts).is_none());
+}
+
+#[test]
+fn a_new_leader_lists_first_and_writes_nothing_twice() {
+    let mut old = Member::with("a");
+    let mut new = old.copy(false);
+    new.write("b", 3);
+    old.write("b", 3);
+    new.facts.leads = Some(2);
+    new.pass(0);
+    assert_eq!(new.store.count("put log"), 2);
+}
+
+#[test]
+fn a_leader_writes_nothing_into_a_history_that_may_have_another_past() {
+    for (theirs, ours) in [("xyz", "."), ("x", "..")] {
+        let mut member = Member::with("a");
+        member.copy(true).write(theirs, 3);
+        member.apply(ours);
+        member.holds = Some(Work::Cluster);
+        member.store.count("put");
+        member.write("b", 60);
+        assert_eq!(member.store.count("put log") + member.store.count("put full"), 0);
+    }
+}
+
+#[test]
+fn a_leader_that_stops_right_after_its_election_waits_for_its_first_backup() {
+    for (leads, result) in [(Some(1), None), (None, Some(false))] {
+        let mut member = Member::new(3600, keep(0, 0));
+        (member.holds, member.facts.leads) = (Some(Work::Cluster), leads);
+        assert_eq!(member.stop(), result);
+    }
+}
+
+#[test]
+fn a_member_without_the_chain_hash_compares_the_last_command() {
+    for (command, is_foreign) in [("b", false), ("x", true)] {
+        let mut leader = Member::with("a");
+        let mut member = leader.copy(false);
+        leader.write("b", 3);
+        member.text.1.reset(1);
+        assert_eq!(member.text.1.hash(), 0);
+        member.apply(command);
+        member.pass(0);
+        assert_eq!(member.report().failure.is_some(), is_foreign);
+    }
+}
+
+#[test]
+fn a_full_backup_in_the_middle_of_a_file_does_not_let_that_file_lose_its_base() {
+    let mut old = Member::new(10, keep(1, 0));
+    old.write("a", 3);
+    old.schedule.interval *= 100;
+    let mut new = old.copy(true);
+    new.apply("bc");
+    old.holds = Some(Work::Prune);
+    old.write("b", 3);
+    old.pass(4);
+    let aside = std::mem::take(&mut *old.store.files.lock());
+    old.store.files.lock().extend(aside.clone().into_iter().filter(|it| !it.0.contains("00003-")));
+    new.pass(3);
+    old.store.files.lock().extend(aside);
+    old.take().run();
+    assert_eq!((old.fulls(), new.restore(Target::Newest)), (vec![0, 2], "abc".into()));
+}
+
+#[test]
+fn a_store_that_replaces_no_file_gets_another_name_and_a_full_backup_if_that_one_rots() {
+    let mut member = Member::with("a");
+    let files = member.store.paths("/log/");
+    member
+        .store
+        .fail(&format!("put log/{}", files[0].rsplit('/').next().unwrap()), ErrorKind::Other);
+    member.store.fail("delete", ErrorKind::Other);
+    member.store.rot("/log/", 0);
+    member.pass(20);
+    assert_eq!((member.store.paths("/log/").len(), member.fulls()), (2, vec![0]));
+    assert_eq!(member.said().matches("failed").count(), 3);
+    member.store.rot("/log/", 0);
+    member.pass(30);
+    member.store.rot("/log/", 1);
+    member.pass(20);
+    assert_eq!(member.fulls(), [0, 1]);
+}
+
+#[test]
+fn only_the_files_of_the_newest_state_are_watched_and_its_full_backup_is_replaced() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.write("abc", 10);
+    member.store.count("");
+    member.pass(30);
+    assert_eq!((member.store.count("list log 3"), member.store.count("get log")), (2, 0));
+    member.schedule.interval *= 100;
+    member = member.copy(true);
+    member.store.rot("/full/", 3);
+    member.pass(20);
+    assert_has(&member.said(), "the last one is gone, damaged");
+}
+
+#[test]
+fn a_look_at_the_newest_files_keeps_the_older_ones_in_mind() {
+    let mut leader = Member::with("ab");
+    let mut follower = leader.copy(false);
+    follower.write("c", 3);
+    leader.write("c", 3);
+    follower.pass(8);
+    assert_eq!((follower.lag(), follower.store.count("list log 3")), (0, 1));
+    assert_eq!(follower.report().full_overdue.as_secs(), 0);
+}
+
+#[test]
+fn a_snapshot_keeps_the_age_of_writes_that_the_store_lacks() {
+    let mut member = Member::with("a").copy(false);
+    member.write("b", 3);
+    member.pass(9);
+    member.forget();
+    assert_eq!(member.lag(), 9);
+}
+
+#[test]
+fn a_long_log_gets_a_full_backup() {
+    let mut member = Member::with("").copy(false);
+    let path = format!("{}/log/{:020}-r0-t1-c00000001-a1.log", member.history().name(), 2);
+    member.apply("#");
+    // Pages of zeroes take no memory until they are read.
+    member.store.files.lock().insert(path, vec![0; (1 << 30) + 1]);
+    member.pass(2);
+    assert_eq!(member.report().full_overdue.as_secs(), 2);
+}
