@@ -23,7 +23,7 @@ pub use self::report::{Event, Report};
 use self::task::Call;
 pub use self::task::{Done, Task};
 use self::uploads::Due;
-use self::view::{Known, Past, View};
+use self::view::{Known, Past, STRIKES_MAX, View};
 use crate::seal::File;
 use crate::{Archive, History, Tail};
 
@@ -53,6 +53,7 @@ pub struct Keeper {
     pruning: Pruning,
     /// The last entry that a member has to store before it stops.
     stops_after: Option<u64>,
+    stopped_at: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +99,9 @@ impl Job {
 /// The leader reads files back at this rate, and each other member at a quarter of it.
 const READ_BYTES_PER_MILLI: u64 = 512;
 
+/// A full backup or a pruning counts as hung after this time, and that for its bytes.
+const LONG_JOB_MILLIS: u64 = 600_000;
+
 impl Keeper {
     /// The keeper of a member that starts at this time of [`Facts::now`].
     pub fn new(archive: Archive, tail: Tail, schedule: Schedule, now: u64) -> Self {
@@ -120,6 +124,7 @@ impl Keeper {
             due: None,
             pruning: Pruning::default(),
             stops_after: None,
+            stopped_at: None,
         }
     }
 
@@ -136,11 +141,7 @@ impl Keeper {
 
     /// Begins to store all commands that were applied, until [`may_stop`](Self::may_stop).
     pub fn stop(&mut self, facts: &Facts) {
-        for work in [Work::List, Work::Log] {
-            // A call that hangs must not use up the time of the stop.
-            let lane = &mut self.lanes[work];
-            lane.is_busy &= facts.since(lane.began_at) <= 3000;
-        }
+        self.stopped_at = Some(facts.now);
         (self.stops_after, self.next_list_at) = (Some(self.tail.last_index()), 0);
         (self.listed, self.lanes[Work::Log].unsealed) = (Step::Wanted, None);
         self.lanes.0.iter_mut().for_each(|lane| (lane.failures, lane.not_before) = (0, 0));
@@ -158,6 +159,12 @@ impl Keeper {
                 self.lanes[work].forgive();
                 self.lanes[work].unsealed = None;
             }
+        }
+        for work in [Work::List, Work::Log] {
+            // An earlier call that hangs must not use up the time of a stop.
+            let lane = &mut self.lanes[work];
+            lane.is_busy &=
+                self.stopped_at <= Some(lane.began_at) || facts.since(lane.began_at) <= 3000;
         }
         let full = &self.lanes[Work::Full];
         if !full.is_busy && full.unsealed.is_none() {
@@ -268,8 +275,13 @@ impl Keeper {
         let base = self.view.way.first().map_or(0, File::index);
         let failed =
             self.view.known.values().filter(|it| it.strikes > 0 && it.file.index() >= base);
-        let due_at = |it: &Known| it.read_at + self.list_interval() + self.read_time(&it.file);
-        let next = needed.chain(failed).min_by_key(|known| due_at(known))?;
+        // A file whose reading has just failed comes first, so that it is soon judged.
+        let is_judged = |known: &Known| !(1..STRIKES_MAX).contains(&known.strikes);
+        let pause = |it: &Known| {
+            if is_judged(it) { self.list_interval() + self.read_time(&it.file) } else { 5000 }
+        };
+        let due_at = |known: &Known| known.read_at + pause(known);
+        let next = needed.chain(failed).min_by_key(|known| (is_judged(known), due_at(known)))?;
         let file = (due_at(next) <= facts.now).then_some(next.file)?;
         self.lanes[Work::Read].allowance = self.read_time(&file);
         Some(Call::Read(file))

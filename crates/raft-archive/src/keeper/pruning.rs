@@ -6,7 +6,7 @@ use super::facts::millis;
 use super::lane::Work;
 use super::task::Call;
 use super::view::{STRIKES_MAX, View};
-use super::{Facts, Keeper};
+use super::{Facts, Keeper, LONG_JOB_MILLIS};
 use crate::Retention;
 use crate::seal::File;
 
@@ -25,9 +25,6 @@ pub(super) struct Pruning {
 /// A shorter retention than that of the files may be the flag of a clone. It counts only this long
 /// after an upload, because the original has seen that by then, and has marked the history.
 const TAKEOVER_MILLIS: u64 = 20_000;
-
-/// The time for the lists and deletions of a pruning.
-const PRUNE_MILLIS_MAX: u64 = 600_000;
 
 impl Keeper {
     /// The oldest full backup that any of these retentions keeps, if all give up some.
@@ -53,7 +50,7 @@ impl Keeper {
             self.lanes[Work::Prune].forgive();
             return None;
         };
-        self.lanes[Work::Prune].allowance = PRUNE_MILLIS_MAX + self.read_time(&oldest);
+        self.lanes[Work::Prune].allowance = LONG_JOB_MILLIS + self.read_time(&oldest);
         let damaged = self.view.known.values().filter(|known| known.strikes >= STRIKES_MAX);
         let damaged = damaged.map(|known| known.file).collect();
         Some(Call::Prune { oldest, damaged, is_early: by_all != Some(oldest) })

@@ -63,8 +63,7 @@ impl Keeper {
         let doubts = unlisted.iter().map(|(since, _)| *since).chain(locked).chain(absent);
         let lag =
             doubts.map(|it| facts.since(it)).fold(self.lag(facts, unlisted.is_some()), u64::max);
-        let own =
-            [trouble(Work::Log), self.lanes[Work::Full].failure.clone(), trouble(Work::Prune)];
+        let own = [trouble(Work::Log), trouble(Work::Full), trouble(Work::Prune)];
         let own =
             own.into_iter().flatten().find(|_| self.leads.is_some() || self.stops_after.is_some());
         let patience = millis(self.schedule.log_interval).saturating_add(PATIENCE_MILLIS);
@@ -83,21 +82,20 @@ impl Keeper {
 
     /// After [`stop`](Self::stop): whether the store has all writes, or `None` while it is worth
     /// waiting for that.
-    pub fn may_stop(&self, facts: &Facts) -> Option<bool> {
+    pub fn may_stop(&self) -> Option<bool> {
         let (last, lanes) = (self.stops_after?, &self.lanes);
         let end = self.safe_end().filter(|_| self.listed == Step::Done).map(|it| it.piece.end);
+        // A member that has not caught up since its start may have writes in its log alone.
+        let knows_all = !self.absences.is_replayed(u64::MAX);
         if end.is_some_and(|end| end.index >= last) {
-            // A member that has not caught up since its start may have writes in its log alone.
-            return Some(
-                !self.absences.is_replayed(facts.now) || self.absences.present(facts.now).is_none(),
-            );
+            return Some(knows_all);
         }
         let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
         let goes_on = self.leads.is_some() && self.caught_up != Step::Done
             || works.iter().any(|lane| lane.is_busy || (1..3).contains(&lane.failures));
         let is_hopeless = works.iter().any(|lane| lane.failures >= 3);
         (is_hopeless || !goes_on)
-            .then(|| end.is_some_and(|it| self.tail.first_write_after(it).is_none()))
+            .then(|| knows_all && end.is_some_and(|it| self.tail.first_write_after(it).is_none()))
     }
 
     /// Why the history is not that of this cluster alone.

@@ -174,6 +174,10 @@ impl Keeper {
             is_sound |= known.is_sound();
         }
         self.view.assess();
+        if was_sound && read.is_err() {
+            // A list tells whether the whole store is away, which is no fault of the file.
+            self.next_list_at = 0;
+        }
         // The leader may have pruned the file, which only a list can tell.
         let is_absent = read.as_ref().is_err_and(|it| it.kind() == Some(ErrorKind::NotFound));
         if was_sound && !is_sound {

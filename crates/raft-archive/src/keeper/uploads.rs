@@ -3,7 +3,7 @@
 use super::facts::millis;
 use super::lane::{Lane, Work};
 use super::task::{Call, Dates};
-use super::{Facts, Keeper, Task};
+use super::{Facts, Keeper, LONG_JOB_MILLIS, READ_BYTES_PER_MILLI, Task};
 use crate::piece::PIECE_BYTES;
 use crate::seal::{File, Seal};
 use crate::tail::Mark;
@@ -85,6 +85,8 @@ impl Keeper {
             Some(file)
         });
         (self.view.planned, self.lanes[Work::Full].is_busy) = (file, file.is_some());
+        self.lanes[Work::Full].allowance =
+            LONG_JOB_MILLIS + facts.state_bytes / READ_BYTES_PER_MILLI;
         self.view.assess();
         self.task(Work::Full, Call::Full(file?), facts)
     }
@@ -135,11 +137,28 @@ impl Keeper {
         dates.bounds[1] = times.min().unwrap_or(u64::MAX);
         let mut file = self.name(Some(after), to, dates)?;
         file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
-        let absence =
-            first_write.and_then(|it| self.absences.around([it, to.at.millis], facts.now));
-        file.seal.as_mut()?.late =
-            absence.map_or([0; 2], |span| span.map(|it| to.at.millis.saturating_sub(it)));
+        let late =
+            first_write.and_then(|first| self.late([first, to.at.millis], &end, &file, facts));
+        file.seal.as_mut()?.late = late.unwrap_or_default();
         Some(Call::Log(file, parts, dates))
+    }
+
+    /// From and to how long before its end the commands of a file may have too late a time.
+    fn late(
+        &self,
+        applied: [u64; 2],
+        previous: &File,
+        file: &File,
+        facts: &Facts,
+    ) -> Option<[u64; 2]> {
+        // Another copy may have had the true times of the commands that this member has replayed.
+        let is_later = |other: &File| !other.is_full() && other.index() > previous.index();
+        if self.absences.is_replayed(applied[0])
+            && (self.leads.is_none() || self.view.files().any(is_later))
+        {
+            return Some([file.clock().saturating_sub(previous.clock()), 0]);
+        }
+        Some(self.absences.around(applied, facts.now)?.map(|at| applied[1].saturating_sub(at)))
     }
 
     pub(super) fn seal_again(&mut self, work: Work, facts: &Facts) -> Option<Call> {

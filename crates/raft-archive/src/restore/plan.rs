@@ -77,7 +77,7 @@ pub(super) fn must_be_unambiguous(
             file.seal.unwrap_or_default().late.map(|it| file.clock().saturating_sub(it));
         (from..to).contains(&millis)
     };
-    let next = next.min_by_key(|file| (is_late(file), file.clock()));
+    let (by_late, next) = (next.clone().find(is_late), next.min_by_key(|file| file.clock()));
     let until = next.filter(|it| *it != used).map_or(0, File::clock).max(millis);
     let by_later = later.iter().rfind(|file| !file.is_missing && is_before(file, until));
     // The last commands may have been dated by a clock that was behind.
@@ -91,6 +91,6 @@ pub(super) fn must_be_unambiguous(
     };
     let by_half = (!is_sure(used, at.millis))
         .then(|| earlier.rev().find(|it| is_sure(it, it.clock())).unwrap_or(used));
-    let other = [by_later, next.filter(is_late), by_earlier, by_half].into_iter().flatten().next();
+    let other = [by_later, by_late, by_earlier, by_half].into_iter().flatten().next();
     other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other.piece.end.revision])))
 }

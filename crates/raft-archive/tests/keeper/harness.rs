@@ -259,7 +259,7 @@ impl Member {
     pub(crate) fn stop(&mut self) -> Option<bool> {
         self.keeper.stop(&self.facts);
         self.pass(0);
-        self.keeper.may_stop(&self.facts)
+        self.keeper.may_stop()
     }
 
     pub(crate) fn report(&self) -> Report {

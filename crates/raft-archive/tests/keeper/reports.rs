@@ -70,7 +70,7 @@ fn a_file_is_lost_if_it_is_absent_or_denied_once_or_fails_three_times() {
     for (kind, seconds, warns) in [
         (ErrorKind::NotFound, 16, false),
         (ErrorKind::PermissionDenied, 16, true),
-        (ErrorKind::TimedOut, 48, true),
+        (ErrorKind::TimedOut, 26, true),
     ] {
         let mut member = Member::with("").copy(false);
         member.store.fail("get", kind);
@@ -180,4 +180,27 @@ fn a_member_that_starts_without_a_quorum_does_not_call_the_backups_whole() {
     member.holds = Some(Work::Cluster);
     member.pass(40);
     assert_eq!((member.lag(), member.report().failure, member.stop()), (40, None, Some(false)));
+}
+
+#[test]
+fn reads_that_fail_are_reported_soon_however_many_files_there_are_and_an_outage_blames_no_file() {
+    for (calls, is_blamed) in [("get", true), ("", false)] {
+        let mut member = Member::with(&"a".repeat(80));
+        member.store.fail(calls, ErrorKind::TimedOut);
+        member.pass(12);
+        assert!(member.lag() > 10);
+        assert_eq!(member.said().contains("cannot verify"), is_blamed);
+    }
+}
+
+#[test]
+fn a_full_backup_that_hangs_is_reported_after_a_time_for_its_size() {
+    let mut member = Member::new(3600, keep(0, 0));
+    (member.holds, member.facts.state_bytes) = (Some(Work::Full), 5_120_000);
+    member.pass(0);
+    member.take();
+    for (seconds, hangs) in [(640, false), (1, true)] {
+        member.pass(seconds);
+        assert_eq!(member.report().failure.is_some(), hangs);
+    }
 }

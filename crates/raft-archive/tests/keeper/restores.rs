@@ -181,3 +181,16 @@ fn a_time_on_which_two_clocks_disagree_is_refused_also_without_a_new_revision() 
         assert_eq!([14, 30].map(|it| member.restore(second(it))), ["a", letters]);
     }
 }
+
+#[test]
+fn a_copy_by_a_member_that_had_to_replay_moves_no_write_to_a_later_time() {
+    for leads in [true, false] {
+        let mut member = Member::with("a");
+        member.write("bc", 1);
+        member.pass(9);
+        assert_eq!(member.restore(second(4)), "ab");
+        member.store.lose(if leads { "log/00000000000000000004" } else { "00000000000000000004" });
+        member.copy(leads).stop();
+        assert_has(&member.restore(second(4)), "revision 1 or about revision 3");
+    }
+}

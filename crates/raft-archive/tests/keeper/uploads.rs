@@ -107,9 +107,10 @@ fn a_start_from_a_snapshot_is_a_gap_only_if_commands_are_lacking() {
 fn each_member_stores_its_last_writes_when_it_stops_even_without_a_quorum() {
     for leads in [true, false] {
         let mut member = Member::with("a").copy(leads);
+        member.pass(1);
         member.holds = Some(Work::Cluster);
         member.apply("b.");
-        assert_eq!((member.keeper.may_stop(&member.facts), member.stop()), (None, Some(true)));
+        assert_eq!((member.keeper.may_stop(), member.stop()), (None, Some(true)));
         assert_eq!(member.restore(Target::Newest), "ab");
     }
 }
@@ -136,7 +137,7 @@ fn a_stop_waits_for_a_slow_store_and_gives_up_after_three_failures() {
         member.holds = None;
         for expected in [None, Some(is_whole)] {
             member.pass(1);
-            assert_eq!(member.keeper.may_stop(&member.facts), expected);
+            assert_eq!(member.keeper.may_stop(), expected);
         }
     }
 }
@@ -150,5 +151,7 @@ fn a_stop_repeats_an_upload_that_has_hung_for_seconds() {
         member.pass(seconds);
         (member.holds, member.held) = (None, Vec::new());
         assert_eq!(member.stop(), result);
+        member.pass(1);
+        assert_eq!(member.keeper.may_stop(), Some(true));
     }
 }

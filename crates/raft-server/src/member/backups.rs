@@ -107,7 +107,7 @@ impl Backups {
             let (jobs, may_stop) = self.ask(member, |keeper, facts| {
                 (
                     std::iter::from_fn(|| keeper.next_job(facts)).collect::<Vec<_>>(),
-                    keeper.may_stop(facts),
+                    keeper.may_stop(),
                 )
             });
             self.log(member);

@@ -210,9 +210,8 @@ impl Cluster {
             let jobs = std::iter::from_fn(|| keeper.next_job(&member.facts));
             member.running.extend(jobs.map(|job| (world.soon(), Running::Job(job))));
             if let Some((since, revision)) = member.stops
-                && let Some(is_whole) = keeper
-                    .may_stop(&member.facts)
-                    .or_else(|| (world.now > since + 10_000).then_some(false))
+                && let Some(is_whole) =
+                    keeper.may_stop().or_else(|| (world.now > since + 10_000).then_some(false))
             {
                 world.check_stop(log, member.flags.key, revision, is_whole)?;
                 member.restart(log, world);
