@@ -95,7 +95,7 @@ impl File {
     }
 
     /// The path of its seal below the history. Those of full backups sort last, so that a list
-    /// from any entry on has them all. The rest is packed, because some stores take only short names.
+    /// from any entry on has them all. The rest is packed, because some stores need short names.
     pub(crate) fn seal_path(&self) -> Option<String> {
         let Seal { keys, stored, check, raised, early, late, waited, kept } = self.seal?;
         let Piece { after, end, is_encrypted, .. } = self.piece;

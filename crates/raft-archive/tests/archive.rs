@@ -407,9 +407,9 @@ struct Noting(Vec<String>, Option<PathBuf>);
 
 impl Replay for Noting {
     fn load(&mut self, _: &mut (dyn Read + Send)) -> io::Result<i64> {
-        self.1
-            .take()
-            .map_or(Ok(0), |file| fs::remove_file(file).and(Err(io::ErrorKind::Other.into())))
+        self.1.take().map_or(Ok(0), |file| {
+            fs::remove_file(file).and_then(|()| Err(io::ErrorKind::Other.into()))
+        })
     }
 
     fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String> {

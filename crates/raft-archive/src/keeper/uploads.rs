@@ -137,9 +137,9 @@ impl Keeper {
         dates.bounds[1] = times.min().unwrap_or(u64::MAX);
         let mut file = self.name(Some(after), to, dates)?;
         file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
-        let late =
+        let span =
             first_write.and_then(|first| self.late([first, to.at.millis], &end, &file, facts));
-        file.seal.as_mut()?.late = late.unwrap_or_default();
+        file.seal.as_mut()?.late = span.unwrap_or_default();
         Some(Call::Log(file, parts, dates))
     }
 

@@ -19,7 +19,7 @@ fn the_retention_keeps_a_count_or_an_age() {
         [(2, 0, 3), (0, 20, 1), (0, 19, 2), (0, 0, 0), (1, 60, 4), (9, 5, 3)]
     {
         let member = leader("abcd", keep(count, age));
-        assert_eq!(member.fulls(), Vec::from_iter(oldest..=4), "{count} {age}");
+        assert_eq!(member.fulls(), (oldest..=4).collect::<Vec<_>>(), "{count} {age}");
         assert_eq!(member.store.paths("").len(), 4 * member.fulls().len() - 2);
     }
     let mut member = leader("a", keep(1, 0));
