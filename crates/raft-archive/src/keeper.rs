@@ -51,6 +51,8 @@ pub struct Keeper {
     /// The cause of the full backup that is due, and since when it is.
     due: Option<(Due, u64)>,
     pruning: Pruning,
+    /// A history that has yet to be marked as shared with another cluster.
+    leaving: Option<History>,
     /// The last entry that a member has to store before it stops.
     stops_after: Option<u64>,
     stopped_at: Option<u64>,
@@ -123,6 +125,7 @@ impl Keeper {
             is_beginning: false,
             due: None,
             pruning: Pruning::default(),
+            leaving: None,
             stops_after: None,
             stopped_at: None,
         }
@@ -171,6 +174,9 @@ impl Keeper {
             self.view.drop_plan();
         }
         self.view.compare(&self.tail, facts.applied);
+        if !self.pruning.has_left && self.fork().is_some() {
+            (self.pruning.has_left, self.leaving) = (true, self.history.clone());
+        }
         let since = self.due.map_or(facts.now, |(_, since)| since);
         self.due = self.full_due(facts).map(|due| (due, since));
     }
@@ -187,8 +193,14 @@ impl Keeper {
             Work::Log if stops && is_sole && (is_leader || self.listed == Step::Done) => {
                 self.log(facts)
             }
-            Work::Prune if self.fork().is_some() => {
-                (!std::mem::replace(&mut self.pruning.has_left, true)).then_some(Call::Leave)
+            Work::Prune if self.leaving.is_some() => {
+                let (history, origin) = (self.leaving.clone()?, facts.origin.clone());
+                return Some(Job::Store(Box::new(Task {
+                    history,
+                    origin,
+                    work,
+                    call: Call::Leave,
+                })));
             }
             _ if !(is_leader && is_sole && self.listed == Step::Done) => None,
             Work::Log => self.log(facts),

@@ -160,7 +160,15 @@ impl<'a> Run<'a> {
         let oldest = fulls.clone().next().ok_or(Error::Empty)?;
         let end = listed.clone().next_back().map_or(oldest, |file| file.piece.end);
         if matches!(target, Target::Revision(revision) if revision > end.revision) {
-            return Err(Error::TooNew(end));
+            let Some(file) = self
+                .files
+                .iter()
+                .find(|it| target.is_reached_by(it.piece.end) && it.index() > end.index)
+            else {
+                return Err(Error::TooNew(end));
+            };
+            let unusable = vec![format!("{} is missing", self.history.path(&file.piece))];
+            return Err(Error::Gap { before: end, last: file.index(), unusable });
         }
         if fulls.all(|full| target.is_before(full)) {
             return Err(Error::TooOld(oldest));

@@ -33,7 +33,8 @@ impl Keeper {
     pub fn done(&mut self, Done { history, work, outcome }: Done, facts: &Facts) {
         self.observe(facts);
         self.lanes[work].is_busy = false;
-        if facts.history.as_deref() != Some(history.name()) {
+        let is_leaving = work == Work::Prune && matches!(outcome, Ok(Outcome::Left) | Err(_));
+        if facts.history.as_deref() != Some(history.name()) && !is_leaving {
             return;
         }
         if matches!(work, Work::Log | Work::Full) {
@@ -53,7 +54,11 @@ impl Keeper {
                 self.lanes[work].unsealed = Some((file, since));
                 Err(error)
             }
-            Ok(Outcome::Nothing) => return,
+            Ok(Outcome::Absent) => return,
+            Ok(Outcome::Left) => {
+                self.leaving = None;
+                Ok(())
+            }
             Ok(Outcome::Shared) => {
                 self.pruning.is_shared = true;
                 Ok(())

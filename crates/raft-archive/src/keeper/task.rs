@@ -78,8 +78,9 @@ pub(super) enum Outcome {
     Sealed(File),
     /// The store may have the file, so that another upload would pile them up.
     Unsealed(File, Error),
-    /// The store has not got the file after all, or there is nothing to learn.
-    Nothing,
+    /// The store has not got the file after all.
+    Absent,
+    Left,
     /// Another cluster has its past in this history.
     Shared,
     Read(File, Result<[u64; 2], Error>),
@@ -121,11 +122,11 @@ impl Task {
             }),
             Call::Full(file) => self.upload(*file, state),
             Call::Seal(file) => match self.seal(*file) {
-                Err(error) if error.kind() == Some(ErrorKind::NotFound) => Ok(Outcome::Nothing),
+                Err(error) if error.kind() == Some(ErrorKind::NotFound) => Ok(Outcome::Absent),
                 result => result,
             },
             Call::Read(file) => Ok(Outcome::Read(*file, history.examine(file))),
-            Call::Leave => history.mark_shared(&self.origin).map(|()| Outcome::Nothing),
+            Call::Leave => history.mark_shared(&self.origin).map(|()| Outcome::Left),
             Call::Prune { is_early: true, .. } if history.is_shared()? => Ok(Outcome::Shared),
             Call::Prune { oldest, damaged, .. } => self.prune(oldest, damaged),
         }

@@ -75,7 +75,11 @@ fn a_clone_with_a_shorter_retention_deletes_nothing_that_the_original_keeps() {
     original.schedule.retention = keep(1, 0);
     let mut clone = original.copy(true);
     clone.write("x", 60);
+    original.store.fail("put seal/shared", ErrorKind::TimedOut);
     original.pass(15);
+    original.store.heal();
+    original.pass(1);
+    assert_eq!(original.store.count("put seal/shared"), 2);
     clone.write("y", 60);
     assert_eq!(clone.fulls(), [1, 2, 3, 4, 5]);
 }

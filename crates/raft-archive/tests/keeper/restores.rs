@@ -115,6 +115,7 @@ fn a_newest_file_that_is_gone_is_named_and_empty_files_are_not_listed() {
     let drill = verify(&member).unwrap();
     assert!(drill.has_damage);
     assert_has(&drill.replayed.unusable[0], "is missing, which reached revision 2");
+    assert_has(&member.restore(Target::Revision(2)), "-a2.log is missing");
     assert_eq!(member.history().restorable().unwrap().spans()[0].to.revision, 1);
     member.store.files.lock().values_mut().for_each(Vec::clear);
     for lost in ["none", "/seal/", "/full/"] {

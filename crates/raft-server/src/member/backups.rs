@@ -201,7 +201,14 @@ pub(crate) async fn back_up(member: Arc<Member>) {
 /// Ends the backups of a member that serves no client any more. After a clean stop, the store gets
 /// the last writes.
 pub(crate) async fn finish(member: &Arc<Member>, is_clean: bool) {
-    let Some(backups) = &member.continuous_backups else { return };
+    let Some(backups) = &member.continuous_backups else {
+        if member.backup_peers.lag().is_some() {
+            tracing::warn!(
+                "this member stops without --backup-url, so the backups may lack writes"
+            );
+        }
+        return;
+    };
     if is_clean && member.must_have_right_data().is_ok() && backups.tail.last_index() > 0 {
         backups.ask(member, Keeper::stop);
         if timeout(FLUSH_TIME_MAX, backups.run(member)).await != Ok(true) {

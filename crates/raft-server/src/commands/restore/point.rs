@@ -73,7 +73,7 @@ impl Point {
         parsed.problems.extend(target.clone().err().into_iter().chain(location.clone().err()));
         Some(Self {
             location: location.ok()?,
-            history: parsed.text(HISTORY.name).map(str::to_owned),
+            history: parsed.text(HISTORY.name).map(|name| name.trim_end_matches('/').to_owned()),
             target: target.ok()?,
             identity: parsed.text(IDENTITY.name).map(PathBuf::from),
         })
@@ -151,7 +151,7 @@ fn is_passing(error: &raft_archive::Error) -> bool {
 /// Why the result may be another state than the operator expects.
 fn caveat(target: Target, replayed: &Replayed) -> Option<&'static str> {
     match target {
-        Target::Time(_) if replayed.is_newest => {
+        Target::Time(_) if replayed.is_newest && replayed.unusable.is_empty() => {
             Some("this is the end of the backups: the cluster was idle, or they stopped")
         }
         Target::Time(millis) if millis.saturating_sub(replayed.at.millis) > QUIET_MILLIS => Some(
