@@ -332,8 +332,12 @@ async fn all_members_report_a_leader_without_backups_and_a_clean_stop_loses_no_w
     let dir = tempfile::tempdir().unwrap();
     let place = Place(dir.path().join("backups").display().to_string(), Vec::new());
     let mut cluster = place.cluster(3, &[]).await;
-    let origin = place.wait_for(1).await["origin"].to_string();
-    assert!(origin.contains(&format!(" of cluster {:x} on ", cluster.cluster_id(0))), "{origin}");
+    let own = format!(" of cluster {:x} on ", cluster.cluster_id(0));
+    eventually("the first seal names the cluster", || async {
+        let origin = place.wait_for(1).await["origin"].to_string();
+        origin.contains(&own).then_some(()).ok_or(origin)
+    })
+    .await;
     cluster.stop(0).await;
     cluster.set_flags(0, &["--backup-url=".to_owned()]);
     cluster.restart(0).await;
