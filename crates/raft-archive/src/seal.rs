@@ -43,7 +43,7 @@ pub(crate) struct Seal {
 }
 
 /// Sorts files by their last entry. Among equals, the best one to restore from comes last.
-pub(crate) type Key = (u64, bool, bool, u64, Option<u64>, i64, bool, Option<[u64; 2]>);
+pub(crate) type Key = (u64, bool, bool, u64, Option<u64>, i64, bool, Option<[[u64; 2]; 2]>);
 
 impl File {
     pub(crate) const fn unsealed(piece: Piece) -> Self {
@@ -81,7 +81,7 @@ impl File {
 
     pub(crate) fn key(&self) -> Key {
         let Piece { after, end, is_encrypted, .. } = self.piece;
-        let (stored, is_full) = (self.seal.map(|seal| seal.stored), self.is_full());
+        let (stored, is_full) = (self.seal.map(|seal| [seal.stored, self.link]), self.is_full());
         (
             end.index,
             stored.is_some(),

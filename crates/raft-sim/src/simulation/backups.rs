@@ -252,7 +252,8 @@ mod tests {
 
     #[test]
     fn keepers_pass_all_checks_under_all_faults() {
-        for seed in 0..300 {
+        // In the last seed, a clone gives other commands the same name and size.
+        for seed in (0..300).chain([7_006_867]) {
             assert_eq!(run(&Choices::random(seed)), Ok(()), "seed {seed}");
         }
     }
