@@ -55,7 +55,6 @@ use crate::store::handover::Handover;
 use crate::store::proposer::{Proposer, write_refused};
 use crate::store::protobuf;
 use crate::store::quota::{self, Quota};
-use crate::store::revocations::Revocations;
 use crate::store::turns::Turns;
 use crate::store::watchers::Watchers;
 use crate::telemetry::decisions::Decisions;
@@ -96,8 +95,6 @@ pub struct Member {
     pub(crate) turns: Turns,
     /// The long answers to writes.
     pub(crate) handover: Handover,
-    /// `None` without `--audit-prefixes`.
-    pub(crate) revocations: Option<Revocations>,
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
     /// Whether this member may answer from its own store.

@@ -8,6 +8,5 @@ pub(crate) mod overtaken;
 pub mod proposer;
 pub mod protobuf;
 pub mod quota;
-pub(crate) mod revocations;
 pub(crate) mod turns;
 pub mod watchers;

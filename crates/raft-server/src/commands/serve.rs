@@ -52,7 +52,6 @@ use crate::member::{Member, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
-use crate::store::revocations::Revocations;
 use crate::store::turns::Turns;
 use crate::telemetry::certificate_expiry::watch_certificates;
 use crate::telemetry::decisions::Decisions;
@@ -297,7 +296,7 @@ fn machine_for(config: &Config, backups: Option<&Backups>) -> Machine {
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
         tail: backups.map(|backups| backups.tail.clone()),
-        revocations: (!config.audit_prefixes.is_empty()).then(Revocations::default),
+        audits: !config.audit_prefixes.is_empty(),
         ..Machine::default()
     }
 }
@@ -315,7 +314,7 @@ fn start_node(
     let doorkeeper = Doorkeeper::default();
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
-    let (handover, revocations) = (machine.handover.clone(), machine.revocations.clone());
+    let handover = machine.handover.clone();
     let transport = transport::transport(
         &config,
         announced.clone(),
@@ -364,7 +363,6 @@ fn start_node(
         quota,
         turns: Turns::of_member(),
         handover,
-        revocations,
         corrupt,
         catch_up,
         mirror,

@@ -72,18 +72,21 @@ async fn revoke(
     command: Bytes,
     caller: Option<&Caller>,
 ) -> Result<Response, Status> {
-    let Some(revocations) = &member.revocations else { return member.log.propose(command).await };
+    let prefixes = &member.config.audit_prefixes;
+    if prefixes.is_empty() {
+        return member.log.propose(command).await;
+    }
     // If no answer comes, the lines have the keys of this moment, so the member must not be behind.
     member.log.linearizable().await?;
-    let (prefixes, deleted) = (&member.config.audit_prefixes, revocations.watch(lease));
     let mut audited = Audited::new(caller);
     audited.revokes(prefixes, &member.store.lease_keys(lease));
-    let answer = member.log.propose(command).await;
-    if let Ok(Response::Lease(revoked)) = &answer
-        && let Some((_, keys)) = deleted.lock().iter().find(|it| it.0 == revoked.revision)
-    {
-        audited.revokes(prefixes, keys);
-    }
+    let answer = member.raft.try_propose(command).await.map_err(|error| write_refused(&error));
+    let answer = answer.and_then(|bytes| {
+        if let Some(keys) = member.handover.take_revoked(&bytes) {
+            audited.revokes(prefixes, &keys);
+        }
+        Ok(member.handover.take(&bytes)?.0)
+    });
     audited.end(answer.as_ref());
     answer
 }

@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::{self, Message};
 use raft_archive::Tail;
-use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedStore};
+use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedBytes, SharedStore};
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
@@ -28,7 +28,6 @@ use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
 use crate::store::handover::Handover;
-use crate::store::revocations::Revocations;
 use crate::store::watchers::Watchers;
 use crate::telemetry::logging::name_member;
 use crate::telemetry::metrics::{BatchClock, Metrics};
@@ -161,10 +160,11 @@ const fn has_changed_lease(action: &Action<'_>, answer: &Answer) -> bool {
         && answer.is_ok()
 }
 
-/// Whether a command has changed only the time that leases have left, which no restore keeps.
+/// Whether a command has changed at most the time that leases have left, which no restore keeps.
 const fn is_idle(action: &Action<'_>, answer: &Answer) -> bool {
     matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. }))
         && !matches!(answer, Ok(Response::Lease(changed)) if changed.ended > 0)
+        || matches!(answer, Ok(Response::DeleteRange(done)) if done.deleted == 0)
 }
 
 /// The state machine of a member. The server keeps clones of its parts to read them.
@@ -182,8 +182,8 @@ pub struct Machine {
     pub(crate) mirror: Mirror,
     /// The long answers, for the calls that wait for them.
     pub(crate) handover: Handover,
-    /// `None` without `--audit-prefixes`.
-    pub(crate) revocations: Option<Revocations>,
+    /// Whether the call that revokes a lease needs the deleted keys, for the audit log.
+    pub(crate) audits: bool,
     /// Where applied commands are counted.
     pub metrics: Arc<Metrics>,
     /// Measures the time of applied commands.
@@ -203,7 +203,7 @@ impl Default for Machine {
             tokens: Tokens::default(),
             mirror: Mirror::default(),
             handover: Handover::default(),
-            revocations: None,
+            audits: false,
             metrics: Arc::default(),
             clock: BatchClock::default(),
             tail: None,
@@ -249,7 +249,7 @@ impl Machine {
             self.watchers.catch_up();
             self.store.stats()
         });
-        self.revocations.iter().for_each(|it| it.before(command, &self.store));
+        let revoked = self.keys_revoked_by(command, awaited);
         let mirrored = self.mirror.is_running().then(|| self.store.revision());
         let (is_new, mut is_of_lease) = (self.metrics.is_new(id.index), false);
         if is_new {
@@ -266,7 +266,7 @@ impl Machine {
         let answer = match awaited {
             None => self.store.apply_seen(command, see)?,
             Some(Awaited::Yes) => {
-                self.handover.give(id, self.store.execute(command, Awaited::Yes, see)?)
+                self.handover.give(id, self.store.execute(command, Awaited::Yes, see)?, revoked)
             }
             Some(Awaited::No) => {
                 self.store.execute(command, Awaited::No, see).map(|_| Bytes::new())?
@@ -280,6 +280,17 @@ impl Machine {
         }
         self.publish(id, command, can_wait);
         Ok(answer)
+    }
+
+    fn keys_revoked_by(
+        &self,
+        command: &[u8],
+        awaited: Option<Awaited>,
+    ) -> Option<Vec<SharedBytes>> {
+        let is_wanted = self.audits && awaited == Some(Awaited::Yes);
+        let action = is_wanted.then(|| Proposal::decode(command))?.ok()?.action;
+        let Action::Lease(LeaseChange::Revoke { lease }) = action else { return None };
+        Some(self.store.lease_keys(lease))
     }
 
     fn restore_from(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {

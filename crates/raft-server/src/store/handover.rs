@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_api::tonic::Status;
-use raft_kv::{Executed, Response, Unread};
+use raft_kv::{Executed, Response, SharedBytes, Unread};
 use raft_runtime::EntryId;
 
 use super::proposer::decode;
@@ -17,7 +17,10 @@ use super::protobuf;
 
 /// The long answers that are on their way. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Handover(Arc<Mutex<BTreeMap<Number, Executed>>>);
+pub(crate) struct Handover(Arc<Mutex<BTreeMap<Number, (Executed, Revoked)>>>);
+
+/// The keys that the revocation of a lease has deleted, if the audit log needs them.
+type Revoked = Option<Vec<SharedBytes>>;
 
 /// A zero, with which no encoded answer begins, and the index of the entry.
 type Number = [u8; 9];
@@ -27,21 +30,28 @@ pub(crate) type Written = (Response, Option<Box<Unread>>);
 
 impl Handover {
     /// Returns the bytes for the answer to an entry.
-    pub(crate) fn give(&self, id: EntryId, executed: Executed) -> Bytes {
-        if let Some(encoded) = executed.encode_if_short(COPIED_BYTES_MAX) {
+    pub(crate) fn give(&self, id: EntryId, executed: Executed, revoked: Revoked) -> Bytes {
+        if revoked.is_none()
+            && let Some(encoded) = executed.encode_if_short(COPIED_BYTES_MAX)
+        {
             return encoded;
         }
         let mut number = Number::default();
         number[1..].copy_from_slice(&id.index.get().to_be_bytes());
-        self.0.lock().insert(number, executed);
+        self.0.lock().insert(number, (executed, revoked));
         Bytes::from_owner(Receipt { number, handover: self.clone() })
+    }
+
+    /// Returns the keys that go with these bytes, until their answer is taken.
+    pub(crate) fn take_revoked(&self, bytes: &[u8]) -> Revoked {
+        self.0.lock().get_mut(bytes)?.1.take()
     }
 
     /// Returns the answer for these bytes.
     pub(crate) fn take(&self, bytes: &Bytes) -> Result<Written, Status> {
         let long = (bytes.first() == Some(&0)).then(|| self.0.lock().remove(&bytes[..]));
         match long.flatten() {
-            Some(Executed { answer, unread }) => {
+            Some((Executed { answer, unread }, _)) => {
                 Ok((answer.map_err(|error| protobuf::refused(&error))?, unread))
             }
             None => Ok((decode(bytes)?, None)),
@@ -81,8 +91,9 @@ mod tests {
         let handover = Handover::default();
         let kv = KeyValue { value: (&[7; 5000][..]).into(), ..KeyValue::default() };
         let put = Response::Put(PutResponse { revision: 2, prev_kv: Some(kv.clone()) });
-        let give =
-            || handover.give(EntryId::ZERO, Executed { answer: Ok(put.clone()), unread: None });
+        let give = || {
+            handover.give(EntryId::ZERO, Executed { answer: Ok(put.clone()), unread: None }, None)
+        };
         let Ok((Response::Put(taken), None)) = handover.take(&give()) else { panic!("no put") };
         assert_eq!(taken.prev_kv.unwrap().value.as_ptr(), kv.value.as_ptr());
         drop(give());

@@ -324,3 +324,29 @@ async fn the_audit_lines_of_a_client_that_leaves_the_queue_of_a_lock_have_its_ad
     let mut lines = log.lines().into_iter().filter(|line| line.contains("key written"));
     assert!(lines.all(|line| line.contains(r#""from":"127.0.0.1:"#)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_the_clients_that_revoke_one_id_only_the_one_that_deletes_a_key_has_an_audit_line() {
+    let flags = vec!["--audit-prefixes=a/".to_owned()];
+    let cluster = Cluster::start(Settings { members: 3, flags, ..Settings::default() }).await;
+    let client = &cluster.client(0);
+    let work = |name: u8| async move {
+        let mut written = 0;
+        for round in 0..60 {
+            // Another client may have granted or revoked the lease.
+            _ = client.lease_grant(pb::LeaseGrantRequest { id: 1, ttl: 600 }).await;
+            if (name + round).is_multiple_of(3) {
+                let put = pb::PutRequest { lease: 1, ..put(&format!("a/{name}/{round}"), "v") };
+                written += usize::from(client.put(put).await.is_ok());
+            }
+            _ = client.lease_revoke(pb::LeaseRevokeRequest { id: 1 }).await;
+        }
+        written
+    };
+    let written: [usize; 6] =
+        tokio::join!(work(0), work(1), work(2), work(3), work(4), work(5)).into();
+    client.write("a/last", "v").await.unwrap();
+    cluster.log(0).wait_for(0, "a/last").await;
+    let lines = cluster.log(0).lines().into_iter().filter(|line| line.contains("lease revoke"));
+    assert_eq!(lines.count(), written.iter().sum::<usize>());
+}
