@@ -275,6 +275,14 @@ impl<'a> Run<'a> {
             file.error.filter(|_| taken.is_err()).map_or(Ok(taken), Err)
         });
         match taken {
+            // A mount point without its volume looks like an empty folder.
+            Err(error)
+                if error.kind() == ErrorKind::NotFound
+                    && self.history.files(u64::MAX)?.1.is_empty() =>
+            {
+                let text = "all files of the history have gone; mount their volume again";
+                Err(Error::of("read", &self.history.path(piece))(io::Error::other(text)))
+            }
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
                 Ok(Err(error))
             }

@@ -28,17 +28,18 @@ impl Directory {
         Self { top, was_used: AtomicBool::new(false) }
     }
 
-    fn must_have_parent(&self) -> io::Result<()> {
-        let top: PathBuf = std::path::absolute(&self.top)?.components().collect();
-        // A link without a target leads into a volume that is not mounted.
-        match if top.is_symlink() { Some(&*top) } else { top.parent() } {
-            Some(parent) if !parent.try_exists()? => Err(io::Error::other(format!(
-                "{} does not exist; mount or create it",
-                parent.display()
-            ))),
-            _ => Ok(()),
-        }
+    /// Fails if the files of this folder may be missing only because their volume is.
+    fn must_be_mounted(&self, folder: &Path) -> io::Result<()> {
+        let folder: PathBuf = std::path::absolute(folder)?.components().collect();
+        folder.ancestors().filter(|it| it.is_symlink()).try_for_each(must_exist)?;
+        let top = std::path::absolute(&self.top)?;
+        top.parent().filter(|_| self.was_used.load(Ordering::Relaxed)).map_or(Ok(()), must_exist)
     }
+}
+
+fn must_exist(path: &Path) -> io::Result<()> {
+    let text = || format!("{} does not exist; mount or create it", path.display());
+    path.try_exists()?.then_some(()).ok_or_else(|| io::Error::other(text()))
 }
 
 /// The ending of a file that is being written.
@@ -51,9 +52,7 @@ impl Store for Directory {
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
         let path = self.top.join(path);
         let folder = path.parent().unwrap_or(&self.top);
-        if self.was_used.load(Ordering::Relaxed) {
-            self.must_have_parent()?;
-        }
+        self.must_be_mounted(folder)?;
         create_durably(folder)?;
         self.was_used.store(true, Ordering::Relaxed);
         if folder.ends_with(FULL_FOLDER) {
@@ -75,7 +74,10 @@ impl Store for Directory {
     }
 
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
-        let file = ReadOnce(File::open(self.top.join(path))?);
+        let path = self.top.join(path);
+        let file = File::open(&path);
+        self.must_be_mounted(path.parent().unwrap_or(&self.top))?;
+        let file = ReadOnce(file?);
         file.leave_cache();
         Ok(Box::new(io::BufReader::with_capacity(256 << 10, file)))
     }
@@ -88,11 +90,12 @@ impl Store for Directory {
             files.extend(found.map(|file| (name, file.len())));
         }
         self.was_used.fetch_or(!files.is_empty(), Ordering::Relaxed);
-        Ok(files)
+        self.must_be_mounted(&self.top.join(folder)).map(|()| files)
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
-        self.must_have_parent()?;
+        self.must_be_mounted(&self.top)?;
+        std::path::absolute(&self.top)?.parent().map_or(Ok(()), must_exist)?;
         names(&self.top)
     }
 
@@ -246,6 +249,9 @@ mod tests {
         assert!(reader.list("h/f", "").is_err());
         fs::remove_dir_all(dir.path().join("volume")).unwrap();
         assert!(put(&writer, "h/g").is_err() && put(&reader, "h/g").is_err());
+        assert!(reader.list("h", "").is_err());
+        assert_eq!(reader.get("h/f").err().unwrap().kind(), ErrorKind::Other);
+        assert!(Directory::new(dir.path().into()).list("link/full", "").is_err());
         assert!(Directory::new(link.join("")).folders().is_err());
     }
 
