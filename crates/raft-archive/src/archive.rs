@@ -5,10 +5,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crc_fast::Digest;
+use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::chain::Chains;
-use crate::piece::{FULL_FOLDER, LOG_BYTES_MAX, LOG_FOLDER, checksum, new_digest, read_log};
+use crate::piece::{FULL_FOLDER, LOG_BYTES_MAX, LOG_FOLDER, read_log};
 use crate::seal::{File, SEAL_FOLDER, SHARED};
 use crate::{
     Catalogue, Content, Error, Piece, Position, Recipients, Store, format_time, parse_time,
@@ -50,10 +50,26 @@ impl Archive {
 
     /// The histories that are not absent, oldest first. Some may be damaged or denied.
     pub fn all_histories(&self) -> Result<Vec<History>, Error> {
-        self.histories_with(|history| match history.list(FULL_FOLDER, 0) {
+        let all = self.histories_with(|history| match history.list(FULL_FOLDER, 0) {
             Err(error) if error.is_denied() => Ok(true),
             fulls => Ok(!fulls?.is_empty() || !history.files(0)?.1.is_empty()),
-        })
+        })?;
+        if all.is_empty() {
+            self.must_be_no_history().map_err(Error::of("list", "the histories"))?;
+        }
+        Ok(all)
+    }
+
+    fn must_be_no_history(&self) -> io::Result<()> {
+        let is_full =
+            |(name, _): &(String, u64)| Piece::parse(&format!("{FULL_FOLDER}/{name}"), 0).is_some();
+        let has_folder = self.store.folders()?.iter().any(|name| name == FULL_FOLDER);
+        if has_folder && self.store.list(FULL_FOLDER, "0")?.iter().any(is_full) {
+            let text =
+                "this is the folder of one history; give the one above, where it keeps its name";
+            return Err(io::Error::other(text));
+        }
+        Ok(())
     }
 
     fn histories_with(
@@ -198,7 +214,7 @@ impl History {
     /// writer has no private key.
     pub(crate) fn write(&self, piece: Piece, content: Content<'_>) -> Result<Piece, Error> {
         let (stored, result) = self.upload(&piece, content);
-        result.and_then(|()| self.read_back(&piece, stored))?;
+        result.and_then(|()| self.read_back(&piece, stored, true))?;
         Ok(Piece { bytes: stored[1], ..piece })
     }
 
@@ -231,7 +247,7 @@ impl History {
             return self.measure(piece);
         }
         let read = self.open(piece).and_then(|it| it.take(LOG_BYTES_MAX).read_to_end(&mut bytes));
-        let stored = [checksum(&bytes), bytes.len() as u64];
+        let stored = [crc_fast::checksum(STORED, &bytes), bytes.len() as u64];
         let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let checked = read.and_then(|_| read_log(&path, bytes.into()).map_err(damaged));
         checked.map(|_| stored).map_err(Error::of("verify", &path))
@@ -246,13 +262,20 @@ impl History {
         Ok(self.names(SEAL_FOLDER, u64::MAX)?.iter().any(|(name, _)| name == SHARED))
     }
 
-    /// Compares a new file with what was uploaded, and deletes it if it differs.
-    pub(crate) fn read_back(&self, piece: &Piece, stored: [u64; 2]) -> Result<(), Error> {
+    /// Compares a new file with what was uploaded. If it differs, it is deleted if `is_own`.
+    pub(crate) fn read_back(
+        &self,
+        piece: &Piece,
+        stored: [u64; 2],
+        is_own: bool,
+    ) -> Result<(), Error> {
         if self.measure(piece)? == stored {
             return Ok(());
         }
-        // If the file stays, a restore finds the damage and passes over it.
-        _ = self.delete(&[File::unsealed(*piece)]);
+        if is_own {
+            // If the file stays, a restore finds the damage and passes over it.
+            _ = self.delete(&[File::unsealed(*piece)]);
+        }
         let text = "the store returns other bytes than it was given";
         Err(Error::of("verify", &self.path(piece))(io::Error::new(
             io::ErrorKind::InvalidData,
@@ -315,9 +338,13 @@ impl History {
     }
 }
 
+/// The checksum of stored bytes. It is not the one that ends a file of commands, because a CRC over
+/// its own result is the same for all contents.
+const STORED: CrcAlgorithm = CrcAlgorithm::Crc64Xz;
+
 /// Writes the content, and returns the checksum and the number of its bytes.
 fn summed(out: &mut dyn Write, content: Content<'_>) -> io::Result<[u64; 2]> {
-    let mut digest = new_digest();
+    let mut digest = Digest::new(STORED);
     content(&mut Summed { out, digest: &mut digest })?;
     Ok([digest.finalize(), digest.get_amount()])
 }

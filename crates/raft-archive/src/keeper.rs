@@ -56,6 +56,8 @@ pub struct Keeper {
     /// The last entry that a member has to store before it stops.
     stops_after: Option<u64>,
     stopped_at: Option<u64>,
+    /// Whether it waits for its cluster to tell whose the newest files are.
+    is_asking: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +106,9 @@ const READ_BYTES_PER_MILLI: u64 = 512;
 /// A full backup or a pruning counts as hung after this time, and that for its bytes.
 const LONG_JOB_MILLIS: u64 = 600_000;
 
+/// A member that stops waits this long for a quorum, which may have stopped before it.
+const ASKING_MILLIS_MAX: u64 = 2000;
+
 impl Keeper {
     /// The keeper of a member that starts at this time of [`Facts::now`].
     pub fn new(archive: Archive, tail: Tail, schedule: Schedule, now: u64) -> Self {
@@ -128,6 +133,7 @@ impl Keeper {
             leaving: None,
             stops_after: None,
             stopped_at: None,
+            is_asking: false,
         }
     }
 
@@ -174,6 +180,8 @@ impl Keeper {
             self.view.drop_plan();
         }
         self.view.compare(&self.tail, facts.applied);
+        let mut ahead = self.view.known.values().filter(|known| known.is_ahead());
+        self.is_asking = ahead.any(|known| facts.since(known.seen_at) < ASKING_MILLIS_MAX);
         if !self.pruning.has_left && self.fork().is_some() {
             (self.pruning.has_left, self.leaving) = (true, self.history.clone());
         }
@@ -221,9 +229,7 @@ impl Keeper {
     /// Whether no file is, or may turn out to be, of another cluster.
     fn is_sole_writer(&self) -> bool {
         let view = &self.view;
-        !view.has(Past::Ahead)
-            && !view.has(Past::Asked)
-            && view.foreign(self.leads.is_some()).is_none()
+        !view.known.values().any(Known::is_ahead) && view.foreign(self.leads.is_some()).is_none()
     }
 
     fn cluster_job(&mut self, facts: &Facts) -> Option<Job> {

@@ -175,10 +175,6 @@ pub(crate) fn checksum(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
 }
 
-pub(crate) fn new_digest() -> Digest {
-    Digest::new(CrcAlgorithm::Crc64Nvme)
-}
-
 /// The first bytes of a file with commands. The last of them is the version.
 const MAGIC: &[u8] = b"RAFTLOG\x01";
 
@@ -214,7 +210,7 @@ pub(crate) fn read_log(path: &str, mut file: Bytes) -> io::Result<Bytes> {
 
 /// Leaves out the ending of encrypted files, so that a user can decrypt them in place.
 fn digest_of(path: &str) -> Digest {
-    let mut digest = new_digest();
+    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
     digest.update(path.strip_suffix(".age").unwrap_or(path).as_bytes());
     digest
 }

@@ -8,7 +8,7 @@ pub(super) struct Absences {
     /// When the member first had all committed entries. It does not know the age of those.
     replayed_at: Option<u64>,
     /// It has applied all entries that were committed before this time.
-    confirmed: u64,
+    pub(super) confirmed: u64,
     /// The beginning and the end of each absence, oldest first.
     past: VecDeque<[u64; 2]>,
 }

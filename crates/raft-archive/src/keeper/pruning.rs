@@ -17,8 +17,8 @@ pub(super) struct Pruning {
     pub(super) until: u64,
     /// When the first upload of this member ended, even with an error.
     pub(super) uploaded_at: Option<u64>,
-    /// Whether another cluster has its past there.
-    pub(super) is_shared: bool,
+    /// When the store last said that another cluster has its past there.
+    pub(super) shared_at: Option<u64>,
     pub(super) has_left: bool,
 }
 
@@ -44,7 +44,14 @@ impl Keeper {
         retentions.dedup();
         let (by_all, pruning) = (self.oldest_kept(&retentions, facts), &self.pruning);
         let has_waited = pruning.uploaded_at.is_some_and(|at| facts.since(at) >= TAKEOVER_MILLIS);
-        let oldest = if has_waited && !pruning.is_shared { by_members } else { by_all };
+        // The backups of one cluster must not use up the count of another.
+        let ages: Vec<_> = retentions.iter().map(|it| Retention { count: 0, ..*it }).collect();
+        let by_age = self.oldest_kept(&ages, facts);
+        let oldest = match pruning.shared_at {
+            Some(at) if facts.since(at) < TAKEOVER_MILLIS => by_age,
+            _ if has_waited => by_members,
+            _ => by_all,
+        };
         let first = self.view.fulls().next().map_or(u64::MAX, |known| known.file.index());
         let Some(oldest) = oldest.filter(|it| it.index() > first.max(pruning.until)) else {
             self.lanes[Work::Prune].forgive();
@@ -53,7 +60,7 @@ impl Keeper {
         self.lanes[Work::Prune].allowance = LONG_JOB_MILLIS + self.read_time(&oldest);
         let damaged = self.view.known.values().filter(|known| known.strikes >= STRIKES_MAX);
         let damaged = damaged.map(|known| known.file).collect();
-        Some(Call::Prune { oldest, damaged, is_early: by_all != Some(oldest) })
+        Some(Call::Prune { oldest, damaged, is_early: by_age != Some(oldest) })
     }
 }
 

@@ -84,7 +84,11 @@ impl Keeper {
     /// waiting for that.
     pub fn may_stop(&self) -> Option<bool> {
         let (last, lanes) = (self.stops_after?, &self.lanes);
-        let end = self.safe_end().filter(|_| self.listed == Step::Done).map(|it| it.piece.end);
+        // A file that this member could not compare yet may have the writes of a clone.
+        let is_compared =
+            |it: &&File| self.view.known.get(&it.key()).is_some_and(|it| !it.is_ahead());
+        let end = self.safe_end().and_then(|_| self.view.way.iter().rfind(is_compared));
+        let end = end.filter(|_| self.listed == Step::Done).map(|it| it.piece.end);
         // A member that has not caught up since its start may have writes in its log alone.
         let knows_all = !self.absences.is_replayed(u64::MAX);
         if end.is_some_and(|end| end.index >= last) {
@@ -92,6 +96,7 @@ impl Keeper {
         }
         let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
         let goes_on = self.leads.is_some() && self.caught_up != Step::Done
+            || self.is_asking
             || works.iter().any(|lane| lane.is_busy || (1..3).contains(&lane.failures));
         let is_hopeless = works.iter().any(|lane| lane.failures >= 3);
         (is_hopeless || !goes_on)

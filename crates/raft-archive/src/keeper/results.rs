@@ -50,7 +50,13 @@ impl Keeper {
                 self.take_file(file, facts);
                 Ok(())
             }
-            Ok(Outcome::Unsealed(file, error)) => {
+            Ok(Outcome::Differs(file, _)) if self.lanes[work].failures < 2 => {
+                // The next upload has another name, and shows whether the store is at fault.
+                self.lanes[work].failures += 1;
+                let file = File::unsealed(file.piece);
+                return self.view.add(Known::new(file, facts.now));
+            }
+            Ok(Outcome::Unsealed(file, error) | Outcome::Differs(file, error)) => {
                 self.lanes[work].unsealed = Some((file, since));
                 Err(error)
             }
@@ -60,7 +66,13 @@ impl Keeper {
                 Ok(())
             }
             Ok(Outcome::Shared) => {
-                self.pruning.is_shared = true;
+                if self.pruning.shared_at.replace(facts.now).is_none() {
+                    self.events.push(Event::Warning(format!(
+                        "a copy of this cluster has its past here too, so backups are deleted by \
+                         their age alone; if it needs them no more, remove {}/seal/shared",
+                        history.name()
+                    )));
+                }
                 Ok(())
             }
             Ok(Outcome::Read(file, read)) => {

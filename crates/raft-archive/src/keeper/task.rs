@@ -34,7 +34,7 @@ pub(super) enum Call {
     Prune {
         oldest: File,
         damaged: Vec<File>,
-        /// Whether the writers of the files had a longer retention.
+        /// Whether another cluster that has its past here may still keep the files.
         is_early: bool,
     },
     Leave,
@@ -78,6 +78,8 @@ pub(super) enum Outcome {
     Sealed(File),
     /// The store may have the file, so that another upload would pile them up.
     Unsealed(File, Error),
+    /// The store has other bytes under the name of this log.
+    Differs(File, Error),
     /// The store has not got the file after all.
     Absent,
     Left,
@@ -143,9 +145,14 @@ impl Task {
     }
 
     fn seal(&self, file: File) -> Result<Outcome, Error> {
-        let read = self.history.read_back(&file.piece, file.seal.unwrap_or_default().stored);
+        // Members that stop together may give their logs one name, and each relies on that file.
+        let stored = file.seal.unwrap_or_default().stored;
+        let read = self.history.read_back(&file.piece, stored, file.is_full());
         match read.and_then(|()| self.history.write_seal(&file, &self.origin)) {
             Ok(()) => Ok(Outcome::Sealed(file)),
+            Err(error) if !file.is_full() && error.kind() == Some(ErrorKind::InvalidData) => {
+                Ok(Outcome::Differs(file, error))
+            }
             Err(error) if is_lost(&error) => Err(error),
             Err(error) => Ok(Outcome::Unsealed(file, error)),
         }

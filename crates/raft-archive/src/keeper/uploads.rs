@@ -75,7 +75,9 @@ impl Keeper {
         let mark =
             self.tail.mark_at(u64::MAX).filter(|mark| mark.hash != 0 && self.leads.is_some());
         let file = mark.and_then(|Mark { at, hash }| {
-            let mark = Mark { at: Position { millis: facts.now, ..at }, hash };
+            // A leader may be deposed without knowing it, so that its state is no longer the newest.
+            let newest_at = at.millis.max(self.absences.confirmed);
+            let mark = Mark { at: Position { millis: newest_at, ..at }, hash };
             let mut file = self.name(None, mark, self.dates(at.index, facts))?;
             let known_for = self.view.fulls().map(|it| facts.since(it.seen_at)).min().unwrap_or(0);
             let newest = self.view.fulls().next_back().map_or(0, |it| it.file.index());

@@ -70,6 +70,10 @@ impl Known {
         }
     }
 
+    pub(super) const fn is_ahead(&self) -> bool {
+        matches!(self.past, Past::Ahead | Past::Asked)
+    }
+
     fn is_intact(&self) -> bool {
         self.file.looks_whole() && self.strikes < STRIKES_MAX
     }

@@ -66,6 +66,7 @@ impl Store for Memory {
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
         let mut bytes = Vec::new();
         content(&mut bytes).and_then(|()| self.call("put", path))?;
+        bytes.extend(self.call("keep", path).is_err().then_some(0));
         self.files.lock().insert(path.to_owned(), bytes);
         self.call("confirm", path)
     }

@@ -81,7 +81,25 @@ fn a_clone_with_a_shorter_retention_deletes_nothing_that_the_original_keeps() {
     original.pass(1);
     assert_eq!(original.store.count("put seal/shared"), 2);
     clone.write("y", 60);
-    assert_eq!(clone.fulls(), [1, 2, 3, 4, 5]);
+    assert_eq!(clone.fulls(), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(clone.said().matches("by their age alone").count(), 1);
+    clone.store.lose("seal/shared");
+    clone.pass(19);
+    assert_eq!(clone.fulls().len(), 6);
+    clone.pass(1);
+    assert_eq!(clone.fulls(), [5]);
+}
+
+#[test]
+fn the_backups_of_a_clone_do_not_use_up_the_count_of_the_original() {
+    let mut original = leader("a", keep(3, 100));
+    let mut clone = original.copy(true);
+    clone.write("w", 10);
+    original.pass(15);
+    clone.write("xyz", 10);
+    assert_eq!(clone.fulls()[0], 0);
+    clone.pass(61);
+    assert_eq!(clone.fulls()[0], 1);
 }
 
 #[test]

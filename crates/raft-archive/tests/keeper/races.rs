@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use raft_archive::{Target, Work};
 
-use crate::harness::{Member, assert_has, keep};
+use crate::harness::{Member, START, assert_has, keep};
 
 #[test]
 fn a_slow_list_does_not_hide_the_files_that_were_written_meanwhile() {
@@ -120,7 +120,7 @@ fn a_store_that_replaces_no_file_gets_another_name_and_a_full_backup_if_that_one
     member.store.rot("/log/", 0);
     member.pass(20);
     assert_eq!((member.store.paths("/log/").len(), member.fulls()), (2, vec![0]));
-    assert_eq!(member.said().matches("failed").count(), 3);
+    assert_eq!(member.said().matches("failed").count(), 2);
     member.store.rot("/log/", 0);
     member.pass(30);
     member.store.rot("/log/", 1);
@@ -171,4 +171,56 @@ fn a_long_log_gets_a_full_backup() {
     member.store.files.lock().insert(path, vec![0; (1 << 30) + 1]);
     member.pass(2);
     assert_eq!(member.report().full_overdue.as_secs(), 2);
+}
+
+#[test]
+fn a_member_that_stops_does_not_take_the_file_of_a_clone_for_its_own() {
+    for has_quorum in [true, false] {
+        let mut member = Member::with("a").copy(true);
+        member.pass(1);
+        let mut clone = member.copy(true);
+        clone.apply("xyz");
+        clone.stop();
+        member.apply("b");
+        member.holds = Some(Work::Cluster);
+        assert_eq!(member.stop(), None);
+        member.holds.take_if(|_| has_quorum);
+        member.facts.leads.take_if(|_| !has_quorum);
+        member.pass(2);
+        assert_eq!(member.keeper.may_stop(), Some(has_quorum));
+        assert_eq!(member.restore(Target::Newest) == "ab", has_quorum);
+    }
+}
+
+#[test]
+fn a_log_with_other_bytes_stays_because_it_may_be_that_of_another_member() {
+    let mut member = Member::with("");
+    member.store.fail(&format!("keep log/{:020}-r1-t1800000003000", 2), ErrorKind::Other);
+    member.write("a", 3);
+    assert_eq!(
+        (member.store.paths("/log/").len(), member.restore(Target::Newest)),
+        (2, "a".into())
+    );
+    assert_eq!(member.said(), "this history had none");
+}
+
+#[test]
+fn a_store_that_changes_all_bytes_is_reported_and_gets_few_files() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.pass(0);
+    member.store.fail("keep", ErrorKind::Other);
+    member.write("ab", 300);
+    assert_has(&member.report().failure.unwrap(), "other bytes than it was given");
+    assert!(member.store.paths("/log/").len() <= 10);
+    assert_eq!(member.fulls(), [0]);
+}
+
+#[test]
+fn the_full_backup_of_a_leader_without_a_quorum_has_the_time_of_its_last_one() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.write("a", 3);
+    member.pass(2);
+    member.holds = Some(Work::Cluster);
+    member.pass(5);
+    assert_eq!(member.history().catalogue().unwrap().fulls[1].end.millis, START + 5000);
 }

@@ -1,8 +1,12 @@
 //! Restores after clones and wrong clocks, and the drill.
 
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read};
 
-use raft_archive::{Error, Identities, Peer, Target, Verified, Work};
+use raft_archive::{
+    Archive, Error, Identities, Location, Peer, Position, Recipients, Replay, Target, Verified,
+    Work,
+};
 
 use crate::harness::{Member, NAME, START, Text, assert_has, keep};
 
@@ -133,8 +137,8 @@ fn a_newest_file_that_is_gone_is_named_and_empty_files_are_not_listed() {
 }
 
 #[test]
-fn a_command_that_was_changed_with_the_checksum_of_its_file_is_refused() {
-    let member = Member::with("a");
+fn a_command_that_was_changed_with_the_checksum_of_its_file_is_refused_and_written_anew() {
+    let mut member = Member::with("a");
     let path = member.store.paths("/log/").remove(0);
     let mut bytes = member.store.files.lock()[&path].clone();
     bytes.splice(bytes.len() - 9.., *b"x");
@@ -143,6 +147,8 @@ fn a_command_that_was_changed_with_the_checksum_of_its_file_is_refused() {
     bytes.extend(sum.to_le_bytes());
     member.store.files.lock().insert(path, bytes);
     assert_has(&member.restore(Target::Newest), "another hash than the cluster recorded");
+    member.pass(20);
+    assert_eq!(member.restore(Target::Newest), "a");
 }
 
 #[test]
@@ -194,4 +200,43 @@ fn a_copy_by_a_member_that_had_to_replay_moves_no_write_to_a_later_time() {
         member.copy(leads).stop();
         assert_has(&member.restore(second(4)), "revision 1 or about revision 3");
     }
+}
+
+/// A state whose store is empty from the first file on, until the restore has waited.
+struct Unmounted<'a>(Text, &'a Member, Option<BTreeMap<String, Vec<u8>>>);
+
+impl Replay for Unmounted<'_> {
+    fn load(&mut self, backup: &mut (dyn Read + Send)) -> io::Result<i64> {
+        self.2 = Some(std::mem::take(&mut self.1.store.files.lock()));
+        self.0.load(backup)
+    }
+
+    fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String> {
+        self.0.apply(command, until)
+    }
+
+    fn retries(&mut self, _: &Error, _: usize) -> bool {
+        self.2.take().map(|files| *self.1.store.files.lock() = files).is_some()
+    }
+}
+
+#[test]
+fn a_volume_that_is_away_during_a_restore_is_no_gap() {
+    let member = Member::with("ab");
+    let mut state = Unmounted(Text::new(), &member, None);
+    member.history().restore(Target::Newest, &Identities::default(), &mut state).unwrap();
+    assert_eq!(state.0.letters(), "ab");
+    member.store.fail("get log", ErrorKind::NotFound);
+    assert_has(&member.restore(Target::Newest), "have a gap");
+}
+
+#[test]
+fn the_folder_of_one_history_is_not_taken_for_a_place_without_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = |path: &str| Location::Directory(dir.path().join(path)).open().unwrap();
+    let archive = |path| Archive::new(store(path), Recipients::default());
+    store(NAME).put("full/moon.jpg", &mut |_| Ok(())).unwrap();
+    assert!(archive(NAME).all_histories().unwrap().is_empty());
+    archive("").history(NAME).write_full(Position::default(), &mut |_| Ok(())).unwrap();
+    assert_has(&archive(NAME).all_histories().unwrap_err().to_string(), "give the one above");
 }

@@ -20,6 +20,9 @@ const NOTICE_MILLIS: u64 = 30_000;
 /// Clocks, steps and absences that are too short to notice blur a time by this much.
 const BLUR_MILLIS: u64 = 4500;
 
+/// A restore takes clocks for equal that differ by this much, with one step.
+const SKEW_MILLIS: u64 = 2000 + STEP;
+
 fn restore(history: &History, target: Target) -> Result<State, Error> {
     let mut state = State::new(1 << 20);
     history.restore(target, &Identities::default(), &mut state).map(|_| state)
@@ -93,7 +96,7 @@ impl World {
             Ok(State { revision, .. })
                 if target == Target::Time(time)
                     && is_dated
-                    && revision > log.revision_at(time + BLUR_MILLIS) =>
+                    && revision > log.revision_at(time + SKEW_MILLIS) =>
             {
                 Err(format!("a restore to a time gives a later write: {revision} at {time}"))
             }
@@ -140,7 +143,11 @@ impl World {
         let is_easy = !self.has_had(&LOSSY)
             && !self.has_had(&[Fault::Keys, Fault::Version])
             && self.now > START + 15_000;
-        if (is_whole || is_easy) && !self.has_had(&SILENT) && !self.brings_back(log, key, revision)
+        // A leader may have replaced its last files meanwhile, by a full backup for another key.
+        let mut keys = std::iter::once(key).chain(self.store.pruned_by());
+        if (is_whole || is_easy)
+            && !self.has_had(&SILENT)
+            && !keys.any(|key| self.brings_back(log, key, revision))
         {
             return Err(format!("a member has stopped without revision {revision} in the backups"));
         }

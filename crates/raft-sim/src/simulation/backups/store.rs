@@ -47,6 +47,8 @@ struct Shared {
     files: Files,
     /// The files that were deleted since the last check.
     deleted: Files,
+    /// The key of the member that has deleted last.
+    pruned_by: Option<u64>,
     /// The paths of all uploads.
     puts: Vec<String>,
     sickness: Sickness,
@@ -94,6 +96,10 @@ impl Destination {
 
     pub(super) fn sickness(&self) -> Sickness {
         self.lock().sickness
+    }
+
+    pub(super) fn pruned_by(&self) -> Option<u64> {
+        self.lock().pruned_by
     }
 
     pub(super) fn puts(&self) -> usize {
@@ -188,9 +194,11 @@ impl Store for Destination {
     }
 
     fn delete(&self, paths: &[String]) -> io::Result<()> {
+        let User::Member(key) = self.user else { unreachable!("a restore deletes nothing") };
         for path in paths {
             let file = self.call(Sickness::DeniesDeletes)?.files.remove_entry(path);
             self.lock().deleted.extend(file);
+            self.lock().pruned_by = Some(key);
         }
         Ok(())
     }
