@@ -257,7 +257,7 @@ def restore(site: Site) -> None:
     # The page goes back to the revision 100.
     site.run("n1", """until raftctl put filler x -w json | grep '"revision":100,'; do :; done""")
     site.run("n1", "raftctl del test/ --prefix")
-    eventually(lambda: site.run("n1", "raftctl backup list /mnt/backups/* | grep 'to 101,'"))
+    eventually(lambda: site.run("n1", "raftctl backup list /mnt/backups/*/* | grep 'to 101,'"))
     site.follow("SELF_OPERATION.md#restore-to-a-point")
     site.verify_service(THREE)
 

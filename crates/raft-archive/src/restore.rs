@@ -82,8 +82,47 @@ impl History {
         keys: &Identities,
         state: &mut dyn Replay,
     ) -> Result<Replayed, Error> {
+        Ok(self.run(target, keys, false, state)?.0)
+    }
+
+    /// Restores a point, and begins anew if a leader has pruned the files meanwhile.
+    fn run<'a>(
+        &'a self,
+        target: Target,
+        keys: &'a Identities,
+        wants_digest: bool,
+        state: &mut dyn Replay,
+    ) -> Result<(Replayed, Run<'a>), Error> {
+        let (mut files, mut attempts) = (self.all_files(state)?, 1..ATTEMPTS);
+        loop {
+            let oldest: Vec<File> = files.iter().take(2).copied().collect();
+            let mut run = Run { wants_digest, ..Run::new(self, target, keys, files) };
+            let result = run.restore(state);
+            let may_be_pruned = run.has_damage || matches!(result, Err(Error::Gap { .. }));
+            if may_be_pruned && attempts.next().is_some() {
+                files = self.all_files(state)?;
+                if !files.starts_with(&oldest) {
+                    continue;
+                }
+            }
+            return Ok((result?, run));
+        }
+    }
+
+    /// Lists the files twice if any may be lacking, because a mount point without its volume looks
+    /// like an empty folder.
+    fn all_files(&self, state: &mut dyn Replay) -> Result<Vec<File>, Error> {
         let files = patiently(state, |_| self.files(0))?.1;
-        Run::new(self, target, keys, files).restore(state)
+        if files.last().is_none_or(|it| it.seal.is_some()) && files.iter().all(File::looks_whole) {
+            return Ok(files);
+        }
+        patiently(state, |_| self.remaining_files(0))
+    }
+
+    fn remaining_files(&self, from: u64) -> Result<Vec<File>, Error> {
+        let gone = io::Error::other("all its files have gone; mount their volume again");
+        let files = Some(self.files(from)?.1).filter(|files| !files.is_empty());
+        files.ok_or_else(|| Error::of("list", self.name())(gone))
     }
 }
 
@@ -171,7 +210,10 @@ impl<'a> Run<'a> {
             return Err(Error::Gap { before: end, last: file.index(), unusable });
         }
         if fulls.all(|full| target.is_before(full)) {
-            return Err(Error::TooOld(oldest));
+            let lost =
+                self.files.iter().rfind(|it| it.is_full() && !target.is_before(it.piece.end));
+            let lost = lost.map(|it| format!("{} is missing", self.history.path(&it.piece)));
+            return Err(lost.map_or(Error::TooOld(oldest), |cause| Error::Unusable(vec![cause])));
         }
         let (at, last) = match (self.replay_all(end.index, state), self.locked.take()) {
             (Err(Error::Gap { before, .. }), Some(Error::Key(path))) if self.loaded.is_some() => {
@@ -275,16 +317,8 @@ impl<'a> Run<'a> {
             file.error.filter(|_| taken.is_err()).map_or(Ok(taken), Err)
         });
         match taken {
-            // A mount point without its volume looks like an empty folder.
-            Err(error)
-                if error.kind() == ErrorKind::NotFound
-                    && self.history.files(u64::MAX)?.1.is_empty() =>
-            {
-                let text = "all files of the history have gone; mount their volume again";
-                Err(Error::of("read", &self.history.path(piece))(io::Error::other(text)))
-            }
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
-                Ok(Err(error))
+                self.history.remaining_files(u64::MAX).map(|_| Err(error))
             }
             taken => taken.map_err(Error::of("read", &self.history.path(piece))),
         }

@@ -1,6 +1,6 @@
 //! The drill: a restore, and the proof that a replay leads to the state that the cluster had.
 
-use super::{Replay, Replayed, Run, Target, patiently};
+use super::{Replay, Replayed, Run, Target};
 use crate::chain::agree;
 use crate::{Error, History, Identities, Position};
 
@@ -28,9 +28,7 @@ impl History {
         keys: &Identities,
         state: &mut dyn Replay,
     ) -> Result<Verified, Error> {
-        let files = patiently(state, |_| self.files(0))?.1;
-        let mut run = Run { wants_digest: true, ..Run::new(self, target, keys, files) };
-        let replayed = run.restore(state)?;
+        let (replayed, run) = self.run(target, keys, true, state)?;
         let Run { mut files, has_damage, is_chained, loaded, .. } = run;
         let mut verified = Verified { replayed, has_damage, is_chained, compared: None };
         let Some((full, Some(recorded))) = loaded else { return Ok(verified) };

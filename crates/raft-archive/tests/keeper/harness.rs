@@ -14,19 +14,26 @@ use raft_archive::{
 pub(crate) const START: u64 = 1_800_000_000_000;
 pub(crate) const NAME: &str = "20270115T080000Z-00000001";
 
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    pub(crate) files: Mutex<BTreeMap<String, Vec<u8>>>,
+    pub(crate) files: Mutex<Files>,
     /// Each call as its verb and its path below the history.
     calls: Mutex<Vec<String>>,
     /// The calls that begin like this fail.
     pub(crate) fails: Mutex<Vec<(String, ErrorKind)>>,
+    /// The files that replace all at the next call that begins like this, one after the other.
+    pub(crate) changes: Mutex<Vec<(&'static str, Files)>>,
 }
 
 impl Memory {
     fn call(&self, verb: &str, path: &str) -> io::Result<()> {
         let call = format!("{verb} {}", path.split_once('/').unwrap_or_default().1);
         self.calls.lock().push(call.clone());
+        if self.changes.lock().first().is_some_and(|it| call.starts_with(it.0)) {
+            *self.files.lock() = self.changes.lock().remove(0).1;
+        }
         self.fails
             .lock()
             .iter()

@@ -1,14 +1,12 @@
 //! Restores after clones and wrong clocks, and the drill.
 
-use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read};
+use std::io::ErrorKind;
 
 use raft_archive::{
-    Archive, Error, Identities, Location, Peer, Position, Recipients, Replay, Target, Verified,
-    Work,
+    Archive, Error, Identities, Location, Peer, Position, Recipients, Target, Verified, Work,
 };
 
-use crate::harness::{Member, NAME, START, Text, assert_has, keep};
+use crate::harness::{Files, Member, NAME, START, Text, assert_has, keep};
 
 const fn second(number: u64) -> Target {
     Target::Time(START + 1000 * number)
@@ -202,32 +200,39 @@ fn a_copy_by_a_member_that_had_to_replay_moves_no_write_to_a_later_time() {
     }
 }
 
-/// A state whose store is empty from the first file on, until the restore has waited.
-struct Unmounted<'a>(Text, &'a Member, Option<BTreeMap<String, Vec<u8>>>);
-
-impl Replay for Unmounted<'_> {
-    fn load(&mut self, backup: &mut (dyn Read + Send)) -> io::Result<i64> {
-        self.2 = Some(std::mem::take(&mut self.1.store.files.lock()));
-        self.0.load(backup)
+#[test]
+fn a_volume_that_is_away_during_a_restore_is_no_gap_and_no_end() {
+    let member = Member::with("ab");
+    for call in ["list seal", "list log", "get full", "get log"] {
+        let (all, away) = (member.store.files.lock().clone(), |call| (call, Files::new()));
+        let back = (if call.starts_with("get") { call } else { "list full" }, all);
+        *member.store.changes.lock() = vec![away(call), away("list full"), back];
+        assert_eq!(member.restore(Target::Newest), "ab", "{call}");
     }
+    member.store.fail("get log", ErrorKind::NotFound);
+    assert_has(&member.restore(Target::Newest), "have a gap");
+}
 
-    fn apply(&mut self, command: &[u8], until: Option<i64>) -> Result<i64, String> {
-        self.0.apply(command, until)
-    }
-
-    fn retries(&mut self, _: &Error, _: usize) -> bool {
-        self.2.take().map(|files| *self.1.store.files.lock() = files).is_some()
+#[test]
+fn a_restore_begins_anew_if_its_files_are_pruned() {
+    let mut member = Member::new(10, keep(1, 0));
+    member.write("a", 3);
+    let before = member.store.files.lock().clone();
+    member.write("b", 10);
+    for call in ["get full", "get log"] {
+        let after = std::mem::replace(&mut *member.store.files.lock(), before.clone());
+        member.store.changes.lock().push((call, after));
+        assert_eq!(member.restore(Target::Newest), "ab");
     }
 }
 
 #[test]
-fn a_volume_that_is_away_during_a_restore_is_no_gap() {
-    let member = Member::with("ab");
-    let mut state = Unmounted(Text::new(), &member, None);
-    member.history().restore(Target::Newest, &Identities::default(), &mut state).unwrap();
-    assert_eq!(state.0.letters(), "ab");
-    member.store.fail("get log", ErrorKind::NotFound);
-    assert_has(&member.restore(Target::Newest), "have a gap");
+fn a_lost_full_backup_is_not_taken_for_the_end_of_the_retention() {
+    let mut member = Member::new(10, keep(3, 0));
+    member.write("abc", 10);
+    member.store.lose(&member.store.paths("/full/")[0]);
+    assert_has(&member.restore(Target::Revision(0)), "the oldest backup is");
+    assert_has(&member.restore(Target::Revision(1)), ".backup is missing");
 }
 
 #[test]

@@ -177,6 +177,7 @@ fn has_histories(directory: &Path) -> bool {
 fn is_location(source: &str) -> bool {
     let path = Path::new(source);
     has_histories(path)
+        || path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
         || path.join("full").is_dir()
         || (!path.exists() && source.parse() != Ok(Location::Directory(path.into())))
 }
