@@ -160,11 +160,15 @@ const fn has_changed_lease(action: &Action<'_>, answer: &Answer) -> bool {
         && answer.is_ok()
 }
 
-/// Whether a command has changed at most the time that leases have left, which no restore keeps.
-const fn is_idle(action: &Action<'_>, answer: &Answer) -> bool {
-    matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. }))
-        && !matches!(answer, Ok(Response::Lease(changed)) if changed.ended > 0)
-        || matches!(answer, Ok(Response::DeleteRange(done)) if done.deleted == 0)
+/// Whether a command after this revision has changed at most the time that leases have left,
+/// which no restore keeps.
+const fn is_idle(action: &Action<'_>, answer: &Answer, revision: i64) -> bool {
+    match answer {
+        Ok(Response::DeleteRange(done)) => done.revision == revision,
+        Ok(Response::Txn(done)) => done.revision == revision,
+        Ok(Response::Lease(changed)) if changed.ended > 0 => false,
+        _ => matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. })),
+    }
 }
 
 /// The state machine of a member. The server keeps clones of its parts to read them.
@@ -191,6 +195,8 @@ pub struct Machine {
     /// The newest commands, for continuous backups. Announcements and tokens are left out, because
     /// a restored cluster has its own.
     pub(crate) tail: Option<Tail>,
+    /// The revision after the last command that the tail has got.
+    pub(crate) tail_revision: i64,
 }
 
 impl Default for Machine {
@@ -207,6 +213,7 @@ impl Default for Machine {
             metrics: Arc::default(),
             clock: BatchClock::default(),
             tail: None,
+            tail_revision: 1,
         }
     }
 }
@@ -228,11 +235,12 @@ impl Machine {
     }
 
     /// Passes a command that was just applied to watches and backups.
-    fn publish(&self, id: EntryId, command: &[u8], is_idle: bool) {
+    fn publish(&mut self, id: EntryId, command: &[u8], is_idle: bool) {
         self.watchers.wake();
         if let Some(tail) = &self.tail {
             let push = if is_idle { Tail::push_idle } else { Tail::push };
-            push(tail, id.index.get(), self.store.revision(), clock::monotonic_millis(), command);
+            self.tail_revision = self.store.revision();
+            push(tail, id.index.get(), self.tail_revision, clock::monotonic_millis(), command);
         }
     }
 
@@ -257,7 +265,7 @@ impl Machine {
         }
         let mut can_wait = false;
         let see = |action: &Action<'_>, answer: &Answer| {
-            can_wait = is_idle(action, answer);
+            can_wait = is_idle(action, answer, self.tail_revision);
             is_of_lease = has_changed_lease(action, answer);
             if is_new {
                 self.metrics.applied(action, answer, self.clock.lap());
@@ -420,7 +428,7 @@ impl SnapshotSource for MachineSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use raft_kv::{Command, PutRequest, RangeRequest};
+    use raft_kv::{Command, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
     use super::*;
 
@@ -458,6 +466,25 @@ mod tests {
         assert_eq!(other.announced.get(SEED_ID), None);
         other.restore(&mut *machine.for_new_cluster().snapshot().unwrap()).unwrap();
         assert_eq!(other.tail().hash(), 0);
+    }
+
+    #[test]
+    fn a_delete_or_a_transaction_without_an_effect_causes_no_backup() {
+        let put = PutRequest { key: b"k", ..PutRequest::default() };
+        let txn = |success| Command::Txn(TxnRequest { success, ..TxnRequest::default() }).encode();
+        let delete =
+            Command::DeleteRange(DeleteRangeRequest { key: b"k", ..Default::default() }).encode();
+        let commands = [txn(vec![RequestOp::Put(put)]), txn(Vec::new()), delete.clone(), delete];
+        for awaited in [Awaited::Yes, Awaited::No] {
+            let (mut machine, mut id) = (Machine::default(), EntryId::ZERO);
+            machine.apply(id, &seed(7)).unwrap();
+            let last_writes = commands.each_ref().map(|command| {
+                id.index = id.index.next();
+                machine.apply_awaited(id, command, awaited).unwrap();
+                machine.tail().snapshot().unwrap()[16]
+            });
+            assert_eq!(last_writes, [1, 1, 3, 3]);
+        }
     }
 
     /// A snapshot in chunks of one length.
