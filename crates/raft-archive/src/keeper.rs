@@ -60,8 +60,9 @@ pub struct Keeper {
     is_asking: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Step {
+    #[default]
     Wanted,
     Begun,
     Done,
@@ -190,7 +191,7 @@ impl Keeper {
     }
 
     fn job(&mut self, work: Work, facts: &Facts) -> Option<Job> {
-        let is_leader = self.leads.is_some() && self.caught_up == Step::Done;
+        let is_leader = self.leads.is_some() && self.caught_up == Step::Done && !self.wants_seed();
         let (stops, is_sole) = (self.stops_after.is_some(), self.is_sole_writer());
         let call = match work {
             Work::Cluster => return self.cluster_job(facts),
@@ -239,7 +240,8 @@ impl Keeper {
             return Some(Job::CatchUp);
         }
         let first = self.history.is_none().then(|| "this cluster has none".to_owned());
-        let job = if self.tail.hash() == 0 {
+        let job = if self.tail.hash() == 0 || self.wants_seed() {
+            self.pruning.seeded = Step::Begun;
             Job::Seed
         } else if let Some((term, cause)) = self.leads.zip(first.or_else(|| self.fork())) {
             if self.history.is_some() {

@@ -24,6 +24,11 @@ impl Schedule {
     pub const fn new(interval: Duration, log_interval: Duration, retention: Retention) -> Self {
         Self { interval, log_interval, retention, store_key: 0 }
     }
+
+    /// The retention as a seal has it.
+    pub(super) fn kept(&self) -> [u64; 2] {
+        [self.retention.count as u64, millis(self.retention.age)]
+    }
 }
 
 /// What a member knows at one moment.

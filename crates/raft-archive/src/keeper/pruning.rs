@@ -6,7 +6,7 @@ use super::facts::millis;
 use super::lane::Work;
 use super::task::Call;
 use super::view::{STRIKES_MAX, View};
-use super::{Facts, Keeper, LONG_JOB_MILLIS};
+use super::{Facts, Keeper, LONG_JOB_MILLIS, Step};
 use crate::Retention;
 use crate::seal::File;
 
@@ -15,8 +15,14 @@ use crate::seal::File;
 pub(super) struct Pruning {
     /// The entry before which files were deleted.
     pub(super) until: u64,
-    /// When the first upload of this member ended, even with an error.
+    /// The proposal of a seed, after which no other cluster takes the files of this one for its own.
+    pub(super) seeded: Step,
+    /// When this member sealed its first file.
+    pub(super) sealed_at: Option<u64>,
+    /// When its first upload ended. A full store has to be pruned without a new file.
     pub(super) uploaded_at: Option<u64>,
+    /// The time of the slowest list.
+    pub(super) list_millis: u64,
     /// When the store last said that another cluster has its past there.
     pub(super) shared_at: Option<u64>,
     pub(super) has_left: bool,
@@ -27,6 +33,17 @@ pub(super) struct Pruning {
 const TAKEOVER_MILLIS: u64 = 20_000;
 
 impl Keeper {
+    /// Whether this leader has other flags than the writers of the files, as a clone may have.
+    pub(super) fn wants_seed(&self) -> bool {
+        let own = (self.view.keys.0, self.schedule.kept());
+        let mut seals = self.view.fulls().filter_map(|known| known.file.seal);
+        self.leads.is_some()
+            && self.stops_after.is_none()
+            && self.pruning.seeded != Step::Done
+            && seals.any(|seal| (seal.keys, seal.kept) != own)
+            && self.is_sole_writer()
+    }
+
     /// The oldest full backup that any of these retentions keeps, if all give up some.
     fn oldest_kept(&self, retentions: &[Retention], facts: &Facts) -> Option<File> {
         let kept = retentions.iter().map(|retention| self.view.oldest_kept(*retention, facts));
@@ -43,7 +60,10 @@ impl Keeper {
         }));
         retentions.dedup();
         let (by_all, pruning) = (self.oldest_kept(&retentions, facts), &self.pruning);
-        let has_waited = pruning.uploaded_at.is_some_and(|at| facts.since(at) >= TAKEOVER_MILLIS);
+        // The original pauses for the time of ten lists, and then needs time for its calls.
+        let wait = TAKEOVER_MILLIS + 15 * pruning.list_millis;
+        let has_waited =
+            pruning.sealed_at.or(pruning.uploaded_at).is_some_and(|at| facts.since(at) >= wait);
         // The backups of one cluster must not use up the count of another.
         let ages: Vec<_> = retentions.iter().map(|it| Retention { count: 0, ..*it }).collect();
         let by_age = self.oldest_kept(&ages, facts);

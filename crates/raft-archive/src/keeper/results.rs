@@ -14,7 +14,11 @@ use crate::{Cause, Error, History};
 impl Keeper {
     /// Takes the error of a job that has no other result.
     pub fn failed(&mut self, work: Work, error: String, facts: &Facts) {
-        self.events.extend((work != Work::Cluster).then_some(Event::Failed));
+        if work != Work::Cluster {
+            self.events.push(Event::Failed);
+        } else if self.pruning.seeded == Step::Begun {
+            self.pruning.seeded = Step::Wanted;
+        }
         self.lanes[work].fail(work, error, facts.now);
     }
 
@@ -26,6 +30,8 @@ impl Keeper {
         if self.caught_up == Step::Begun {
             self.caught_up = Step::Done;
             self.view.rename(Past::Asked, Past::Uncommitted);
+        } else if self.pruning.seeded == Step::Begun {
+            self.pruning.seeded = Step::Done;
         }
     }
 
@@ -47,6 +53,7 @@ impl Keeper {
                 Ok(())
             }
             Ok(Outcome::Sealed(file)) => {
+                self.pruning.sealed_at.get_or_insert(facts.now);
                 self.take_file(file, facts);
                 Ok(())
             }
@@ -110,6 +117,8 @@ impl Keeper {
         self.view.assess();
         if !is_partial {
             // A store with slow lists is asked less often.
+            self.pruning.list_millis =
+                self.pruning.list_millis.max(facts.since(began_at).min(60_000));
             let pause = facts.since(began_at).min(3000) * 10;
             self.next_list_at = facts.now + self.list_interval().max(pause);
         }

@@ -169,7 +169,9 @@ impl Task {
         let (files, until) = (self.history.files(0)?.1, oldest.index());
         let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
         let unneeded = chains.unneeded_from(until);
-        self.history.delete(&unneeded).map(|()| Outcome::Pruned { until, files: unneeded.len() })
+        // The oldest go first, because a store may lock the newer ones.
+        unneeded.chunk_by(|_, next| !next.is_full()).try_for_each(|it| self.history.delete(it))?;
+        Ok(Outcome::Pruned { until, files: unneeded.len() })
     }
 }
 

@@ -7,7 +7,7 @@ use super::{Facts, Keeper, LONG_JOB_MILLIS, READ_BYTES_PER_MILLI, Task};
 use crate::piece::PIECE_BYTES;
 use crate::seal::{File, Seal};
 use crate::tail::Mark;
-use crate::{Cause, Position, Retention};
+use crate::{Cause, Position};
 
 /// Why a full backup is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,8 +82,7 @@ impl Keeper {
             let known_for = self.view.fulls().map(|it| facts.since(it.seen_at)).min().unwrap_or(0);
             let newest = self.view.fulls().next_back().map_or(0, |it| it.file.index());
             file.seal.as_mut()?.waited = [newest, known_for];
-            let Retention { count, age } = self.schedule.retention;
-            file.seal.as_mut()?.kept = [count as u64, millis(age)];
+            file.seal.as_mut()?.kept = self.schedule.kept();
             Some(file)
         });
         (self.view.planned, self.lanes[Work::Full].is_busy) = (file, file.is_some());

@@ -150,3 +150,44 @@ fn a_pruning_keeps_failing_while_the_oldest_backup_to_keep_cannot_be_read() {
     member.pass(600);
     assert_eq!((member.fulls().len(), member.report().failure.is_some()), (3, true));
 }
+
+#[test]
+fn a_clone_with_other_flags_is_noticed_also_if_it_takes_no_write() {
+    for (count, key) in [(1, 0), (5, 7)] {
+        let mut original = leader("abc", keep(5, 0));
+        (original.schedule.retention, original.schedule.store_key) = (keep(count, 0), key);
+        original.apply("d");
+        let mut clone = original.copy(true);
+        clone.pass(0);
+        original.pass(15);
+        clone.pass(60);
+        assert_ne!(original.facts.history, clone.facts.history);
+        assert_eq!((clone.fulls()[0], &*clone.text.0), (0, "#abcd#"));
+    }
+}
+
+#[test]
+fn a_shorter_retention_waits_longer_if_lists_are_slow() {
+    let mut member = leader("ab", keep(5, 0));
+    member.schedule.retention = keep(1, 0);
+    member = member.copy(true);
+    member.holds = Some(Work::List);
+    member.pass(2);
+    member.holds = None;
+    member.write("c", 0);
+    for (seconds, oldest) in [(49, 0), (1, 3)] {
+        member.pass(seconds);
+        assert_eq!(member.fulls()[0], oldest);
+    }
+}
+
+#[test]
+fn a_locked_file_keeps_its_full_backup_and_no_older_one() {
+    let mut member = Member::new(10, keep(1, 0));
+    member.holds = Some(Work::Prune);
+    member.write("abcd", 10);
+    member.store.fail(&format!("delete log/{:020}", 5), ErrorKind::PermissionDenied);
+    member.holds = None;
+    member.pass(0);
+    assert_eq!(member.fulls(), [3, 4]);
+}
