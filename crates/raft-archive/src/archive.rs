@@ -366,3 +366,15 @@ impl Write for Summed<'_> {
         self.out.flush()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_reaches_the_store() {
+        let mut out = io::BufWriter::new(Vec::new());
+        summed(&mut out, &mut |out| out.write_all(b"x").and_then(|()| out.flush())).unwrap();
+        assert_eq!(out.get_ref(), b"x");
+    }
+}

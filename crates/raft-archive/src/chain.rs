@@ -94,3 +94,25 @@ impl<'a> Chains<'a> {
         files.into_iter().filter_map(|(file, is_needed)| (!is_needed).then_some(file)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seal::tests::file;
+
+    #[test]
+    fn files_may_overlap_if_either_is_of_the_earlier_version() {
+        for checks in [[0, 0], [0, 1], [1, 0]] {
+            let (mut log, mut full) = (file(Some(1), 3), file(None, 2));
+            [log.piece.end.check, full.piece.end.check] = checks;
+            assert_eq!(follows(&log, &full), checks != [0, 0]);
+        }
+    }
+
+    #[test]
+    fn a_file_with_two_seals_stays_if_either_is_needed() {
+        let other = File { link: [1, 9], ..file(Some(1), 2) };
+        let files = [file(None, 1), file(Some(1), 2), other, file(None, 3), file(Some(2), 4)];
+        assert_eq!(Chains::new(&files, |_| true).unneeded_from(3), []);
+    }
+}

@@ -195,7 +195,6 @@ impl Keeper {
         let (stops, is_sole) = (self.stops_after.is_some(), self.is_sole_writer());
         let call = match work {
             Work::Cluster => return self.cluster_job(facts),
-            _ if self.history.is_none() => None,
             Work::List => self.list(facts),
             Work::Read if !stops => self.read_back(facts),
             // A member that stops may have no quorum. A follower lists first, to see the keys.

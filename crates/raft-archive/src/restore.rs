@@ -199,10 +199,8 @@ impl<'a> Run<'a> {
         let oldest = fulls.clone().next().ok_or(Error::Empty)?;
         let end = listed.clone().next_back().map_or(oldest, |file| file.piece.end);
         if matches!(target, Target::Revision(revision) if revision > end.revision) {
-            let Some(file) = self
-                .files
-                .iter()
-                .find(|it| target.is_reached_by(it.piece.end) && it.index() > end.index)
+            let Some(file) =
+                self.files.iter().find(|it| it.is_missing && target.is_reached_by(it.piece.end))
             else {
                 return Err(Error::TooNew(end));
             };

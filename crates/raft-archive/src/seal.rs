@@ -139,8 +139,24 @@ impl File {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+
+    /// A sealed file whose chain hashes are its indexes.
+    pub(crate) fn file(after: Option<u64>, index: u64) -> File {
+        let end = Position { index, ..Position::default() };
+        let piece = Piece { after, end, is_encrypted: false, bytes: 0 };
+        File {
+            piece,
+            link: [after.unwrap_or(0), index],
+            seal: Some(Seal::default()),
+            is_missing: false,
+        }
+    }
+
+    pub(crate) fn for_other_keys(file: File) -> File {
+        File { seal: Some(Seal { keys: 7, ..Seal::default() }), ..file }
+    }
 
     /// Names are in the stores of users, so they must not change.
     #[test]

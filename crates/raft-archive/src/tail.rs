@@ -325,4 +325,17 @@ mod tests {
         assert_eq!(held[RECORD_HEADER_BYTES..], [1; 900]);
         assert_eq!(push(8)[RECORD_HEADER_BYTES..], [8; 900]);
     }
+
+    #[test]
+    fn small_commands_share_a_chunk_and_little_memory_is_spare() {
+        let mut commands = Commands::new(Mark::default(), true, 64 << 20);
+        for len in [1, 1, 1 << 20] {
+            commands.push(Position::default(), &vec![0; len]);
+        }
+        assert_eq!((commands.closed.len(), commands.open.capacity()), (1, 512 << 10));
+        for (spare, room) in [(1599, 1650), (1700, 1700), (1701, 1650)] {
+            commands.spare = Some(BytesMut::with_capacity(spare));
+            assert_eq!(commands.room_for(1600).capacity(), room);
+        }
+    }
 }

@@ -366,11 +366,18 @@ fn a_full_backup_that_no_key_opens_is_passed_over_if_other_files_have_its_entrie
     let mut writer = member.lead(&["!", "ab"]);
     let key = age::pq::Identity::generate().to_public().to_string();
     let store = Location::Directory(place.dir.path().join("backups")).open().unwrap();
-    member.history = Archive::new(store, Recipients::parse([&*key]).unwrap()).history(NAME);
+    let encrypted = Archive::new(store, Recipients::parse([&*key]).unwrap()).history(NAME);
+    member.history = encrypted.clone();
     member.full(&mut writer);
     assert_eq!(place.restore(Target::Newest), "ab");
     fs::remove_file(&place.files("log")[0]).unwrap();
-    assert!(matches!(place.replay(Target::Newest), Err(Error::Key(_))));
+    assert!(place.restore(Target::Newest).contains(".age is encrypted"));
+    member.history = place.history.clone();
+    member.full(&mut writer);
+    fs::remove_file(place.files("full").pop().unwrap()).unwrap();
+    member.history = encrypted;
+    member.lead(&["c"]);
+    assert!(place.restore(Target::Newest).contains(", after revision 2, is encrypted"));
 }
 
 #[test]
@@ -391,13 +398,13 @@ fn a_span_has_the_bytes_of_its_own_files_and_other_folders_are_no_histories() {
 fn a_new_writer_counts_the_log_after_the_full_backup_and_bounds_its_files() {
     let place = Place::new();
     let mut member = Member::new(&place.history, 64 << 20);
-    member.lead(&["a", "!", "b"]);
+    member.lead(&["aa", "!", "b"]);
     let mut writer = member.resume().unwrap();
     assert_eq!(
         [48, 49].map(|max| writer.full_due(0, Duration::MAX, max)),
         [Some(Cause::Log), None]
     );
-    (21..24).for_each(|index| member.tail.push(index, 2, 0, &vec![0; 4 << 20]));
+    (31..34).for_each(|index| member.tail.push(index, 3, 0, &vec![0; 4 << 20]));
     writer.write_log().unwrap();
     assert_eq!(place.files("log").len(), 4);
 }
@@ -437,4 +444,16 @@ fn a_restore_goes_on_by_another_file_if_one_vanishes_and_can_end_within_a_comman
     assert_eq!((drill.replayed.at.revision, drill.has_damage, drill.is_chained), (3, true, false));
     assert_eq!(state.0, ["0/98", "0/98", "49/98", "49/131"]);
     assert_eq!((state.chain_hash(), state.digest()), (0, None));
+}
+
+#[test]
+fn a_writer_that_starts_from_a_snapshot_continues_unless_its_revision_is_too_low() {
+    let place = Place::new();
+    let mut member = place.member();
+    member.lead(&["!", "ab"]);
+    member.tail.reset(2);
+    assert!(member.lead(&["c"]).is_restorable());
+    member.apply("d");
+    member.tail.reset(2);
+    assert!(matches!(member.resume(), Err(Error::Forked(_))));
 }

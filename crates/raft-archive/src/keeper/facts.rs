@@ -105,3 +105,18 @@ impl Facts {
         (all.len() > 1 || self.peers.iter().all(Option::is_some)).then_some(all)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_own_clock_counts_unless_it_is_far_from_the_median() {
+        let time = |clock, peers, newest| {
+            Facts { clock, peers: vec![Some(Peer::new(5000, 0, None)); peers], ..Facts::default() }
+                .time(newest)
+        };
+        assert_eq!([time(6000, 2, 0), time(6001, 2, 0)], [6000, 5000]);
+        assert_eq!([time(0, 1, 2000), time(0, 1, 2001)], [0, 5000]);
+    }
+}

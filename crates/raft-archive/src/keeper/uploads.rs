@@ -199,3 +199,35 @@ impl Keeper {
         Some(File { piece, link: [0, hash], seal: Some(seal), is_missing: false })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::seal::tests::{file, for_other_keys};
+    use crate::{Archive, Location, Recipients, Retention, Schedule, Tail};
+
+    #[test]
+    fn a_new_file_takes_only_the_name_of_a_lost_and_sealed_log_for_the_same_keys() {
+        let archive = Archive::new(
+            Location::Directory("unused".into()).open().unwrap(),
+            Recipients::default(),
+        );
+        let schedule =
+            Schedule::new(Duration::MAX, Duration::MAX, Retention { count: 0, age: Duration::MAX });
+        let mut keeper = Keeper::new(archive.clone(), Tail::new(0, 0), schedule, 0);
+        keeper.history = Some(archive.history("h"));
+        let lost = |after| File { is_missing: true, ..file(after, 2) };
+        let log = lost(Some(1));
+        let files =
+            [log, lost(None), file(Some(1), 2), for_other_keys(log), File::unsealed(log.piece)];
+        let is_replaced = files.map(|old| {
+            keeper.view.listed((0, vec![old]), false, 0);
+            let (mark, dates) =
+                (Mark { at: old.piece.end, hash: 2 }, keeper.dates(1, &Facts::default()));
+            keeper.name(old.piece.after, mark, dates).unwrap().has_name_of(&old)
+        });
+        assert_eq!(is_replaced, [true, false, false, false, false]);
+    }
+}

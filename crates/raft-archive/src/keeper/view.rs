@@ -228,3 +228,72 @@ fn past_of(file: &File, tail: &Tail) -> Past {
         && (file.is_full() || own.hash == 0 || own.at.index == end.index);
     if is_same { Past::Own } else { Past::Foreign }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seal::tests::{file, for_other_keys};
+
+    fn view(files: &[File]) -> View {
+        let mut view = View::default();
+        view.listed((0, files.to_vec()), false, 0);
+        view.assess();
+        view
+    }
+
+    #[test]
+    fn only_a_leader_minds_a_foreign_file_before_the_newest_full_backup() {
+        let mut view = view(&[file(None, 1), file(None, 2)]);
+        view.known.values_mut().next().unwrap().past = Past::Foreign;
+        assert_eq!([true, false].map(|leads| view.foreign(leads).is_some()), [true, false]);
+    }
+
+    #[test]
+    fn a_file_is_whole_if_one_of_its_seals_says_so() {
+        let earlier = File { is_missing: true, link: [0, 9], ..file(None, 1) };
+        assert!(!view(&[earlier, file(None, 1)]).is_lost(&earlier));
+    }
+
+    #[test]
+    fn a_full_backup_that_is_gone_or_for_other_keys_is_no_base_and_in_no_way() {
+        let gone = File { is_missing: true, ..file(None, 3) };
+        for other in [gone, for_other_keys(file(None, 3))] {
+            let view = view(&[file(None, 1), file(None, 2), file(Some(2), 3), other]);
+            assert_eq!((view.wanted_from(), view.is_marred), (1, false));
+        }
+    }
+
+    #[test]
+    fn a_list_makes_a_member_forget_the_files_that_it_should_have_shown() {
+        for (is_partial, left) in [(true, vec![2]), (false, vec![])] {
+            let mut view = view(&[file(None, 1), file(Some(1), 2), file(Some(2), 3)]);
+            view.listed((3, Vec::new()), is_partial, 0);
+            assert_eq!(view.files().map(File::index).collect::<Vec<_>>(), left);
+        }
+    }
+
+    #[test]
+    fn an_own_file_vouches_for_those_before_it_and_later_ones_wait() {
+        for (hash, expected) in [
+            (2, [Past::Own, Past::Own, Past::Ahead]),
+            (9, [Past::Unknown, Past::Foreign, Past::Ahead]),
+        ] {
+            let (mut view, tail) =
+                (view(&[file(None, 1), file(Some(1), 2), file(Some(2), 3)]), Tail::new(0, 0));
+            tail.restore(0, 0, &[2, hash].map(u64::to_le_bytes).concat());
+            view.compare(&tail, 2);
+            assert_eq!(view.known.values().map(|it| it.past).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_log_that_ends_with_an_entry_without_a_command_is_foreign_unless_that_may_be_a_seed() {
+        let (tail, unhashed) = (Tail::new(0, 0), |after| File { link: [0; 2], ..file(after, 2) });
+        assert_eq!(past_of(&unhashed(Some(1)), &tail), Past::Own);
+        tail.push_seed(1, 0, 0, b"seed");
+        assert_eq!(
+            [None, Some(1)].map(|it| past_of(&unhashed(it), &tail)),
+            [Past::Own, Past::Foreign]
+        );
+    }
+}

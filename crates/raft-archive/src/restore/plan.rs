@@ -94,3 +94,23 @@ pub(super) fn must_be_unambiguous(
     let other = [by_later, by_late, by_earlier, by_half].into_iter().flatten().next();
     other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other.piece.end.revision])))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seal::tests::file;
+
+    #[test]
+    fn a_gap_includes_the_file_of_another_past() {
+        let files = [file(None, 1), File { link: [7, 8], ..file(Some(1), 3) }];
+        assert!(matches!(way_to(Target::Newest, &files, 3, &[]), Err(Error::Gap { last: 3, .. })));
+    }
+
+    #[test]
+    fn a_later_file_may_be_dated_two_seconds_before_the_target() {
+        let files = [file(None, 1), file(Some(1), 2)];
+        let is_clear =
+            |millis| must_be_unambiguous(&files, millis, files[0].piece.end, &files[0]).is_ok();
+        assert_eq!([2000, 2001].map(is_clear), [true, false]);
+    }
+}

@@ -125,10 +125,13 @@ async fn connect(uri: &Uri) -> io::Result<Connection> {
     if !is_tls {
         return begin(stream).await;
     }
-    let own = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
-    let trust = own.map_or_else(Trust::of_system, |path| Trust::SignedBy(path.into()));
+    let trust = trust(std::env::var_os("AWS_CA_BUNDLE").unwrap_or_default());
     let keyring: Arc<Keyring> = Keyring::open(Tls::believing(trust)).map_err(io::Error::other)?;
     begin(keyring.dial(&address, stream, CONNECT_TIME_MAX).await.map_err(io::Error::other)?).await
+}
+
+fn trust(bundle: std::ffi::OsString) -> Trust {
+    if bundle.is_empty() { Trust::of_system() } else { Trust::SignedBy(bundle.into()) }
 }
 
 async fn begin(
@@ -161,5 +164,13 @@ mod tests {
         connection.ready().await.unwrap();
         client.connections.lock().push(("one".to_owned(), connection));
         assert!(client.take_idle("other").is_none() && client.take_idle("one").is_some());
+    }
+
+    #[test]
+    fn an_empty_bundle_means_the_authorities_of_the_system() {
+        assert_eq!(
+            ["", "ca"].map(|it| trust(it.into())),
+            [Trust::of_system(), Trust::SignedBy("ca".into())]
+        );
     }
 }

@@ -268,4 +268,11 @@ mod tests {
         names.sort();
         assert_eq!(names, ["large", "new.partial", "old"]);
     }
+
+    #[test]
+    fn at_most_a_mebibyte_waits_for_a_sync() {
+        let mut paced = Paced { file: tempfile::tempfile().unwrap(), unsynced: 0 };
+        let written = [5, 2 << 20, 2 << 20].map(|len| paced.write(&vec![0; len]).unwrap());
+        assert_eq!(written, [5, (1 << 20) - 5, 1 << 20]);
+    }
 }

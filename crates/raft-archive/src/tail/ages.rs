@@ -49,4 +49,20 @@ mod tests {
             assert!(excess < RUN_MILLIS + 50 * (20_000 - index) / 20, "{index}: {excess}");
         }
     }
+
+    #[test]
+    fn writes_within_a_quarter_of_a_second_have_one_age() {
+        let mut ages = Ages::default();
+        [0, 249, 250].into_iter().for_each(|at| ages.push(at, at));
+        assert_eq!(ages.0, [(249, 0), (250, 250)]);
+    }
+
+    #[test]
+    fn a_burst_of_new_writes_does_not_blur_the_ages_of_old_ones() {
+        let mut ages = Ages::default();
+        (0..300).for_each(|index| ages.push(index, 1_000_000 * index));
+        (300..=511).for_each(|index| ages.push(index, 300_000_000 + 250 * index));
+        ages.push(512, 301_000_000);
+        assert_eq!(ages.0[299], (299, 299_000_000));
+    }
 }

@@ -191,3 +191,19 @@ fn a_locked_file_keeps_its_full_backup_and_no_older_one() {
     member.pass(0);
     assert_eq!(member.fulls(), [3, 4]);
 }
+
+#[test]
+fn a_pruning_is_silent_if_the_old_files_are_gone_and_names_a_kept_one_that_is() {
+    for index in [1, 2] {
+        let mut member = Member::new(10, keep(1, 0));
+        member.store.fail("put log", ErrorKind::Other);
+        member.holds = Some(Work::Prune);
+        member.write("a", 10);
+        member.store.lose(&format!("{index:020}"));
+        let done = member.take().run();
+        member.said();
+        member.keeper.done(done, &member.facts);
+        let said = member.said();
+        assert_eq!((said.is_empty(), said.contains("cannot verify")), (index == 1, index == 2));
+    }
+}

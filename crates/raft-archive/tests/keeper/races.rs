@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use raft_archive::{Target, Work};
 
-use crate::harness::{Member, START, assert_has, keep};
+use crate::harness::{Member, NAME, START, assert_has, keep};
 
 #[test]
 fn a_slow_list_does_not_hide_the_files_that_were_written_meanwhile() {
@@ -105,8 +105,15 @@ fn a_full_backup_in_the_middle_of_a_file_does_not_let_that_file_lose_its_base() 
     old.store.files.lock().extend(aside.clone().into_iter().filter(|it| !it.0.contains("00003-")));
     new.pass(3);
     old.store.files.lock().extend(aside);
-    old.take().run();
+    let empty = format!("{NAME}/full/{:020}-r1-t1-c00000000.backup", 2);
+    old.store.files.lock().insert(empty, Vec::new());
+    let pruned = old.take().run();
     assert_eq!((old.fulls(), new.restore(Target::Newest)), (vec![0, 2], "abc".into()));
+    old.keeper.done(pruned, &old.facts);
+    old.apply("c");
+    old.holds = Some(Work::Prune);
+    old.pass(9);
+    assert!(old.held.is_empty(), "the pruning is not repeated");
 }
 
 #[test]
@@ -176,7 +183,7 @@ fn a_long_log_gets_a_full_backup() {
 #[test]
 fn a_member_that_stops_does_not_take_the_file_of_a_clone_for_its_own() {
     for has_quorum in [true, false] {
-        let mut member = Member::with("a").copy(true);
+        let mut member = Member::with("a").copy(has_quorum);
         member.pass(1);
         let mut clone = member.copy(true);
         clone.apply("xyz");
@@ -185,7 +192,6 @@ fn a_member_that_stops_does_not_take_the_file_of_a_clone_for_its_own() {
         member.holds = Some(Work::Cluster);
         assert_eq!(member.stop(), None);
         member.holds.take_if(|_| has_quorum);
-        member.facts.leads.take_if(|_| !has_quorum);
         member.pass(2);
         assert_eq!(member.keeper.may_stop(), Some(has_quorum));
         assert_eq!(member.restore(Target::Newest) == "ab", has_quorum);
@@ -209,7 +215,9 @@ fn a_store_that_changes_all_bytes_is_reported_and_gets_few_files() {
     let mut member = Member::new(10, keep(0, 0));
     member.pass(0);
     member.store.fail("keep", ErrorKind::Other);
-    member.write("ab", 300);
+    member.write("a", 3);
+    assert_eq!(member.store.paths("/log/").len(), 3);
+    member.write("b", 600);
     assert_has(&member.report().failure.unwrap(), "other bytes than it was given");
     assert!(member.store.paths("/log/").len() <= 10);
     assert_eq!(member.fulls(), [0]);
@@ -223,4 +231,40 @@ fn the_full_backup_of_a_leader_without_a_quorum_has_the_time_of_its_last_one() {
     member.holds = Some(Work::Cluster);
     member.pass(5);
     assert_eq!(member.history().catalogue().unwrap().fulls[1].end.millis, START + 5000);
+}
+
+#[test]
+fn the_failure_of_an_upload_to_a_history_that_was_left_does_not_count() {
+    let mut member = Member::with("");
+    member.holds = Some(Work::Full);
+    member.store.lose("");
+    member.pass(15);
+    let failed = member.take().run();
+    member.facts.history = Some("other".to_owned());
+    member.said();
+    member.keeper.done(failed, &member.facts);
+    assert_eq!(member.said(), "");
+}
+
+#[test]
+fn a_full_backup_counts_although_the_tail_has_moved_on_during_its_upload() {
+    let mut member = Member::new(3600, keep(0, 0));
+    member.holds = Some(Work::Full);
+    member.pass(9);
+    let done = member.take().run_with(&mut |out| out.write_all(b"#"));
+    member.apply("a");
+    member.forget();
+    member.keeper.done(done, &member.facts);
+    assert_eq!(member.lag(), 0);
+}
+
+#[test]
+fn a_leader_without_the_chain_hash_links_its_log_to_the_last_file() {
+    let mut member = Member::with("a").copy(true);
+    let hash = member.text.1.hash();
+    member.text.1.reset(1);
+    member.apply("b");
+    member.pass(3);
+    let path = member.store.paths("/log/").remove(1);
+    assert_eq!(member.store.files.lock()[&path][40..48], hash.to_le_bytes());
 }

@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 
-use raft_archive::{Target, Work, Writer};
+use raft_archive::{Identities, Target, Work, Writer};
 
-use crate::harness::{Member, NAME, assert_has, keep};
+use crate::harness::{Member, NAME, Text, assert_has, keep};
 
 #[test]
 fn a_lost_file_is_written_anew_and_all_members_report_it_meanwhile() {
@@ -168,6 +168,11 @@ fn files_of_the_earlier_version_count_until_they_change_and_a_leader_replaces_th
         member.pass(20);
         assert_eq!(member.lag(), 40);
         member.store.rot(folder, 0);
+        let drill = history.verify(Target::Newest, &Identities::default(), &mut Text::new());
+        assert!(!drill.unwrap().is_chained);
+        member = member.copy(false);
+        member.write("b", 1);
+        assert_eq!(member.stop(), Some(true));
         member = member.copy(true);
         member.pass(0);
         assert_eq!(member.said(), "an earlier version wrote the last files");

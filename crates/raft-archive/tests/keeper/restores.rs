@@ -118,6 +118,7 @@ fn a_newest_file_that_is_gone_is_named_and_empty_files_are_not_listed() {
     assert!(drill.has_damage);
     assert_has(&drill.replayed.unusable[0], "is missing, which reached revision 2");
     assert_has(&member.restore(Target::Revision(2)), "-a2.log is missing");
+    assert_has(&member.restore(Target::Revision(3)), "the backups end with");
     assert_eq!(member.history().restorable().unwrap().spans()[0].to.revision, 1);
     member.store.files.lock().values_mut().for_each(Vec::clear);
     for lost in ["none", "/seal/", "/full/"] {
@@ -244,4 +245,21 @@ fn the_folder_of_one_history_is_not_taken_for_a_place_without_backups() {
     assert!(archive(NAME).all_histories().unwrap().is_empty());
     archive("").history(NAME).write_full(Position::default(), &mut |_| Ok(())).unwrap();
     assert_has(&archive(NAME).all_histories().unwrap_err().to_string(), "give the one above");
+}
+
+#[test]
+fn a_full_backup_that_the_store_fails_to_return_is_not_called_damaged() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.write("a", 10);
+    member.store.fail(&format!("get full/{:020}", 2), ErrorKind::TimedOut);
+    assert!(matches!(verify(&member), Err(Error::Store { .. })));
+}
+
+#[test]
+fn writes_that_a_leader_stores_after_its_restart_have_the_time_of_the_restart() {
+    let mut member = Member::with("a");
+    member.pass(9);
+    member.apply("b");
+    member.copy(true).pass(0);
+    assert_eq!([11, 12].map(|it| member.restore(second(it))), ["a", "ab"]);
 }

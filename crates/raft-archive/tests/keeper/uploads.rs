@@ -155,3 +155,51 @@ fn a_stop_repeats_an_upload_that_has_hung_for_seconds() {
         assert_eq!(member.keeper.may_stop(), Some(true));
     }
 }
+
+#[test]
+fn a_member_that_has_stored_its_writes_for_a_stop_leaves_the_files_alone() {
+    let mut member = Member::new(10, keep(0, 5));
+    member.write("a", 10);
+    assert_eq!(member.stop(), Some(true));
+    member.store.count("");
+    member.write(".", 30);
+    assert_eq!(["get", "put", "delete"].map(|it| member.store.count(it)), [0; 3]);
+}
+
+#[test]
+fn logs_that_have_failed_for_several_full_backups_are_all_made_up() {
+    let mut member = Member::new(5, keep(0, 0));
+    member.store.fail("put log", ErrorKind::Other);
+    member.write("abcdefgh", 5);
+    member.store.heal();
+    member.pass(5);
+    assert_eq!(member.store.paths("/log/").len(), 8);
+}
+
+#[test]
+fn a_follower_reads_one_file_a_second() {
+    let mut member = Member::with(&"a".repeat(40)).copy(false);
+    member.pass(20);
+    member.store.count("get");
+    member.pass(10);
+    assert_eq!(member.store.count("get"), 10);
+}
+
+#[test]
+fn a_newest_full_backup_that_is_gone_is_replaced_although_the_log_has_all() {
+    let mut member = Member::new(100, keep(0, 0));
+    member.write("a", 100);
+    member.schedule.interval *= 100;
+    member.store.lose(&member.store.paths("/full/")[1]);
+    member.copy(true).pass(0);
+    assert_eq!(member.fulls(), [0, 1]);
+}
+
+#[test]
+fn a_full_backup_that_turns_out_damaged_after_a_timeout_is_called_so() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.store.fail("confirm", ErrorKind::TimedOut);
+    member.store.fail("keep", ErrorKind::Other);
+    member.pass(1);
+    assert_has(&member.report().failure.unwrap(), "other bytes");
+}

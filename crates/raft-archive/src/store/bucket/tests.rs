@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
+use std::sync::atomic::AtomicUsize;
 
 use super::*;
 
@@ -96,7 +97,7 @@ fn only_a_large_file_is_sent_in_parts() {
         bucket: &store,
         s3: &store.s3,
         path: store.path("f"),
-        part: vec![0; PART_BYTES - 2],
+        part: vec![0; (16 << 20) - 2],
         parts: None,
     };
     let written = [&b"abc"[..], b"", b"c"].map(|bytes| upload.write(bytes).ok());
@@ -105,7 +106,21 @@ fn only_a_large_file_is_sent_in_parts() {
 
 #[test]
 fn a_busy_store_is_called_so_and_its_bucket_can_be_dropped_in_async_code() {
-    let store = bucket(|_| (503, String::new()));
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    let store = bucket(|_| {
+        if CALLS.fetch_add(1, Ordering::Relaxed) < 5 {
+            (503, String::new())
+        } else {
+            page(false, "", "")
+        }
+    });
     assert_eq!(store.folders().unwrap_err().kind(), ErrorKind::ResourceBusy);
     Builder::new_current_thread().build().unwrap().block_on(async { drop(store) });
+}
+
+#[test]
+fn a_large_upload_has_more_time_than_a_stall() {
+    let mut store = bucket(|_| (200, String::new()));
+    store.stall_time_max = Duration::ZERO;
+    assert!(store.wait(1 << 30, store.s3.put(&store.path("f"), "".into())).is_ok());
 }
