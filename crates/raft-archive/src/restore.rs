@@ -116,7 +116,10 @@ impl History {
         if files.last().is_none_or(|it| it.seal.is_some()) && files.iter().all(File::looks_whole) {
             return Ok(files);
         }
-        patiently(state, |_| self.remaining_files(0))
+        let again = patiently(state, |_| self.remaining_files(0))?;
+        Ok(std::cmp::max_by_key(files, again, |files| {
+            files.iter().rfind(|it| !it.is_missing).map(File::key)
+        }))
     }
 
     fn remaining_files(&self, from: u64) -> Result<Vec<File>, Error> {
@@ -232,12 +235,14 @@ impl<'a> Run<'a> {
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
         let missing = self.files.last().filter(|file| file.index() > end.index);
-        if let Some(file) = missing.filter(|_| !target.is_reached_by(end)) {
+        let may_be_later = last.is_full() && matches!(target, Target::Revision(_));
+        let exact = self.files.iter().find(|it| target.is_reached_by(it.piece.end));
+        let exact = exact.filter(|it| may_be_later && it.is_missing && unusable.is_empty());
+        if let Some(file) = missing.filter(|_| !target.is_reached_by(end)).or(exact) {
             let path = self.history.path(&file.piece);
             unusable.push(format!("{path} is missing, which reached {}", file.piece.end));
             self.has_damage = true;
         }
-        let may_be_later = last.is_full() && matches!(target, Target::Revision(_));
         Ok(Replayed { at, is_newest, may_be_later, unusable })
     }
 

@@ -210,6 +210,11 @@ fn a_volume_that_is_away_during_a_restore_is_no_gap_and_no_end() {
         *member.store.changes.lock() = vec![away(call), away("list full"), back];
         assert_eq!(member.restore(Target::Newest), "ab", "{call}");
     }
+    member.store.lose("/seal/");
+    let all = member.store.files.lock().clone();
+    *member.store.changes.lock() =
+        vec![("list log", all.clone()), ("list log", Files::new()), ("get", all)];
+    assert_eq!(member.restore(Target::Newest), "ab");
     member.store.fail("get log", ErrorKind::NotFound);
     assert_has(&member.restore(Target::Newest), "have a gap");
 }
@@ -262,4 +267,19 @@ fn writes_that_a_leader_stores_after_its_restart_have_the_time_of_the_restart() 
     member.apply("b");
     member.copy(true).pass(0);
     assert_eq!([11, 12].map(|it| member.restore(second(it))), ["a", "ab"]);
+}
+
+#[test]
+fn the_drill_names_a_lost_log_whose_revision_comes_from_a_full_backup() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.write("a", 10);
+    member.store.lose("/log/");
+    for (revision, has_damage) in [(0, false), (1, true)] {
+        let drill = member.history().verify(
+            Target::Revision(revision),
+            &Identities::default(),
+            &mut Text::new(),
+        );
+        assert_eq!(drill.unwrap().has_damage, has_damage);
+    }
 }
