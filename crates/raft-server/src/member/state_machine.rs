@@ -167,7 +167,10 @@ const fn is_idle(action: &Action<'_>, answer: &Answer, revision: i64) -> bool {
         Ok(Response::DeleteRange(done)) => done.revision == revision,
         Ok(Response::Txn(done)) => done.revision == revision,
         Ok(Response::Lease(changed)) if changed.ended > 0 => false,
-        _ => matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. })),
+        Err(_) => matches!(action, Action::Command(_) | Action::Lease(_)),
+        Ok(_) => {
+            matches!(action, Action::Lease(LeaseChange::Tick { .. } | LeaseChange::Renew { .. }))
+        }
     }
 }
 
@@ -469,12 +472,14 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_or_a_transaction_without_an_effect_causes_no_backup() {
+    fn a_request_without_an_effect_causes_no_backup() {
         let put = PutRequest { key: b"k", ..PutRequest::default() };
         let txn = |success| Command::Txn(TxnRequest { success, ..TxnRequest::default() }).encode();
         let delete =
             Command::DeleteRange(DeleteRangeRequest { key: b"k", ..Default::default() }).encode();
-        let commands = [txn(vec![RequestOp::Put(put)]), txn(Vec::new()), delete.clone(), delete];
+        let refused = Command::Put(PutRequest { lease: 9, ..put }).encode();
+        let commands =
+            [txn(vec![RequestOp::Put(put)]), txn(Vec::new()), delete.clone(), delete, refused];
         for awaited in [Awaited::Yes, Awaited::No] {
             let (mut machine, mut id) = (Machine::default(), EntryId::ZERO);
             machine.apply(id, &seed(7)).unwrap();
@@ -483,7 +488,7 @@ mod tests {
                 machine.apply_awaited(id, command, awaited).unwrap();
                 machine.tail().snapshot().unwrap()[16]
             });
-            assert_eq!(last_writes, [1, 1, 3, 3]);
+            assert_eq!(last_writes, [1, 1, 3, 3, 3]);
         }
     }
 
