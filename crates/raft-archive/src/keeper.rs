@@ -299,7 +299,11 @@ impl Keeper {
         let pause = |it: &Known| {
             if is_judged(it) { self.list_interval() + self.read_time(&it.file) } else { 5000 }
         };
-        let due_at = |known: &Known| known.read_at + pause(known);
+        let due_at = |known: &Known| match known.read_at {
+            // All writes depend on this file, and a restart forgets that it was damaged.
+            None if self.leads.is_some() && known.file.is_full() => 0,
+            read_at => read_at.unwrap_or(known.seen_at) + pause(known),
+        };
         let next = needed.chain(failed).min_by_key(|known| (is_judged(known), due_at(known)))?;
         let file = (due_at(next) <= facts.now).then_some(next.file)?;
         self.lanes[Work::Read].allowance = self.read_time(&file);

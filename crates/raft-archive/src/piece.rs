@@ -256,4 +256,10 @@ mod tests {
             assert_eq!(parse_time(text), None, "{text}");
         }
     }
+
+    #[test]
+    fn the_limit_of_a_file_just_fits_the_largest_request() {
+        let largest = PIECE_BYTES as u64 + (1 << 30);
+        assert!((largest..2 * largest).contains(&LOG_BYTES_MAX));
+    }
 }

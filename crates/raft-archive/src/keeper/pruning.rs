@@ -15,7 +15,7 @@ use crate::seal::File;
 pub(super) struct Pruning {
     /// The entry before which files were deleted.
     pub(super) until: u64,
-    /// The proposal of a seed, after which no other cluster takes the files of this one for its own.
+    /// The proposal of a seed, after which no other cluster takes these files for its own.
     pub(super) seeded: Step,
     /// When this member sealed its first file.
     pub(super) sealed_at: Option<u64>,

@@ -20,6 +20,12 @@ impl Keeper {
             self.pruning.seeded = Step::Wanted;
         }
         self.lanes[work].fail(work, error, facts.now);
+        if work == Work::Full && self.is_full_urgent() {
+            // The pause still grows with the cost of an attempt.
+            let lane = &mut self.lanes[work];
+            let pause = (4 * facts.since(lane.began_at)).max(15_000);
+            lane.not_before = lane.not_before.min(facts.now + pause);
+        }
     }
 
     /// Notes that a job has worked that needs the cluster.
@@ -175,7 +181,12 @@ impl Keeper {
             self.events.push(Event::Full { piece: file.piece, cause, is_after_gap });
             self.is_beginning = false;
         }
-        self.view.add(Known { past: Past::Own, is_new: true, ..Known::new(file, facts.now) });
+        self.view.add(Known {
+            past: Past::Own,
+            is_new: true,
+            read_at: Some(facts.now),
+            ..Known::new(file, facts.now)
+        });
         self.view.assess();
     }
 
@@ -189,7 +200,7 @@ impl Keeper {
         let (mut was_sound, mut is_sound) = (false, false);
         for known in self.view.known.values_mut().filter(|it| it.file.has_name_of(file)) {
             was_sound |= known.is_sound();
-            known.read_at = now;
+            known.read_at = Some(now);
             known.strikes = match read {
                 Ok(read) if known.stored.get_or_insert(*read) == read => 0,
                 Err(error) if !is_lost(error) && !error.is_denied() => {

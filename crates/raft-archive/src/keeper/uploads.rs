@@ -57,13 +57,17 @@ impl Keeper {
         })
     }
 
+    /// Whether no log can bring the newest writes into the backups.
+    pub(super) fn is_full_urgent(&self) -> bool {
+        !self.view.way.last().is_some_and(|end| self.tail.reaches(end.index()))
+    }
+
     pub(super) fn wants_full(&mut self) -> bool {
         self.view.drop_plan();
         if self.due.is_none() {
             self.lanes[Work::Full].forgive();
         }
-        let can_wait = self.stops_after.is_some()
-            && self.view.way.last().is_some_and(|end| self.tail.reaches(end.index()));
+        let can_wait = self.stops_after.is_some() && !self.is_full_urgent();
         self.due.is_some() && !can_wait && self.lanes[Work::List].failure.is_none()
     }
 
@@ -75,7 +79,7 @@ impl Keeper {
         let mark =
             self.tail.mark_at(u64::MAX).filter(|mark| mark.hash != 0 && self.leads.is_some());
         let file = mark.and_then(|Mark { at, hash }| {
-            // A leader may be deposed without knowing it, so that its state is no longer the newest.
+            // A leader may be deposed without knowing it, and then its state is not the newest.
             let newest_at = at.millis.max(self.absences.confirmed);
             let mark = Mark { at: Position { millis: newest_at, ..at }, hash };
             let mut file = self.name(None, mark, self.dates(at.index, facts))?;

@@ -29,7 +29,8 @@ pub(super) struct Known {
     pub(super) file: File,
     pub(super) past: Past,
     pub(super) seen_at: u64,
-    pub(super) read_at: u64,
+    /// When this process has last read it.
+    pub(super) read_at: Option<u64>,
     /// The checksum and the size by its seal, or else by its first reading.
     pub(super) stored: Option<[u64; 2]>,
     /// The reads that have failed in a row.
@@ -64,7 +65,7 @@ impl Known {
             stored,
             past: Past::Ahead,
             seen_at: now,
-            read_at: now,
+            read_at: None,
             strikes: 0,
             is_new: false,
         }

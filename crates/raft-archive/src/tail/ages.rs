@@ -53,7 +53,9 @@ mod tests {
     #[test]
     fn writes_within_a_quarter_of_a_second_have_one_age() {
         let mut ages = Ages::default();
-        [0, 249, 250].into_iter().for_each(|at| ages.push(at, at));
+        for at in [0, 249, 250] {
+            ages.push(at, at);
+        }
         assert_eq!(ages.0, [(249, 0), (250, 250)]);
     }
 

@@ -207,3 +207,20 @@ fn a_pruning_is_silent_if_the_old_files_are_gone_and_names_a_kept_one_that_is() 
         assert_eq!((said.is_empty(), said.contains("cannot verify")), (index == 1, index == 2));
     }
 }
+
+#[test]
+fn a_seed_for_other_flags_is_proposed_until_it_is_committed_and_then_no_more() {
+    let mut member = leader("a", keep(5, 0));
+    member.schedule.retention = keep(1, 0);
+    member = member.copy(true);
+    member.holds = Some(Work::List);
+    member.pass(0);
+    for _ in 0..2 {
+        member.holds = Some(Work::Cluster);
+        member.pass(1);
+        (member.holds, member.held) = (None, Vec::new());
+        member.keeper.failed(Work::Cluster, "no quorum".to_owned(), &member.facts);
+        member.pass(1);
+        assert_eq!(member.text.0, "#a#");
+    }
+}

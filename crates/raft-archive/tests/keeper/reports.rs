@@ -209,3 +209,11 @@ fn a_full_backup_that_hangs_is_reported_after_a_time_for_its_size() {
         assert_eq!(member.report().failure.is_some(), hangs);
     }
 }
+
+#[test]
+fn a_new_leader_reads_its_full_backup_at_once() {
+    let mut member = Member::with("a").copy(true);
+    member.store.rot("/full/", 0);
+    member.pass(0);
+    assert_eq!(member.fulls(), [0, 1]);
+}

@@ -229,6 +229,9 @@ fn a_restore_begins_anew_if_its_files_are_pruned() {
         let after = std::mem::replace(&mut *member.store.files.lock(), before.clone());
         member.store.changes.lock().push((call, after));
         assert_eq!(member.restore(Target::Newest), "ab");
+        member.store.count("list");
+        member.restore(Target::Newest);
+        assert_eq!(member.store.count("list log"), 1);
     }
 }
 

@@ -203,3 +203,22 @@ fn a_full_backup_that_turns_out_damaged_after_a_timeout_is_called_so() {
     member.pass(1);
     assert_has(&member.report().failure.unwrap(), "other bytes");
 }
+
+#[test]
+fn while_nothing_restores_a_full_backup_pauses_briefly_or_for_four_times_its_cost() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.store.fail("put", ErrorKind::StorageFull);
+    member.pass(600);
+    member.store.count("put");
+    member.pass(150);
+    assert_eq!(member.store.count("put"), 10);
+    member.holds = Some(Work::Full);
+    member.pass(100);
+    member.holds = None;
+    member.pass(0);
+    member.store.count("put");
+    for (seconds, puts) in [(299, 0), (1, 1)] {
+        member.pass(seconds);
+        assert_eq!(member.store.count("put"), puts);
+    }
+}
