@@ -236,7 +236,9 @@ impl<'a> Run<'a> {
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
         let missing = self.files.last().filter(|file| file.index() > end.index);
         let may_be_later = last.is_full() && matches!(target, Target::Revision(_));
-        let exact = self.files.iter().find(|it| target.is_reached_by(it.piece.end));
+        let exact = self.files.iter().find(|it| {
+            !it.is_full() && it.index() <= at.index && target.is_reached_by(it.piece.end)
+        });
         let exact = exact.filter(|it| may_be_later && it.is_missing && unusable.is_empty());
         if let Some(file) = missing.filter(|_| !target.is_reached_by(end)).or(exact) {
             let path = self.history.path(&file.piece);

@@ -20,7 +20,12 @@ impl Keeper {
             self.pruning.seeded = Step::Wanted;
         }
         self.lanes[work].fail(work, error, facts.now);
-        if work == Work::Full && self.is_full_urgent() {
+        let piles_up = self
+            .view
+            .fulls()
+            .next_back()
+            .is_some_and(|it| it.file.seal.is_none() && !it.is_sound());
+        if work == Work::Full && self.is_full_urgent() && !piles_up {
             // The pause still grows with the cost of an attempt.
             let lane = &mut self.lanes[work];
             let pause = (4 * facts.since(lane.began_at)).max(15_000);

@@ -286,3 +286,13 @@ fn the_drill_names_a_lost_log_whose_revision_comes_from_a_full_backup() {
         assert_eq!(drill.unwrap().has_damage, has_damage);
     }
 }
+
+#[test]
+fn the_drill_passes_once_a_lost_full_backup_is_written_anew() {
+    let mut member = Member::with("");
+    member.store.lose("/full/");
+    member.pass(15);
+    let drill =
+        member.history().verify(Target::Revision(0), &Identities::default(), &mut Text::new());
+    assert!(!drill.unwrap().has_damage);
+}

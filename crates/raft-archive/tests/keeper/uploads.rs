@@ -222,3 +222,11 @@ fn while_nothing_restores_a_full_backup_pauses_briefly_or_for_four_times_its_cos
         assert_eq!(member.store.count("put"), puts);
     }
 }
+
+#[test]
+fn full_backups_that_the_store_keeps_and_does_not_return_become_rare() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.store.fail("get", ErrorKind::NotFound);
+    member.pass(600);
+    assert_eq!(member.fulls().len(), 10);
+}
