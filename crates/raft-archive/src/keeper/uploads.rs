@@ -135,12 +135,19 @@ impl Keeper {
             later.clone().flat_map(|file| file.piece.after.into_iter().chain([file.index()]));
         let mut stops: Vec<u64> = stops.filter(|stop| *stop > after).chain([u64::MAX]).collect();
         stops.sort_unstable();
-        let (parts, [from, to]) =
-            stops.iter().find_map(|until| self.tail.between(after, *until))?;
-        let mut dates = self.dates(after, facts);
-        let times = later.filter(|file| file.index() >= to.at.index).map(|it| it.piece.end.millis);
-        dates.bounds[1] = times.min().unwrap_or(u64::MAX);
-        let mut file = self.name(Some(after), to, dates)?;
+        let (parts, [from, to], mut file, dates) = stops.iter().find_map(|until| {
+            let (parts, marks @ [_, to]) = self.tail.between(after, *until)?;
+            let earliest_from = |index| {
+                let files = later.clone().filter(|file| file.index() >= index);
+                files.map(|file| file.piece.end.millis).min().unwrap_or(u64::MAX)
+            };
+            let mut dates = self.dates(after, facts);
+            dates.bounds[1] = earliest_from(to.at.index);
+            let file = self.name(Some(after), to, dates)?;
+            // A name that is taken costs a millisecond, which must not make the time fall.
+            let fits = file.piece.end.millis <= earliest_from(to.at.index + 1).max(dates.bounds[0]);
+            (fits || *until == u64::MAX).then_some((parts, marks, file, dates))
+        })?;
         file.link[0] = if from.hash == 0 { end.link[1] } else { from.hash };
         let span =
             first_write.and_then(|first| self.late([first, to.at.millis], &end, &file, facts));

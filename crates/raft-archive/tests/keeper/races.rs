@@ -268,3 +268,17 @@ fn a_leader_without_the_chain_hash_links_its_log_to_the_last_file() {
     let path = member.store.paths("/log/").remove(1);
     assert_eq!(member.store.files.lock()[&path][40..48], hash.to_le_bytes());
 }
+
+#[test]
+fn a_log_that_is_written_anew_is_not_dated_after_the_next_one() {
+    let mut member = Member::with("a");
+    member.facts.clock -= 60_000;
+    member.write("bc", 3);
+    member.store.lose(&member.store.paths("/log/")[1]);
+    member.store.fail("put", ErrorKind::StorageFull);
+    member.pass(6);
+    member.store.heal();
+    member.pass(3);
+    assert_eq!(member.restore(Target::Revision(2)), "ab");
+    assert!(member.history().restorable().unwrap().logs.is_sorted_by_key(|log| log.end.millis));
+}
