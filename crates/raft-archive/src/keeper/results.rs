@@ -66,6 +66,10 @@ impl Keeper {
             Ok(Outcome::Sealed(file)) => {
                 self.pruning.sealed_at.get_or_insert(facts.now);
                 self.take_file(file, facts);
+                if self.leads.is_none() {
+                    // The leader may have pruned the file that this one follows.
+                    self.listed = Step::Wanted;
+                }
                 Ok(())
             }
             Ok(Outcome::Differs(file, _)) if self.lanes[work].failures < 2 => {

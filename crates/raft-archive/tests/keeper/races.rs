@@ -282,3 +282,20 @@ fn a_log_that_is_written_anew_is_not_dated_after_the_next_one() {
     assert_eq!(member.restore(Target::Revision(2)), "ab");
     assert!(member.history().restorable().unwrap().logs.is_sorted_by_key(|log| log.end.millis));
 }
+
+#[test]
+fn a_follower_that_stops_writes_again_if_the_leader_has_pruned_its_base() {
+    let mut leader = Member::new(10, keep(1, 0));
+    leader.pass(0);
+    let mut follower = leader.copy(false);
+    follower.write("ab", 1);
+    follower.holds = Some(Work::Log);
+    assert_eq!(follower.stop(), None);
+    leader.write("a", 10);
+    follower.holds = None;
+    follower.pass(0);
+    assert_eq!(
+        (follower.keeper.may_stop(), leader.restore(Target::Newest)),
+        (Some(true), "ab".into())
+    );
+}

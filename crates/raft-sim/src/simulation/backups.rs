@@ -253,8 +253,8 @@ mod tests {
     #[test]
     fn keepers_pass_all_checks_under_all_faults() {
         // The last seeds have a clone with other commands of the same name and size, the full
-        // backup of a deposed leader, and a pruning during a stop.
-        for seed in (0..300).chain([7_006_867, 7_008_693, 7_006_502]) {
+        // backup of a deposed leader, and prunings during a stop.
+        for seed in (0..300).chain([7_006_867, 7_008_693, 7_006_502, 7_609_921]) {
             assert_eq!(run(&Choices::random(seed)), Ok(()), "seed {seed}");
         }
     }
