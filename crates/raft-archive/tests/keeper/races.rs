@@ -271,16 +271,20 @@ fn a_leader_without_the_chain_hash_links_its_log_to_the_last_file() {
 
 #[test]
 fn a_log_that_is_written_anew_is_not_dated_after_the_next_one() {
-    let mut member = Member::with("a");
-    member.facts.clock -= 60_000;
-    member.write("bc", 3);
-    member.store.lose(&member.store.paths("/log/")[1]);
-    member.store.fail("put", ErrorKind::StorageFull);
-    member.pass(6);
-    member.store.heal();
-    member.pass(3);
-    assert_eq!(member.restore(Target::Revision(2)), "ab");
-    assert!(member.history().restorable().unwrap().logs.is_sorted_by_key(|log| log.end.millis));
+    for (behind, ends) in [(0, [1, 2, 3].as_slice()), (60_000, &[1, 3])] {
+        let mut member = Member::with("a");
+        member.facts.clock -= behind;
+        member.write("bc", 3);
+        member.store.lose(&member.store.paths("/log/")[1]);
+        member.store.fail("put", ErrorKind::StorageFull);
+        member.pass(6);
+        member.store.heal();
+        member.pass(3);
+        assert_eq!(member.restore(Target::Revision(2)), "ab");
+        let logs = member.history().restorable().unwrap().logs;
+        assert!(logs.is_sorted_by_key(|log| log.end.millis));
+        assert_eq!(logs.iter().map(|log| log.end.revision).collect::<Vec<_>>(), ends);
+    }
 }
 
 #[test]

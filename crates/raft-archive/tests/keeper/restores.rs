@@ -296,3 +296,13 @@ fn the_drill_passes_once_a_lost_full_backup_is_written_anew() {
         member.history().verify(Target::Revision(0), &Identities::default(), &mut Text::new());
     assert!(!drill.unwrap().has_damage);
 }
+
+#[test]
+fn the_drill_does_not_blame_a_log_that_is_left_before_the_oldest_full_backup() {
+    let mut member = Member::new(10, keep(0, 0));
+    member.write("a", 10);
+    member.store.lose(&format!("{:020}", 1));
+    let drill =
+        member.history().verify(Target::Revision(1), &Identities::default(), &mut Text::new());
+    assert!(!drill.unwrap().has_damage);
+}

@@ -206,7 +206,8 @@ fn a_full_backup_that_turns_out_damaged_after_a_timeout_is_called_so() {
 
 #[test]
 fn while_nothing_restores_a_full_backup_pauses_briefly_or_for_four_times_its_cost() {
-    let mut member = Member::new(10, keep(0, 0));
+    let mut member = Member::with("");
+    member.store.lose("/full/");
     member.store.fail("put", ErrorKind::StorageFull);
     member.pass(600);
     member.store.count("put");
