@@ -10,7 +10,6 @@ mod storage;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raft_runtime::{
     FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId, Raft,
@@ -29,7 +28,7 @@ use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::huge_pages::Loading;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
-use crate::frontend::accept::{ClientListener, accept};
+use crate::frontend::accept::{ClientListener, DRAIN_TIME_MAX, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
@@ -59,9 +58,6 @@ use crate::telemetry::logging::{name_member, open_outputs};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusals;
 use crate::telemetry::systemd::notify;
-
-/// Time limit for calls in progress when the member stops.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Serves until `stop` resolves or the node stops.
 ///
@@ -160,9 +156,8 @@ async fn stop_node(member: &Arc<Member>, mut acceptors: JoinSet<()>, end: Option
     }
     member.stopping.send_replace(true);
     let drained = async { while acceptors.join_next().await.is_some() {} };
-    if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
-        tracing::warn!("clients were still connected when the time to stop was over");
-    }
+    // A thread that hangs must not keep the member from stopping.
+    _ = tokio::time::timeout(2 * DRAIN_TIME_MAX, drained).await;
     backups::finish(member, end == Some(End::Stopped)).await;
     member.raft.shutdown().await;
     // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a

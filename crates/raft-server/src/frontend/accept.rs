@@ -80,7 +80,10 @@ impl ClientListener {
 /// The limit of connections of probes and collectors of metrics.
 const PROBES_MAX: usize = 64;
 
-/// Accepts clients until asked to stop, then waits for their calls to end.
+/// Time limit for calls in progress when the member stops.
+pub(crate) const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Accepts clients until asked to stop. Then it waits for their calls, and closes what is left.
 pub(crate) async fn accept(
     listener: Listener,
     port: ClientPort,
@@ -123,7 +126,12 @@ pub(crate) async fn accept(
         }
     }
     drop(listener);
-    while connections.join_next().await.is_some() {}
+    let drained = async { while connections.join_next().await.is_some() {} };
+    if timeout(DRAIN_TIME_MAX, drained).await.is_err() {
+        // The last backup of the member would lack a write that it acknowledges after this.
+        connections.shutdown().await;
+        tracing::warn!("clients were still connected when the time to stop was over");
+    }
 }
 
 /// The answer to a request in plaintext for a host that is not listed.
