@@ -209,9 +209,10 @@ pub(crate) async fn finish(member: &Arc<Member>, is_clean: bool) {
         }
         return;
     };
-    if is_clean && member.must_have_right_data().is_ok() && backups.tail.last_index() > 0 {
+    if is_clean && backups.tail.last_index() > 0 {
         backups.ask(member, Keeper::stop);
-        if timeout(FLUSH_TIME_MAX, backups.run(member)).await != Ok(true) {
+        let has_right_data = member.must_have_right_data().is_ok();
+        if !has_right_data || timeout(FLUSH_TIME_MAX, backups.run(member)).await != Ok(true) {
             let (location, revision) = (&backups.config.location, member.store.revision());
             tracing::warn!(
                 "this member stops, and the backups in {location} may lack writes; it has \

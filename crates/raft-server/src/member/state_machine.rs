@@ -59,6 +59,7 @@ struct Announcements {
     all: RwLock<BTreeMap<u64, Member>>,
     /// Lets every write check for alarms without taking the lock.
     has_flags: AtomicBool,
+    has_seed: AtomicBool,
 }
 
 impl Announced {
@@ -73,6 +74,11 @@ impl Announced {
             return Vec::new();
         }
         self.0.all.read().values().filter_map(ClusterFlag::from_announcement).collect()
+    }
+
+    /// Whether any member has run with `--backup-url`, even if it has never led.
+    pub(crate) fn has_seed(&self) -> bool {
+        self.0.has_seed.load(Ordering::Relaxed)
     }
 
     /// The ids of the announcements that pass a test.
@@ -231,9 +237,11 @@ impl Machine {
         self
     }
 
-    /// The tail, once the cluster has backups. A member without `--backup-url` keeps the chain hash
-    /// in a short one, because it may get the flag later.
+    /// The tail, for a seed or a snapshot of a cluster with backups. A member without
+    /// `--backup-url` keeps the chain hash in a short one, because it may get the flag later.
     fn tail(&mut self) -> &Tail {
+        self.announced.0.has_seed.store(true, Ordering::Relaxed);
+        self.tail_revision = self.store.revision();
         self.tail.get_or_insert_with(|| Tail::new(0, 64 << 10))
     }
 
@@ -489,6 +497,20 @@ mod tests {
                 machine.tail().snapshot().unwrap()[16]
             });
             assert_eq!(last_writes, [1, 1, 3, 3, 3]);
+        }
+    }
+
+    #[test]
+    fn a_request_without_an_effect_causes_no_backup_right_after_a_seed_or_a_snapshot() {
+        let (mut machine, mut other) = (Machine::default(), Machine::default());
+        let put = Command::Put(PutRequest { key: b"k", ..PutRequest::default() });
+        machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+        machine.apply(EntryId::ZERO, &seed(7)).unwrap();
+        other.restore(&mut *machine.snapshot().unwrap()).unwrap();
+        let id = EntryId { index: EntryId::ZERO.index.next(), ..EntryId::ZERO };
+        for mut machine in [machine, other] {
+            machine.apply(id, &Command::Txn(TxnRequest::default()).encode()).unwrap();
+            assert_eq!(machine.tail().snapshot().unwrap()[16], 0, "the index of the last write");
         }
     }
 

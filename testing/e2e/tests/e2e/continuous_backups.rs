@@ -13,6 +13,8 @@ use raft_runtime::{Bytes, FileStorage, GroupId, StateMachine as _, Storage as _}
 use raft_server::member::state_machine::Machine;
 use raft_tests::{Client, Cluster, Load, Settings, eventually, http, raftctl, run};
 use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -368,6 +370,43 @@ async fn all_members_report_a_leader_without_backups_and_a_clean_stop_loses_no_w
     assert_eq!(backup(&["verify", url]).await.unwrap().status.code(), Some(1));
     cluster.stop(0).await;
     cluster.log(0).wait_for(0, "stops without --backup-url").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_backups_reports_the_lag_although_no_history_has_begun() {
+    let mut cluster = Cluster::with_members(3).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    let leader = cluster.leader().await;
+    let (follower, url) = ((leader + 1) % 3, cluster.dir().join("backups"));
+    cluster.stop(follower).await;
+    cluster.set_flags(follower, &[format!("--backup-url={}", url.display())]);
+    cluster.restart(follower).await;
+    cluster.log(leader).wait_for(0, "no backups are written while this member leads").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_acknowledges_no_write_once_it_has_begun_its_last_backup() {
+    let bucket = Bucket::start().await;
+    let place = Place::of(&bucket);
+    let mut cluster = place.cluster(1, &[]).await;
+    place.wait_for(1).await;
+    bucket.set(Link::Hangs);
+    let mut link = TcpStream::connect(cluster.url(0).trim_start_matches("http://")).await.unwrap();
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 14\r\n";
+    link.write_all(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes()).await.unwrap();
+    link.read_exact(&mut [0; 12]).await.unwrap();
+    let log = cluster.log(0).clone();
+    let late = async {
+        log.wait_for(0, "clients were still connected").await;
+        let mut answer = String::new();
+        // The member may have reset the connection.
+        _ = link.write_all(br#"{"key":"aw=="}"#).await;
+        _ = link.read_to_string(&mut answer).await;
+        bucket.set(Link::Works);
+        answer
+    };
+    let (answer, _) = tokio::join!(late, cluster.stop(0));
+    assert!(!answer.contains("revision"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -85,7 +85,8 @@ fn others(member: &Member) -> BTreeMap<NodeId, String> {
 
 /// Asks the other members, if this one or its cluster has backups.
 pub(super) async fn ask_all(member: &Member) {
-    if member.continuous_backups.is_none() && history_of(member).is_none() {
+    let has_backups = member.announced.has_seed() || history_of(member).is_some();
+    if member.continuous_backups.is_none() && !has_backups {
         return;
     }
     let (mut asked, cluster) = (JoinSet::new(), member.raft_cluster);
@@ -111,17 +112,22 @@ pub(super) async fn keep_asking(member: &Member) {
     let (mut status, mut leader, mut has_warned) = (member.raft.status(), None, false);
     loop {
         let changed = async { status.wait_for(|status| status.leader != leader).await.is_ok() };
+        let round = async {
+            ask_all(member).await;
+            let lacks_flag =
+                member.continuous_backups.is_none() && member.backup_peers.lag().is_some();
+            if !std::mem::replace(&mut has_warned, lacks_flag) && lacks_flag {
+                tracing::warn!(
+                    "no backups are written while this member leads; give it the --backup-url of \
+                     the others"
+                );
+            }
+            sleep(ASK_INTERVAL).await;
+        };
+        // A new leader needs the clocks at once, also while a round waits for a silent peer.
         tokio::select! {
             true = changed => leader = member.raft.leader(),
-            () = sleep(ASK_INTERVAL) => {}
-        }
-        ask_all(member).await;
-        let lacks_flag = member.continuous_backups.is_none() && member.backup_peers.lag().is_some();
-        if !std::mem::replace(&mut has_warned, lacks_flag) && lacks_flag {
-            tracing::warn!(
-                "no backups are written while this member leads; give it the --backup-url of the \
-                 others"
-            );
+            () = round => {}
         }
     }
 }
