@@ -42,8 +42,7 @@ pub(super) const FLAGS: [Flag; 4] = [TO_REVISION, TO_TIME, HISTORY, IDENTITY];
 impl Point {
     /// Reads the flags, if `source` is a URL or a directory with histories.
     pub(super) fn read(source: Option<&str>, parsed: &mut Parsed) -> Option<Self> {
-        let Some(source) = source.filter(|it| is_location(it) || is_out_of_reach(it, parsed))
-        else {
+        let Some(source) = source.filter(|it| is_location(it) || is_out_of_reach(it)) else {
             let given = FLAGS.iter().find(|flag| parsed.text(flag.name).is_some())?;
             parsed.problems.push(format!(
                 "--{} needs the --backup-url of the cluster in the place of a file, and {:?} is no \
@@ -183,11 +182,10 @@ fn is_location(source: &str) -> bool {
 }
 
 /// Whether a source may be a directory with backups that is denied or not mounted.
-fn is_out_of_reach(source: &str, parsed: &Parsed) -> bool {
-    let (path, has_point) =
-        (Path::new(source), FLAGS.iter().any(|it| parsed.text(it.name).is_some()));
+fn is_out_of_reach(source: &str) -> bool {
+    let path = Path::new(source);
     let is_listed = Location::Directory(path.into()).open().and_then(|it| it.folders()).is_ok();
-    !is_listed && (path.is_dir() || has_point && !path.is_file())
+    !is_listed && (path.is_dir() || !path.exists())
 }
 
 /// No file of keys is larger.

@@ -190,6 +190,16 @@ fn what_is_not_whole_is_refused_before_anything_is_written() {
 /// A directory with anything inside is left alone, be it restored a moment ago; what file systems
 /// put there themselves does not count.
 #[test]
+fn a_source_on_a_missing_volume_is_taken_for_backups_and_a_pipe_for_a_file() {
+    let directory = TempDir::new().unwrap();
+    for (source, is_point) in [("mount/raftd/one", true), ("absent", false), ("/dev/null", false)] {
+        let mut words = words(&directory, 1, &[]);
+        words[0] = directory.path().join(source).display().to_string();
+        assert_eq!(RestoreOptions::parse(&words, &[]).unwrap().point.is_some(), is_point);
+    }
+}
+
+#[test]
 fn a_directory_that_is_not_empty_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let own = directory.path().join("n1");
