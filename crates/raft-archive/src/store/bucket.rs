@@ -156,6 +156,7 @@ fn explain(error: &object_store::Error) -> io::Error {
         ("501 Not Implemented", ErrorKind::InvalidInput),
         ("status code: 5", ErrorKind::ResourceBusy),
         ("status code: 429", ErrorKind::ResourceBusy),
+        ("no answer within", ErrorKind::TimedOut),
     ];
     let kind = kinds.into_iter().find(|(sign, _)| text.contains(sign));
     let text = match remedies.into_iter().find(|(sign, _)| text.contains(sign)) {

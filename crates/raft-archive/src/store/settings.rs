@@ -54,15 +54,14 @@ pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
 
 /// Whether AWS itself serves S3 there. Customers own many other names in its domain.
 fn is_s3_of_aws(uri: &http::Uri) -> Option<bool> {
-    let host = uri.host()?;
+    let host = uri.host().filter(|_| uri.scheme_str() == Some("https"))?;
+    if host == "s3.amazonaws.com" {
+        return Some(true);
+    }
     let name = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
     let (name, region) = name.strip_suffix(".vpce").unwrap_or(name).rsplit_once('.')?;
     let service = name.strip_suffix(".dualstack").unwrap_or(name).rsplit('.').next()?;
-    Some(
-        uri.scheme_str() == Some("https")
-            && matches!(service, "s3" | "s3-fips")
-            && region.ends_with(|c: char| c.is_ascii_digit()),
-    )
+    Some(matches!(service, "s3" | "s3-fips") && region.ends_with(|c: char| c.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -106,6 +105,8 @@ mod tests {
             ("https://s3-fips.dualstack.us-east-1.amazonaws.com", true),
             ("https://bucket.vpce-1a2b.s3.us-east-1.vpce.amazonaws.com", true),
             ("https://s3.cn-north-1.amazonaws.com.cn", true),
+            ("https://s3.amazonaws.com", true),
+            ("http://s3.amazonaws.com", false),
             ("http://s3.us-east-1.amazonaws.com", false),
             ("https://s3.us-east-1.amazonaws.com.example.org", false),
             ("https://s3.execute-api.us-east-1.amazonaws.com", false),

@@ -79,6 +79,8 @@ fn absent_denied_and_unreachable_are_different_errors() {
     assert_eq!(kind(|_| (404, "<Code>NoSuchKey</Code>".into())), ErrorKind::NotFound);
     assert_eq!(kind(|_| (403, String::new())), ErrorKind::PermissionDenied);
     assert_eq!(kind(|_| (404, "no such route".into())), ErrorKind::Other);
+    let late = object_store::Error::Generic { store: "S3", source: "no answer within 30 s".into() };
+    assert_eq!(explain(&late).kind(), ErrorKind::TimedOut);
 }
 
 #[test]
