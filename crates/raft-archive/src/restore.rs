@@ -1,7 +1,8 @@
 //! Restores a point of a history: a full backup, then the commands up to that point.
 //!
-//! A file that is absent, damaged, denied or for another key is passed over if others have the same
-//! entries. A store that fails is no gap. The result is the point that was asked for, or an error.
+//! A file that is absent, damaged, denied, unreadable or for another key is passed over if others
+//! have the same entries. A store that fails is no gap. The result is the point that was asked for,
+//! or an error.
 
 pub(crate) mod plan;
 mod verify;
@@ -164,8 +165,10 @@ struct Run<'a> {
     /// A file that cannot be used counts as missing, and its content corrects its link.
     files: Vec<File>,
     unusable: Vec<String>,
-    /// The error of the first file that was denied, or that no key has opened.
+    /// The error of the first file that was denied or unreadable, or that no key has opened.
     locked: Option<Error>,
+    /// Whether the store has kept failing for the last file.
+    has_failed: bool,
     /// Whether a file was absent or damaged, or the newest full backup did not open.
     has_damage: bool,
     /// The full backup that was loaded, and its digest if that is wanted.
@@ -189,6 +192,7 @@ impl<'a> Run<'a> {
             files,
             unusable: Vec::new(),
             locked: None,
+            has_failed: false,
             has_damage: false,
             loaded: None,
             wants_digest: false,
@@ -284,6 +288,7 @@ impl<'a> Run<'a> {
         take: impl Fn(&mut dyn Replay, &mut (dyn Read + Send)) -> io::Result<T>,
     ) -> Result<Option<T>, Error> {
         let (path, mut attempts) = (self.history.path(&file.piece), 1..ATTEMPTS);
+        let may_fail = !std::mem::take(&mut self.has_failed) && !self.wants_digest;
         let (cause, locked) = loop {
             match patiently(state, |state| self.read(&file.piece, |file| take(state, file))) {
                 Ok(Ok(Some(taken))) => return Ok(Some(taken)),
@@ -294,6 +299,11 @@ impl<'a> Run<'a> {
                 Ok(Err(_)) if attempts.next().is_some() => {}
                 Ok(Err(error)) => break (Error::of("use", &path)(error).to_string(), None),
                 Err(error) if error.is_denied() => break (error.to_string(), Some(error)),
+                // Some stores answer as if they were busy for a file that they have lost.
+                Err(error) if may_fail && self.history.remaining_files(u64::MAX).is_ok() => {
+                    self.has_failed = true;
+                    break (error.to_string(), Some(error));
+                }
                 Err(error) => return Err(error),
             }
         };

@@ -264,6 +264,25 @@ fn a_full_backup_that_the_store_fails_to_return_is_not_called_damaged() {
 }
 
 #[test]
+fn a_restore_passes_over_one_file_that_a_working_store_fails_to_return() {
+    let newest = format!("get full/{:020}", 4);
+    for (calls, is_restored, reads) in [
+        (&[&*newest][..], true, 5),
+        (&[&newest, "get log/"], false, 7),
+        // A store that returns no file is not asked for each older one.
+        (&["get full/"], false, 6),
+    ] {
+        let mut member = Member::new(10, keep(0, 0));
+        member.write("abc", 10);
+        member.store.count("get");
+        calls.iter().for_each(|calls| member.store.fail(calls, ErrorKind::ResourceBusy));
+        let result = member.restore(Target::Newest);
+        assert_has(&result, if is_restored { "abc" } else { "resource busy" });
+        assert_eq!(member.store.count("get"), reads, "{calls:?}");
+    }
+}
+
+#[test]
 fn writes_that_a_leader_stores_after_its_restart_have_the_time_of_the_restart() {
     let mut member = Member::with("a");
     member.pass(9);
