@@ -46,6 +46,9 @@ pub enum Event {
 /// A follower blames the leader once a write has waited this much longer than the interval.
 const PATIENCE_MILLIS: u64 = 30_000;
 
+/// A member that stops calls a failing store this often, which takes 7.5 s.
+const STOP_ATTEMPTS: u32 = 5;
+
 impl Keeper {
     /// The events since the last call.
     pub fn events(&mut self) -> Vec<Event> {
@@ -97,8 +100,8 @@ impl Keeper {
         let works = [Work::List, Work::Log, Work::Full].map(|work| &lanes[work]);
         let goes_on = self.leads.is_some() && self.caught_up != Step::Done
             || self.is_asking
-            || works.iter().any(|lane| lane.is_busy || (1..3).contains(&lane.failures));
-        let is_hopeless = works.iter().any(|lane| lane.failures >= 3);
+            || works.iter().any(|lane| lane.is_busy || (1..STOP_ATTEMPTS).contains(&lane.failures));
+        let is_hopeless = works.iter().any(|lane| lane.failures >= STOP_ATTEMPTS);
         (is_hopeless || !goes_on)
             .then(|| knows_all && end.is_some_and(|it| self.tail.first_write_after(it).is_none()))
     }

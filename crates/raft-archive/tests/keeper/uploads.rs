@@ -127,7 +127,7 @@ fn a_stop_takes_a_full_backup_only_if_the_log_cannot_do() {
 }
 
 #[test]
-fn a_stop_waits_for_a_slow_store_and_gives_up_after_three_failures() {
+fn a_stop_waits_for_a_slow_store_and_gives_up_after_eight_seconds_of_failures() {
     for (command, is_whole) in [("b", false), (".", true)] {
         let mut member = Member::with("a");
         member.apply(command);
@@ -135,8 +135,8 @@ fn a_stop_waits_for_a_slow_store_and_gives_up_after_three_failures() {
         member.holds = Some(Work::Log);
         assert_eq!(member.stop(), None);
         member.holds = None;
-        for expected in [None, Some(is_whole)] {
-            member.pass(1);
+        for (seconds, expected) in [(7, None), (1, Some(is_whole))] {
+            member.pass(seconds);
             assert_eq!(member.keeper.may_stop(), expected);
         }
     }
