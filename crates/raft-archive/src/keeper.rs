@@ -42,6 +42,8 @@ pub struct Keeper {
     absences: Absences,
     /// The term in which it leads.
     leads: Option<u64>,
+    /// When that last changed.
+    elected_at: u64,
     /// Whether it has caught up, and listed the store, since it began to lead or to stop.
     caught_up: Step,
     listed: Step,
@@ -110,6 +112,9 @@ const LONG_JOB_MILLIS: u64 = 600_000;
 /// A member that stops waits this long for a quorum, which may have stopped before it.
 const ASKING_MILLIS_MAX: u64 = 2000;
 
+/// A new leader waits this long for the clock of a peer, so that its own alone dates no file.
+const CLOCKS_MILLIS_MAX: u64 = 3000;
+
 impl Keeper {
     /// The keeper of a member that starts at this time of [`Facts::now`].
     pub fn new(archive: Archive, tail: Tail, schedule: Schedule, now: u64) -> Self {
@@ -125,6 +130,7 @@ impl Keeper {
             started_at: now,
             absences: Absences::new(now),
             leads: None,
+            elected_at: now,
             caught_up: Step::Wanted,
             listed: Step::Wanted,
             next_list_at: 0,
@@ -162,6 +168,9 @@ impl Keeper {
         if is_other {
             self.history = facts.history.as_deref().map(|name| self.archive.history(name));
             (self.view, self.pruning) = (View::new(self.view.keys), Pruning::default());
+        }
+        if self.leads != facts.leads {
+            self.elected_at = facts.now;
         }
         if std::mem::replace(&mut self.leads, facts.leads) != facts.leads || is_other {
             (self.caught_up, self.listed) = (Step::Wanted, Step::Wanted);
@@ -211,15 +220,21 @@ impl Keeper {
                 })));
             }
             _ if !(is_leader && is_sole && self.listed == Step::Done) => None,
+            _ if !stops && self.awaits_clocks(facts) => None,
             Work::Log => self.log(facts),
             Work::Full => match self.seal_again(work, facts) {
                 None => return self.wants_full().then_some(Job::Freeze),
                 call => call,
             },
-            Work::Prune if !stops => self.prune(facts),
+            Work::Prune if !stops => self.prune(facts).or_else(|| self.discard()),
             Work::Prune | Work::Read => None,
         };
         Some(Job::Store(Box::new(self.task(work, call?, facts)?)))
+    }
+
+    fn awaits_clocks(&self, facts: &Facts) -> bool {
+        let is_alone = facts.peers.iter().all(Option::is_none);
+        is_alone && !facts.peers.is_empty() && facts.since(self.elected_at) < CLOCKS_MILLIS_MAX
     }
 
     fn task(&self, work: Work, call: Call, facts: &Facts) -> Option<Task> {

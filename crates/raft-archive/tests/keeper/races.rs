@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use raft_archive::{Target, Work};
+use raft_archive::{Peer, Position, Target, Work};
 
 use crate::harness::{Member, NAME, START, assert_has, keep};
 
@@ -66,6 +66,34 @@ fn a_leader_writes_nothing_into_a_history_that_may_have_another_past() {
         member.write("b", 60);
         assert_eq!(member.store.count("put log") + member.store.count("put full"), 0);
     }
+}
+
+#[test]
+fn a_new_leader_waits_three_seconds_for_the_clock_of_a_peer() {
+    for answers in [false, true] {
+        let mut member = Member::with("a").copy(false);
+        (member.facts.peers, member.facts.clock) = (vec![None; 2], member.facts.clock + 7_200_000);
+        member.pass(9);
+        member.facts.leads = Some(2);
+        member.apply("b");
+        member.pass(2);
+        assert_eq!(member.restore(Target::Newest), "a");
+        if answers {
+            member.facts.peers[0] = Some(Peer::new(START, 0, None));
+        }
+        member.pass((!answers).into());
+        assert_eq!(member.restore(Target::Newest), "ab");
+    }
+}
+
+#[test]
+fn a_full_backup_of_the_earlier_version_after_the_last_command_is_replaced_once() {
+    let mut member = Member::with("a");
+    let end = Position { index: 3, revision: 1, millis: member.facts.clock, check: 0 };
+    member.history().write_full(end, &mut |out| out.write_all(b"#a")).unwrap();
+    member.facts.applied = 3;
+    member.pass(60);
+    assert_eq!((member.fulls(), member.text.0.as_str()), (vec![0, 1, 1], "#a#"));
 }
 
 #[test]

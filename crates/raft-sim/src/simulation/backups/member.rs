@@ -37,6 +37,8 @@ pub(super) struct Member {
     running: Vec<(u64, Running)>,
     pub(super) started_at: u64,
     pub(super) cut_off_until: u64,
+    /// Its peers tell it their clocks from this time on, which may be after its election.
+    hears_from: u64,
     /// When it began to stop, and at which revision.
     stops: Option<(u64, i64)>,
     /// Since when its lag is too low.
@@ -72,6 +74,7 @@ impl Member {
             running: Vec::new(),
             started_at: world.now,
             cut_off_until: 0,
+            hears_from: if flags.skew == 0 { 0 } else { world.now + 4 * STEP },
             stops: None,
             errs_since: None,
         }
@@ -177,9 +180,10 @@ impl Cluster {
     /// Tells a member the time, and what its peers and the log say unless it is cut off.
     fn inform(&mut self, number: usize, now: u64) {
         let own_time = now - self.members[number].started_at;
+        let hears = self.members[number].hears_from <= now;
         let answer = |(_, Member { flags, .. }): (usize, &Member)| {
             let clock = now.saturating_add_signed(flags.skew);
-            (!flags.is_old)
+            (hears && !flags.is_old)
                 .then(|| Peer::new(clock, own_time, flags.has_url.then_some(flags.retention)))
         };
         let peers =
