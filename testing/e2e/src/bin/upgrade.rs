@@ -6,11 +6,13 @@
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
 //! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster goes
-//! back as `docs/server/UPGRADING.md` says, and a third compacts while its versions are mixed. At
-//! each stage all members must hold the same data; otherwise the program panics.
+//! back as `docs/server/UPGRADING.md` says; others write backups and compact while their versions
+//! are mixed. At each stage all members must hold the same data; otherwise the program panics.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
+#[path = "upgrade/backups.rs"]
+mod backups;
 #[path = "upgrade/compactions.rs"]
 mod compactions;
 
@@ -43,6 +45,7 @@ async fn main() -> Result<(), Status> {
         go_back_to_0_1(old, new).await?;
     } else {
         go_back(old, new).await?;
+        backups::run(old, new).await?;
     }
     compactions::run(old, new).await
 }
