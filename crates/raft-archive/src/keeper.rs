@@ -226,7 +226,7 @@ impl Keeper {
                 None => return self.wants_full().then_some(Job::Freeze),
                 call => call,
             },
-            Work::Prune if !stops => self.prune(facts).or_else(|| self.discard()),
+            Work::Prune if !stops => self.prune(facts),
             Work::Prune | Work::Read => None,
         };
         Some(Job::Store(Box::new(self.task(work, call?, facts)?)))

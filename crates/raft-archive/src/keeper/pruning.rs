@@ -26,8 +26,6 @@ pub(super) struct Pruning {
     /// When the store last said that another cluster has its past there.
     pub(super) shared_at: Option<u64>,
     pub(super) has_left: bool,
-    /// Whether a full backup has failed since this member last looked for useless ones.
-    pub(super) wants_room: bool,
 }
 
 /// A shorter retention than that of the files may be the flag of a clone. It counts only this long
@@ -85,28 +83,13 @@ impl Keeper {
             return None;
         };
         self.lanes[Work::Prune].allowance = LONG_JOB_MILLIS + self.read_time(&oldest);
-        let damaged = self.view.damaged();
+        let damaged = self.view.known.values().filter(|known| known.strikes >= STRIKES_MAX);
+        let damaged = damaged.map(|known| known.file).collect();
         Some(Call::Prune { oldest, damaged, is_early: by_age != Some(oldest) })
-    }
-
-    /// No retention counts an interrupted or damaged full backup, so it may hold the room for the
-    /// next one.
-    pub(super) fn discard(&mut self) -> Option<Call> {
-        let view = &self.view;
-        (std::mem::take(&mut self.pruning.wants_room) && !view.way.is_empty()).then_some(())?;
-        let mut useless: Vec<File> = view.fulls().map(|known| known.file).collect();
-        useless.retain(|it| it.seal.is_none() && !it.is_unchained() || view.is_lost(it));
-        useless.retain(|it| !it.is_missing && !view.planned.is_some_and(|own| own.has_name_of(it)));
-        (!useless.is_empty()).then(|| Call::Discard { useless, damaged: view.damaged() })
     }
 }
 
 impl View {
-    fn damaged(&self) -> Vec<File> {
-        let damaged = self.known.values().filter(|known| known.strikes >= STRIKES_MAX);
-        damaged.map(|known| known.file).collect()
-    }
-
     /// The oldest full backup that a retention keeps, if it gives up any.
     ///
     /// A backup is old only if the wall clock says so, and as much time has passed on the monotonic

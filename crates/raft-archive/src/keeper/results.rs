@@ -20,7 +20,6 @@ impl Keeper {
             self.pruning.seeded = Step::Wanted;
         }
         self.lanes[work].fail(work, error, facts.now);
-        self.pruning.wants_room |= work == Work::Full;
         let piles_up = self
             .view
             .fulls()
@@ -109,15 +108,6 @@ impl Keeper {
                 self.events.extend((files > 0).then_some(Event::Pruned(files)));
                 // The store may have been full.
                 self.lanes[Work::Full].not_before = 0;
-                Ok(())
-            }
-            Ok(Outcome::Discarded(0)) => Ok(()),
-            Ok(Outcome::Discarded(files)) => {
-                self.events.push(Event::Warning(format!(
-                    "deleted {files} interrupted or damaged full backups to make room; the log \
-                     restores their points"
-                )));
-                (self.listed, self.lanes[Work::Full].not_before) = (Step::Wanted, 0);
                 Ok(())
             }
             Err(error) => Err(error),

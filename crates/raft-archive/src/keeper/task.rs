@@ -37,11 +37,6 @@ pub(super) enum Call {
         /// Whether another cluster that has its past here may still keep the files.
         is_early: bool,
     },
-    /// Deletes those of these full backups to which the log leads from another one.
-    Discard {
-        useless: Vec<File>,
-        damaged: Vec<File>,
-    },
     Leave,
 }
 
@@ -95,7 +90,6 @@ pub(super) enum Outcome {
         until: u64,
         files: usize,
     },
-    Discarded(usize),
 }
 
 impl Task {
@@ -137,7 +131,6 @@ impl Task {
             Call::Leave => history.mark_shared(&self.origin).map(|()| Outcome::Left),
             Call::Prune { is_early: true, .. } if history.is_shared()? => Ok(Outcome::Shared),
             Call::Prune { oldest, damaged, .. } => self.prune(oldest, damaged),
-            Call::Discard { useless, damaged } => self.discard(useless, damaged),
         }
     }
 
@@ -179,18 +172,6 @@ impl Task {
         // The oldest go first, because a store may lock the newer ones.
         unneeded.chunk_by(|_, next| !next.is_full()).try_for_each(|it| self.history.delete(it))?;
         Ok(Outcome::Pruned { until, files: unneeded.len() })
-    }
-
-    fn discard(&self, useless: &[File], damaged: &[File]) -> Result<Outcome, Error> {
-        let files = self.history.files(0)?.1;
-        let chains = Chains::new(&files, |file| {
-            file.looks_whole() && !damaged.contains(file) && !useless.contains(file)
-        });
-        let is_spare = |full: &&File| {
-            useless.contains(full) && chains.reached().any(|(_, it)| it.index() == full.index())
-        };
-        let spare: Vec<File> = files.iter().filter(is_spare).copied().collect();
-        self.history.delete(&spare).map(|()| Outcome::Discarded(spare.len()))
     }
 }
 

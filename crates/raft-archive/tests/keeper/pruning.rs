@@ -57,38 +57,6 @@ fn the_longest_retention_of_the_members_counts_and_silence_is_no_consent() {
 }
 
 #[test]
-fn a_useless_full_backup_makes_room_for_the_next_if_the_log_leads_to_it() {
-    for (lost, fulls) in [
-        ([format!("seal/f{:020}", 2), "none".into()], &[0, 2][..]),
-        ([format!("seal/f{:020}", 2), format!("log/{:020}", 2)], &[0, 1, 2]),
-        ([format!("full/{:020}", 2), "none".into()], &[0, 2]),
-    ] {
-        let mut member = leader("ab", keep(0, 0));
-        member.forget();
-        for part in lost {
-            member.store.lose(&part);
-        }
-        member.pass(20);
-        assert_eq!(member.store.count("delete"), 0, "the store has room");
-        member.store.fail("put full/", ErrorKind::StorageFull);
-        member.write("c", 10);
-        member.pass(5);
-        assert_eq!(member.fulls(), fulls);
-        assert_eq!(member.restore(Target::Revision(1)), "a");
-    }
-}
-
-#[test]
-fn a_damaged_full_backup_makes_room_for_its_replacement() {
-    let mut member = leader("a", keep(0, 0));
-    member.store.rot("/full/", 1);
-    member.store.fail("put full/", ErrorKind::StorageFull);
-    member.pass(30);
-    assert_eq!((member.fulls(), member.restore(Target::Newest)), (vec![0], "a".into()));
-    assert_has(&member.said(), "deleted 1 interrupted or damaged full backups");
-}
-
-#[test]
 fn a_full_store_is_pruned_by_a_shorter_retention() {
     let mut member = leader("abc", keep(9, 0));
     member.store.fail("put", ErrorKind::StorageFull);
