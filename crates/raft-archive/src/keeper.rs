@@ -319,7 +319,12 @@ impl Keeper {
             None if self.leads.is_some() && known.file.is_full() => 0,
             read_at => read_at.unwrap_or(known.seen_at) + pause(known),
         };
-        let next = needed.chain(failed).min_by_key(|known| (is_judged(known), due_at(known)))?;
+        // The lag depends on this file, so it does not wait for a round over all others.
+        let end = self.view.way.last().map(File::index);
+        let blocking = failed.clone().find(|known| Some(known.file.index()) > end);
+        let next = blocking.filter(|known| due_at(known) <= facts.now).or_else(|| {
+            needed.chain(failed).min_by_key(|known| (is_judged(known), due_at(known)))
+        })?;
         let file = (due_at(next) <= facts.now).then_some(next.file)?;
         self.lanes[Work::Read].allowance = self.read_time(&file);
         Some(Call::Read(file))

@@ -217,3 +217,15 @@ fn a_new_leader_reads_its_full_backup_at_once() {
     member.pass(0);
     assert_eq!(member.fulls(), [0, 1]);
 }
+
+#[test]
+fn the_lag_of_a_follower_ends_soon_after_a_brief_denial_however_many_files_there_are() {
+    let mut follower = Member::with(&"a".repeat(100)).copy(false);
+    follower.pass(90);
+    follower.store.fail("get log/", ErrorKind::PermissionDenied);
+    follower.pass(1);
+    follower.store.heal();
+    assert!(follower.lag() > 90);
+    follower.pass(20);
+    assert_eq!(follower.lag(), 0);
+}
