@@ -233,8 +233,7 @@ impl Keeper {
     }
 
     fn awaits_clocks(&self, facts: &Facts) -> bool {
-        let is_alone = facts.peers.iter().all(Option::is_none);
-        is_alone && !facts.peers.is_empty() && facts.since(self.elected_at) < CLOCKS_MILLIS_MAX
+        facts.lacks_clocks() && facts.since(self.elected_at) < CLOCKS_MILLIS_MAX
     }
 
     fn task(&self, work: Work, call: Call, facts: &Facts) -> Option<Task> {

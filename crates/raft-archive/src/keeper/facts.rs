@@ -97,6 +97,11 @@ impl Facts {
         (if is_near { self.clock } else { median }, late - median)
     }
 
+    /// Whether this member has peers, and none has told its clock.
+    pub(super) fn lacks_clocks(&self) -> bool {
+        !self.peers.is_empty() && self.peers.iter().all(Option::is_none)
+    }
+
     /// The retentions that all have to give up a backup. `None` while no other member has told its
     /// own, and one that may have one is silent.
     pub(super) fn retentions(&self, own: Retention) -> Option<Vec<Retention>> {

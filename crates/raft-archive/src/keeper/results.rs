@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use super::lane::Work;
-use super::task::{Outcome, is_lost};
+use super::task::{Outcome, UNDATED, is_lost};
 use super::uploads::Due;
 use super::view::{Known, Past, STRIKES_MAX};
 use super::{Done, Event, Facts, Keeper, Step};
@@ -168,14 +168,16 @@ impl Keeper {
 
     fn take_file(&mut self, file: File, facts: &Facts) {
         let raised = |file: &File| {
-            file.seal.map(|it| it.raised.max(it.early)).filter(|it| *it > SKEW_MILLIS_MAX)
+            let seal = file.seal.filter(|it| it.early != UNDATED);
+            seal.map(|it| it.raised.max(it.early)).filter(|it| *it > SKEW_MILLIS_MAX)
         };
         if let Some(millis) = raised(&file)
             && self.view.way.last().and_then(raised).is_none()
         {
             self.events.push(Event::Warning(format!(
                 "a clock is {} s behind another or the newest file, so --to-time may be refused; \
-                 correct the clocks, or if they are right, move the folder of the history away",
+                 correct the clocks, or if they are right, stop all members and move the folder of \
+                 the history away",
                 millis / 1000
             )));
         }

@@ -51,8 +51,15 @@ pub(super) struct Dates {
     pub(super) bounds: [u64; 2],
 }
 
+/// The doubt of a writer that can trust no clock. Its file has the time of the one before, and a
+/// restore refuses every time that would end in it.
+pub(super) const UNDATED: u64 = u64::MAX;
+
 impl Dates {
     pub(super) const fn clock(self, applied_at: u64) -> u64 {
+        if self.doubt == UNDATED {
+            return self.bounds[0];
+        }
         self.now[1].saturating_add(applied_at).saturating_sub(self.now[0])
     }
 

@@ -2,7 +2,7 @@
 
 use super::facts::millis;
 use super::lane::{Lane, Work};
-use super::task::{Call, Dates};
+use super::task::{Call, Dates, UNDATED};
 use super::{Facts, Keeper, LONG_JOB_MILLIS, READ_BYTES_PER_MILLI, Task};
 use crate::piece::PIECE_BYTES;
 use crate::seal::{File, Seal};
@@ -182,9 +182,12 @@ impl Keeper {
 
     /// The times for a file after this entry, which are never before those of earlier files.
     fn dates(&self, after: u64, facts: &Facts) -> Dates {
+        // A member that has started alone may be stopped because its clock is wrong.
+        let is_undated = facts.lacks_clocks() && self.absences.is_replayed(u64::MAX);
         let earlier = self.view.files().chain(&self.view.planned).filter(|it| it.index() <= after);
         let newest = earlier.map(|file| file.piece.end.millis).max().unwrap_or(0);
         let (time, doubt) = facts.time_and_doubt(newest);
+        let doubt = if is_undated { UNDATED } else { doubt };
         Dates { now: [facts.now, time], doubt, bounds: [newest, u64::MAX] }
     }
 

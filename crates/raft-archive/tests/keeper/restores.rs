@@ -325,3 +325,22 @@ fn the_drill_does_not_blame_a_log_that_is_left_before_the_oldest_full_backup() {
         member.history().verify(Target::Revision(1), &Identities::default(), &mut Text::new());
     assert!(!drill.unwrap().has_damage);
 }
+
+#[test]
+fn a_member_that_starts_and_stops_alone_stores_its_writes_and_dates_none() {
+    for skew in [-20_000, 345_600_000] {
+        let mut leader = Member::with("a");
+        leader.pass(30);
+        leader.apply("b");
+        let mut alone = leader.copy(false);
+        (alone.holds, alone.facts.peers) = (Some(Work::Cluster), vec![None; 2]);
+        alone.facts.clock = alone.facts.clock.saturating_add_signed(skew);
+        alone.pass(5);
+        alone.stop();
+        assert_eq!((leader.restore(Target::Newest), alone.said()), ("ab".into(), String::new()));
+        assert_has(&leader.restore(second(30)), "a clock was wrong");
+        let mut next = leader.copy(true);
+        next.write("cd", 10);
+        assert_eq!([0, 45].map(|it| next.restore(second(it))), ["", "abc"]);
+    }
+}
