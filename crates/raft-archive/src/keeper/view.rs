@@ -265,6 +265,14 @@ mod tests {
     }
 
     #[test]
+    fn only_a_file_after_the_newest_state_counts_as_one_for_other_keys() {
+        let is_locked = |index| {
+            view(&[file(None, 2), for_other_keys(file(Some(1), index))]).with_other_keys().is_some()
+        };
+        assert_eq!([2, 3].map(is_locked), [false, true]);
+    }
+
+    #[test]
     fn a_list_makes_a_member_forget_the_files_that_it_should_have_shown() {
         for (is_partial, left) in [(true, vec![2]), (false, vec![])] {
             let mut view = view(&[file(None, 1), file(Some(1), 2), file(Some(2), 3)]);

@@ -229,3 +229,16 @@ fn the_lag_of_a_follower_ends_soon_after_a_brief_denial_however_many_files_there
     follower.pass(20);
     assert_eq!(follower.lag(), 0);
 }
+
+#[test]
+fn a_follower_that_stops_adds_no_file_for_keys_that_the_leader_has_given_up() {
+    let mut leader = Member::with("a");
+    leader.schedule.store_key = 7;
+    leader = leader.copy(true);
+    leader.pass(20);
+    leader.apply("b");
+    leader.schedule.store_key = 0;
+    let (mut follower, files) = (leader.copy(false), leader.store.paths(""));
+    follower.pass(0);
+    assert_eq!((follower.stop(), leader.store.paths("")), (Some(false), files));
+}
