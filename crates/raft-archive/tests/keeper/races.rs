@@ -82,7 +82,7 @@ fn a_new_leader_waits_three_seconds_for_the_clock_of_a_peer() {
             member.facts.peers[0] = Some(Peer::new(START, 0, None));
         }
         member.pass((!answers).into());
-        assert_eq!(member.restore(Target::Newest), "ab");
+        assert_eq!(member.restore(Target::Time(member.facts.clock)), "ab");
     }
 }
 
