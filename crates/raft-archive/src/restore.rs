@@ -167,8 +167,8 @@ struct Run<'a> {
     unusable: Vec<String>,
     /// The error of the first file that was denied or unreadable, or that no key has opened.
     locked: Option<Error>,
-    /// Whether the store has kept failing for the last file.
-    has_failed: bool,
+    /// The file that was tried last, if the store has kept failing for it.
+    unreadable: Option<File>,
     /// Whether a file was absent or damaged, or the newest full backup did not open.
     has_damage: bool,
     /// The full backup that was loaded, and its digest if that is wanted.
@@ -192,7 +192,7 @@ impl<'a> Run<'a> {
             files,
             unusable: Vec::new(),
             locked: None,
-            has_failed: false,
+            unreadable: None,
             has_damage: false,
             loaded: None,
             wants_digest: false,
@@ -288,7 +288,7 @@ impl<'a> Run<'a> {
         take: impl Fn(&mut dyn Replay, &mut (dyn Read + Send)) -> io::Result<T>,
     ) -> Result<Option<T>, Error> {
         let (path, mut attempts) = (self.history.path(&file.piece), 1..ATTEMPTS);
-        let may_fail = !std::mem::take(&mut self.has_failed) && !self.wants_digest;
+        let may_fail = self.unreadable.take().is_none() && !self.wants_digest;
         let (cause, locked) = loop {
             match patiently(state, |state| self.read(&file.piece, |file| take(state, file))) {
                 Ok(Ok(Some(taken))) => return Ok(Some(taken)),
@@ -301,7 +301,7 @@ impl<'a> Run<'a> {
                 Err(error) if error.is_denied() => break (error.to_string(), Some(error)),
                 // Some stores answer as if they were busy for a file that they have lost.
                 Err(error) if may_fail && self.history.remaining_files(u64::MAX).is_ok() => {
-                    self.has_failed = true;
+                    self.unreadable = Some(*file);
                     break (error.to_string(), Some(error));
                 }
                 Err(error) => return Err(error),

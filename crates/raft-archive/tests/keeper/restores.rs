@@ -275,7 +275,9 @@ fn a_restore_passes_over_one_file_that_a_working_store_fails_to_return() {
         let mut member = Member::new(10, keep(0, 0));
         member.write("abc", 10);
         member.store.count("get");
-        calls.iter().for_each(|calls| member.store.fail(calls, ErrorKind::ResourceBusy));
+        for calls in calls {
+            member.store.fail(calls, ErrorKind::ResourceBusy);
+        }
         let result = member.restore(Target::Newest);
         assert_has(&result, if is_restored { "abc" } else { "resource busy" });
         assert_eq!(member.store.count("get"), reads, "{calls:?}");
