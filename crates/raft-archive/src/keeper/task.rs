@@ -176,9 +176,15 @@ impl Task {
         let (files, until) = (self.history.files(0)?.1, oldest.index());
         let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
         let unneeded = chains.unneeded_from(until);
-        // The oldest go first, because a store may lock the newer ones.
-        unneeded.chunk_by(|_, next| !next.is_full()).try_for_each(|it| self.history.delete(it))?;
-        Ok(Outcome::Pruned { until, files: unneeded.len() })
+        let mut result = Ok(Outcome::Pruned { until, files: unneeded.len() });
+        // Each full backup goes with its commands, so that a locked file holds no other backup.
+        for backup in unneeded.chunk_by(|_, next| !next.is_full()) {
+            match self.history.delete(backup) {
+                Err(error) if error.is_denied() => result = result.and(Err(error)),
+                deleted => deleted?,
+            }
+        }
+        result
     }
 }
 
