@@ -116,7 +116,11 @@ impl Keeper {
         if let Some(call) = self.seal_again(Work::Log, facts) {
             return Some(call);
         }
-        let Some(end) = self.log_end() else {
+        // A file without a date makes a restore refuse times, which only a write is worth.
+        let is_worth = |end: &File| {
+            !self.is_undated(facts) || self.tail.first_write_after(end.piece.end).is_some()
+        };
+        let Some(end) = self.log_end().filter(is_worth) else {
             self.lanes[Work::Log].forgive();
             return None;
         };
@@ -180,14 +184,17 @@ impl Keeper {
         unsealed.map(|(file, _)| Call::Seal(file))
     }
 
+    /// Whether this member has started alone. It may be stopped because its clock is wrong.
+    fn is_undated(&self, facts: &Facts) -> bool {
+        facts.lacks_clocks() && self.absences.is_replayed(u64::MAX)
+    }
+
     /// The times for a file after this entry, which are never before those of earlier files.
     fn dates(&self, after: u64, facts: &Facts) -> Dates {
-        // A member that has started alone may be stopped because its clock is wrong.
-        let is_undated = facts.lacks_clocks() && self.absences.is_replayed(u64::MAX);
         let earlier = self.view.files().chain(&self.view.planned).filter(|it| it.index() <= after);
         let newest = earlier.map(|file| file.piece.end.millis).max().unwrap_or(0);
         let (time, doubt) = facts.time_and_doubt(newest);
-        let doubt = if is_undated { UNDATED } else { doubt };
+        let doubt = if self.is_undated(facts) { UNDATED } else { doubt };
         Dates { now: [facts.now, time], doubt, bounds: [newest, u64::MAX] }
     }
 

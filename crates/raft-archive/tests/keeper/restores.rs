@@ -346,3 +346,16 @@ fn a_member_that_starts_and_stops_alone_stores_its_writes_and_dates_none() {
         assert_eq!([0, 45].map(|it| next.restore(second(it))), ["", "abc"]);
     }
 }
+
+#[test]
+fn a_member_that_starts_and_stops_alone_without_a_new_write_makes_no_time_ambiguous() {
+    let mut leader = Member::with("a");
+    leader.pass(30);
+    leader.apply(".");
+    let mut alone = leader.copy(false);
+    (alone.holds, alone.facts.peers) = (Some(Work::Cluster), vec![None; 2]);
+    alone.pass(5);
+    assert!(alone.stop().is_some());
+    leader.write("b", 30);
+    assert_eq!(leader.restore(second(45)), "a");
+}
