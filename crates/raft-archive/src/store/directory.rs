@@ -269,6 +269,31 @@ mod tests {
         assert_eq!(names, ["large", "new.partial", "old"]);
     }
 
+    /// A file system without a device, or without this count, has `false` in all three places.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_is_read_back_from_the_device_and_does_not_stay_in_the_cache() {
+        let uses_device = |read: &dyn Fn()| {
+            let count = || {
+                let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+                counts.lines().find_map(|it| it.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
+            };
+            let before = count().unwrap_or(0);
+            read();
+            count().unwrap_or(0) - before >= 1 << 20
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let (store, path) = (Directory::new(dir.path().into()), dir.path().join("f"));
+        let bytes = vec![1; 2 << 20];
+        store.put("f", &mut |out| out.write_all(&bytes)).unwrap();
+        let by_store = || _ = io::copy(&mut store.get("f").unwrap(), &mut io::sink()).unwrap();
+        let plainly = || assert_eq!(fs::read(&path).unwrap(), bytes);
+        let seen = [uses_device(&by_store), uses_device(&plainly)];
+        let file = File::open(&path).unwrap();
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        assert_eq!(seen, [uses_device(&plainly); 2]);
+    }
+
     #[test]
     fn at_most_a_mebibyte_waits_for_a_sync() {
         let mut paced = Paced { file: tempfile::tempfile().unwrap(), unsynced: 0 };
