@@ -168,7 +168,7 @@ impl Keeper {
         facts: &Facts,
     ) -> Option<[u64; 2]> {
         // Another copy may have had the true times of the commands that this member has replayed.
-        let is_later = |other: &File| !other.is_full() && other.index() > previous.index();
+        let is_later = |other: &File| other.index() > previous.index();
         if self.absences.is_replayed(applied[0])
             && (self.leads.is_none() || self.view.files().any(is_later))
         {

@@ -359,3 +359,17 @@ fn a_member_that_starts_and_stops_alone_without_a_new_write_makes_no_time_ambigu
     leader.write("b", 30);
     assert_eq!(leader.restore(second(45)), "a");
 }
+
+#[test]
+fn logs_that_a_restarted_leader_writes_anew_before_a_full_backup_give_no_wrong_time() {
+    let mut first = Member::new(30, keep(0, 0));
+    first.write("ab", 10);
+    first.pass(20);
+    assert_eq!((first.fulls(), first.restore(second(15))), (vec![0, 2], "a".into()));
+    first.store.lose("/log/");
+    first.store.lose("/seal/0");
+    let mut next = first.copy(true);
+    next.pass(10);
+    assert_eq!(next.restore(Target::Revision(1)), "a");
+    assert_has(&next.restore(second(15)), "a clock was wrong");
+}
