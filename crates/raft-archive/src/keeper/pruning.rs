@@ -15,6 +15,8 @@ use crate::seal::File;
 pub(super) struct Pruning {
     /// The entry before which files were deleted.
     pub(super) until: u64,
+    /// Whether some of those files are left.
+    pub(super) is_unfinished: bool,
     /// The proposal of a seed, after which no other cluster takes these files for its own.
     pub(super) seeded: Step,
     /// When this member sealed its first file.
@@ -78,7 +80,8 @@ impl Keeper {
             _ => by_all,
         };
         let first = self.view.fulls().next().map_or(u64::MAX, |known| known.file.index());
-        let Some(oldest) = oldest.filter(|it| it.index() > first.max(pruning.until)) else {
+        let done = if pruning.is_unfinished { first } else { first.max(pruning.until) };
+        let Some(oldest) = oldest.filter(|it| it.index() > done) else {
             self.lanes[Work::Prune].forgive();
             return None;
         };

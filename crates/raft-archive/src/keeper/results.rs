@@ -103,12 +103,14 @@ impl Keeper {
                 self.lanes[work].failure = None;
                 return self.take_read(&history, &file, &read, facts.now);
             }
-            Ok(Outcome::Pruned { until, files }) => {
-                self.pruning.until = until;
+            Ok(Outcome::Pruned { until, files, error }) => {
+                (self.pruning.until, self.pruning.is_unfinished) = (until, error.is_some());
                 self.events.extend((files > 0).then_some(Event::Pruned(files)));
-                // The store may have been full.
-                self.lanes[Work::Full].not_before = 0;
-                Ok(())
+                if files > 0 || error.is_none() {
+                    // The store may have been full.
+                    self.lanes[Work::Full].not_before = 0;
+                }
+                error.map_or(Ok(()), Err)
             }
             Err(error) => Err(error),
         };

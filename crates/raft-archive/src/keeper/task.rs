@@ -96,6 +96,8 @@ pub(super) enum Outcome {
     Pruned {
         until: u64,
         files: usize,
+        /// Why some files are left.
+        error: Option<Error>,
     },
 }
 
@@ -176,15 +178,16 @@ impl Task {
         let (files, until) = (self.history.files(0)?.1, oldest.index());
         let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
         let unneeded = chains.unneeded_from(until);
-        let mut result = Ok(Outcome::Pruned { until, files: unneeded.len() });
+        let (mut files, mut error) = (0, None);
         // Each full backup goes with its commands, so that a locked file holds no other backup.
         for backup in unneeded.chunk_by(|_, next| !next.is_full()) {
             match self.history.delete(backup) {
-                Err(error) if error.is_denied() => result = result.and(Err(error)),
-                deleted => deleted?,
+                Ok(()) => files += backup.len(),
+                Err(denied) if denied.is_denied() => error = error.or(Some(denied)),
+                Err(failed) => return Ok(Outcome::Pruned { until, files, error: Some(failed) }),
             }
         }
-        result
+        Ok(Outcome::Pruned { until, files, error })
     }
 }
 

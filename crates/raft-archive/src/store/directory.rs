@@ -56,8 +56,7 @@ impl Store for Directory {
         create_durably(folder)?;
         self.was_used.store(true, Ordering::Relaxed);
         if folder.ends_with(FULL_FOLDER) {
-            // The new backup matters more than the room.
-            _ = sweep(folder);
+            sweep(folder);
         }
         let partial = folder.join(format!("{:x}.{PARTIAL}", RandomState::new().hash_one(&path)));
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
@@ -101,22 +100,25 @@ impl Store for Directory {
 
     fn delete(&self, paths: &[String]) -> io::Result<()> {
         for path in paths {
-            unless_missing(fs::remove_file(self.top.join(path)))?;
+            let named = |error: io::Error| io::Error::new(error.kind(), format!("{path}: {error}"));
+            unless_missing(fs::remove_file(self.top.join(path))).map_err(named)?;
         }
-        let folder = paths.first().and_then(|path| Path::new(path).parent());
-        folder.map_or(Ok(()), |folder| sweep(&self.top.join(folder)))
+        if let Some(folder) = paths.first().and_then(|path| Path::new(path).parent()) {
+            sweep(&self.top.join(folder));
+        }
+        Ok(())
     }
 }
 
-/// Removes the partial files that were left by a crash or a stop.
-fn sweep(folder: &Path) -> io::Result<()> {
-    for path in names(folder)?.into_iter().map(|name| folder.join(name)) {
+/// Removes the partial files that were left by a crash or a stop. One that stays must not hold up
+/// a backup or a pruning, so errors are dropped.
+fn sweep(folder: &Path) {
+    for path in names(folder).unwrap_or_default().into_iter().map(|name| folder.join(name)) {
         let age = || fs::metadata(&path).ok()?.modified().ok()?.elapsed().ok();
         if path.extension() == Some(PARTIAL.as_ref()) && age() > Some(PARTIAL_AGE_MAX) {
-            unless_missing(fs::remove_file(&path))?;
+            _ = fs::remove_file(&path);
         }
     }
-    Ok(())
 }
 
 /// A file that is synced in steps while it is written. On the disk of a member, one sync at the end
@@ -267,6 +269,19 @@ mod tests {
         let mut names = names(&folder).unwrap();
         names.sort();
         assert_eq!(names, ["large", "new.partial", "old"]);
+    }
+
+    /// A folder stands for a file that cannot be removed.
+    #[test]
+    fn a_partial_file_that_stays_fails_no_deletion_and_another_one_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory::new(dir.path().into());
+        put(&store, "log/a.partial/f").unwrap();
+        let stuck = File::open(dir.path().join("log/a.partial")).unwrap();
+        stuck.set_modified(std::time::UNIX_EPOCH).unwrap();
+        store.delete(&["log/old".into()]).unwrap();
+        let error = store.delete(&["log/a.partial".into()]).unwrap_err();
+        assert!(error.to_string().starts_with("log/a.partial: "), "{error}");
     }
 
     /// A file system without a device, or without this count, has `false` in all three places.

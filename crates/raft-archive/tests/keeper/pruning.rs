@@ -229,3 +229,19 @@ fn a_seed_for_other_flags_is_proposed_until_it_is_committed_and_then_no_more() {
         assert_eq!(member.text.0, "#a#");
     }
 }
+
+#[test]
+fn the_logs_of_a_locked_full_backup_are_not_written_again_and_it_goes_once_it_can() {
+    let mut member = Member::new(10, keep(1, 0));
+    member.store.fail(&format!("delete full/{:020}", 1), ErrorKind::PermissionDenied);
+    member.write("ab", 10);
+    member.pass(10);
+    member.store.count("put");
+    member.pass(120);
+    assert_eq!((member.store.count("put"), member.fulls()), (0, vec![0, 2]));
+    assert_has(&member.said(), "pruned 2");
+    assert_has(&member.report().failure.unwrap(), "cannot prune");
+    member.store.heal();
+    member.pass(300);
+    assert_eq!((member.fulls(), member.report().failure), (vec![2], None));
+}
