@@ -385,6 +385,12 @@ impl RaftNode {
         self.state.server.is_removed()
     }
 
+    /// Whether the group no longer lists this replica. It may still be added again before it
+    /// [is removed](Self::is_removed) for good, but gets no answers from the group meanwhile.
+    pub const fn seems_removed(&self) -> bool {
+        self.state.server.seems_removed()
+    }
+
     /// Why this replica, or a peer that it has heard from, takes no part in the group.
     pub fn troubles(&self) -> Vec<Trouble> {
         let state = &self.state.server;

@@ -70,6 +70,15 @@ pub enum Trouble {
         /// The node.
         peer: NodeId,
     },
+    /// A snapshot of the state could not be read again, so this replica keeps its whole log. Only a
+    /// host can find that out.
+    UnreadableSnapshot {
+        /// The cause and the remedy.
+        reason: String,
+    },
+    /// A call of the state machine has not returned, so this replica applies nothing. Only a host
+    /// can find that out.
+    StateMachineHangs,
 }
 
 /// Which log a replica has, and how much of it.
@@ -129,6 +138,8 @@ impl Trouble {
         "removed",
         "behind",
         "other_cluster",
+        "unreadable_snapshot",
+        "state_machine_hangs",
     ];
 
     /// The replica that the trouble names, which is this one for `None`.
@@ -142,6 +153,8 @@ impl Trouble {
             | Self::NotAdmitted { .. }
             | Self::MajorityEmpty { .. }
             | Self::Behind { .. }
+            | Self::UnreadableSnapshot { .. }
+            | Self::StateMachineHangs
             | Self::Removed => None,
         }
     }
@@ -158,6 +171,8 @@ impl Trouble {
             Self::Removed => 6,
             Self::Behind { .. } => 7,
             Self::OtherCluster { .. } => 8,
+            Self::UnreadableSnapshot { .. } => 9,
+            Self::StateMachineHangs => 10,
         }]
     }
 }
@@ -214,6 +229,14 @@ impl fmt::Display for Trouble {
                 f,
                 "this node runs alone, and {peer} has data of another cluster: choose one of \
                  them, and add the other nodes to it with empty disks"
+            ),
+            Self::UnreadableSnapshot { reason } => {
+                write!(f, "this node takes no snapshot, so its log keeps growing: {reason}")
+            }
+            Self::StateMachineHangs => f.write_str(
+                "a call of the state machine has outlasted the time limit of requests, and this \
+                 node applies nothing meanwhile: send requests to another node, and restart this \
+                 one if the call does not end",
             ),
             Self::Removed => f.write_str("this node was removed from its group"),
         }
