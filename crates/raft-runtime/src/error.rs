@@ -57,6 +57,16 @@ pub enum WriteError {
     NoSession,
     /// The session has no answer for the command. The reason tells whether it was applied.
     Session(SessionError),
+    /// The command would not be read back from the log as it is. Not applied.
+    UnreadableCommand {
+        /// The cause and the remedy.
+        reason: String,
+    },
+    /// The command was applied, but its answer cannot be encoded or decoded.
+    UnreadableAnswer {
+        /// The cause and the remedy.
+        reason: String,
+    },
 }
 
 impl WriteError {
@@ -70,12 +80,14 @@ impl WriteError {
             | Self::Overloaded
             | Self::StorageFull
             | Self::NoSession
+            | Self::UnreadableCommand { .. }
             | Self::Stopped { accepted: false } => Outcome::NotApplied,
             Self::Dropped
             | Self::TimedOut { .. }
             | Self::NotAdmitted { .. }
             | Self::Stopped { accepted: true } => Outcome::Unknown,
             Self::Session(reason) => reason.outcome(),
+            Self::UnreadableAnswer { .. } => Outcome::Applied,
         }
     }
 }
@@ -113,6 +125,12 @@ impl fmt::Display for WriteError {
             ),
             Self::NoSession => f.write_str("not applied: the session ended"),
             Self::Session(reason) => reason.fmt(f),
+            Self::UnreadableCommand { reason } => {
+                write!(f, "not applied: the command could not be read again: {reason}")
+            }
+            Self::UnreadableAnswer { reason } => {
+                write!(f, "applied, but the answer cannot be read: {reason}")
+            }
         }
     }
 }
@@ -370,7 +388,7 @@ impl fmt::Display for StartError {
                 f,
                 "{difference}: this program cannot read the stored data. Add variants at the end \
                  of an enum, keep the old name of a renamed part with #[serde(rename)], and put a \
-                 changed type into a new variant"
+                 changed type into a new variant; another encoding needs a new group"
             ),
             Self::Refound(error) => error.fmt(f),
             Self::Transport(error) => {

@@ -51,7 +51,7 @@
 //! | a first program | [`State`], [`Replicated`], [`Raft`], [`Builder`], [`RaftConfig`] |
 //! | clients that retry | [`Session`] |
 //! | members | [`Raft::add_member`], [`cluster`] |
-//! | new releases | [`State::VERSION`], [`Raft::wait_for_version`], [`check_types`] |
+//! | new releases | [`Encoding`], [`State::VERSION`], [`Raft::wait_for_version`], [`check_types`] |
 //! | limits and other settings | [`Settings`], [`options`] |
 //! | the network and TLS | [`TcpTransport`], [`network`] |
 //! | the disk, backups and lost majorities | [`FileStorage`], [`persistence`] |
@@ -109,7 +109,7 @@ pub use self::node::builder::Builder;
 pub use self::settings::Settings;
 pub use self::subjects::*;
 #[cfg(feature = "serde")]
-pub use self::typed::{replicated::Replicated, state::State};
+pub use self::typed::{encoding::Encoding, replicated::Replicated, state::State};
 #[doc(no_inline)]
 pub use self::{
     application::*, cluster::*, earlier_names::*, errors::*, monitoring::*, network::*, options::*,

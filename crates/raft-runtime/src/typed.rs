@@ -2,6 +2,7 @@
 //! can read the data that it finds.
 
 pub(crate) mod compatibility;
+pub(crate) mod encoding;
 mod groups;
 pub(crate) mod replicated;
 pub(crate) mod schema;

@@ -1,18 +1,21 @@
 //! Compares the types of a program with those that data was written with: at the start of a node,
 //! and in the tests of an application.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::{fs, io};
 
 use raft_core::{EntryId, GroupId, History, Restored};
 use raft_storage::{FIRST, Storage};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
+use crate::lock::Mutex;
 use crate::typed::schema::Shape;
-use crate::typed::state::{State, decode, encode};
+use crate::typed::state::State;
 
 /// Compares the types of this program with the stored description of the types that the log and the
 /// snapshots were written with, and extends the description if necessary.
@@ -21,7 +24,7 @@ pub(crate) fn compare_types<S: State>(
     _group: GroupId,
     restored: &Restored,
 ) -> Result<(), StartError> {
-    let program = Shape::of::<S>();
+    let program = shape_with_warning::<S>();
     let stored = storage.types().map_err(StartError::Storage)?;
     // A description that cannot be decoded was written by a later version.
     let known = match stored.as_deref().map(decode::<Shape>) {
@@ -34,6 +37,17 @@ pub(crate) fn compare_types<S: State>(
         storage.set_types(&encode(&known)).map_err(StartError::Storage)?;
     }
     Ok(())
+}
+
+/// The types of a program. One that cannot be read only gets a warning, once for each type, because
+/// the program may never store a value of it.
+fn shape_with_warning<S: State>() -> Shape {
+    static WARNED: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
+    let (shape, unreadable) = Shape::of::<S>();
+    if let Some(text) = unreadable.filter(|text| WARNED.lock().insert(text.clone())) {
+        tracing::warn!("{text}");
+    }
+    shape
 }
 
 /// Returns the types of a group's stored data, or an error if the program cannot read them.
@@ -107,7 +121,7 @@ pub(crate) fn compare_group_types<S: State>(
     group: GroupId,
     restored: &Restored,
 ) -> Result<(), StartError> {
-    let program = Shape::of::<S>();
+    let program = shape_with_warning::<S>();
     // The backup with which a log begins was stored without its types.
     let is_backup = restored.snapshot.as_ref().is_some_and(|snapshot| {
         let since = snapshot.membership.history().map_or(FIRST, History::since);
@@ -130,7 +144,7 @@ pub(crate) fn record_group_types<S: State>(
     storage: &mut dyn Storage,
     groups: &[GroupId],
 ) -> Result<(), StartError> {
-    let program = Shape::of::<S>();
+    let (program, _) = Shape::of::<S>();
     GroupTypes::update(storage, |types| {
         for group in groups {
             if types.of(*group).is_none_or(|known| known.difference(&program).is_none()) {
@@ -145,6 +159,8 @@ pub(crate) fn record_group_types<S: State>(
 /// program can still read the data of the earlier one.
 ///
 /// Keep the file in your repository. It is created if it is missing, and extended by what is new.
+/// With [`Encoding::Named`](crate::Encoding::Named) it has only the encoding, because each value
+/// is checked when it is read.
 ///
 /// ```no_run
 /// # #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -163,7 +179,8 @@ pub(crate) fn record_group_types<S: State>(
 /// # Errors
 ///
 /// [`StartError::Types`] names the part that would be misread, as a node with such data does when
-/// it starts. [`StartError::System`] if the file cannot be read or written.
+/// it starts, or a part that the encoding cannot read. [`StartError::System`] if the file cannot
+/// be read or written.
 pub fn check_types<S: State>(file: impl AsRef<Path>) -> Result<(), StartError> {
     let file = file.as_ref();
     let failed = |error: io::Error| StartError::System(format!("{}: {error}", file.display()));
@@ -175,8 +192,8 @@ pub fn check_types<S: State>(file: impl AsRef<Path>) -> Result<(), StartError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Shape::default(),
         Err(error) => return Err(failed(error)),
     };
-    let program = Shape::of::<S>();
-    if let Some(difference) = known.difference(&program) {
+    let (program, unreadable) = Shape::of::<S>();
+    if let Some(difference) = unreadable.or_else(|| known.difference(&program)) {
         return Err(StartError::Types(difference));
     }
     if known.learn(&program) {
@@ -205,3 +222,12 @@ fn parse(text: &str) -> Option<Shape> {
 }
 
 const ENCODED: &str = "encoded ";
+
+fn encode(types: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(types).expect("a description has only texts, lists and maps")
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(value)
+}

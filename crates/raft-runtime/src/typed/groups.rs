@@ -11,7 +11,7 @@ use crate::host::replica::GroupBuilder;
 use crate::node::builder::Builder;
 use crate::typed::compatibility::{compare_group_types, record_group_types};
 use crate::typed::replicated::Replicated;
-use crate::typed::state::{State, TypedStateMachine, check_encoding};
+use crate::typed::state::{State, TypedStateMachine};
 
 impl Builder {
     /// Starts a node with many groups, and runs them as [`start_groups`](Self::start_groups) does.
@@ -38,7 +38,7 @@ impl GroupBuilder {
     /// Sets `state` as the state machine of the group. The initial state must be the same on every
     /// member. [`GroupHost::replicated`] gives the handle once the group runs.
     pub fn state<S: State>(mut self, state: S) -> Self {
-        self.refusal = check_encoding(&state).err();
+        self.refusal = TypedStateMachine::check_initial(&state).err();
         let state = TypedStateMachine::new(state);
         let shared = state.clone();
         self.compare_types = Some(compare_group_types::<S>);

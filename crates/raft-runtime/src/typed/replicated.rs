@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{SessionError, Term};
+use raft_core::Term;
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
@@ -13,7 +13,7 @@ use crate::handle::raft::{Consistency, Raft};
 use crate::handle::session::Session;
 use crate::node::builder::Builder;
 use crate::typed::compatibility::compare_types;
-use crate::typed::state::{State, TypedStateMachine, check_encoding, decode};
+use crate::typed::state::{State, TypedStateMachine};
 
 /// A handle on a [`State`] that is replicated to every node of a group. Cheap to clone.
 ///
@@ -73,7 +73,7 @@ impl Builder {
     /// program with an incompatible `S` or `S::Command`, or if `state` cannot be encoded.
     pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
         self.compare_types = Some(compare_types::<S>);
-        check_encoding(&state)?;
+        TypedStateMachine::check_initial(&state)?;
         let state = TypedStateMachine::new(state);
         let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;
         Ok(Replicated::new(raft, state))
@@ -95,13 +95,12 @@ impl<S: State> Replicated<S> {
     ///
     /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
     pub async fn propose(&self, command: S::Command) -> Result<S::Answer, WriteError> {
-        let command = TypedStateMachine::<S>::command(&command);
+        let command = TypedStateMachine::<S>::try_command(&command)?;
         for _ in 0..SESSIONS_TRIED_MAX {
             let session = self.session().await?;
             let answer = session.propose(command.clone()).await;
             if answer != Err(WriteError::NoSession) {
-                // An answer of another version of this program may not be decodable.
-                return decode(&answer?).ok_or(WriteError::Session(SessionError::AnswerGone));
+                return TypedStateMachine::<S>::answer(&answer?);
             }
             // The session was idle and has been evicted.
             self.session.lock().await.take_if(|last| last.client() == session.client());

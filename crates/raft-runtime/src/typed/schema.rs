@@ -15,6 +15,7 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::typed::encoding::{COMPACT_REMEDY, Encoding};
 use crate::typed::state::State;
 
 /// The kinds of all parts of a type, by path.
@@ -41,17 +42,24 @@ enum Kind {
 const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
 
 impl Shape {
-    /// The parts of a state and its commands.
-    pub(crate) fn of<S: State>() -> Self {
+    /// The parts of a state and its commands, and why one of them cannot be read. Named values
+    /// describe themselves, so they only have to differ from all compact ones.
+    pub(crate) fn of<S: State>() -> (Self, Option<String>) {
+        if S::ENCODING == Encoding::Named {
+            let kind = Kind::Value("in Encoding::Named".to_owned());
+            let part =
+                |name: &str| (name.into(), NamedKind { label: name.into(), kind: kind.clone() });
+            return (Self(["command", "state"].map(part).into()), None);
+        }
         let mut shape = Self::default();
-        shape.add::<S::Command>("command");
-        shape.add::<S>("state");
-        shape
+        let unreadable = [shape.add::<S::Command>("command"), shape.add::<S>("state")];
+        let first = unreadable.into_iter().flatten().next();
+        (shape, first.map(|label| format!("{label} needs field names; {COMPACT_REMEDY}")))
     }
 
-    /// Adds the parts of a type under this name.
-    pub(crate) fn add<T: DeserializeOwned>(&mut self, name: &str) {
-        tracer::record_parts::<T>(&mut self.0, name);
+    /// Adds the parts of a type under this name. Returns the first one that needs field names.
+    pub(crate) fn add<T: DeserializeOwned>(&mut self, name: &str) -> Option<String> {
+        tracer::record_parts::<T>(&mut self.0, name)
     }
 
     /// Removes the parts of a type.

@@ -1,9 +1,7 @@
 //! `State`, a state machine with typed commands, and `TypedStateMachine`, which implements
 //! `StateMachine` for it.
 //!
-//! * Commands, answers and snapshots are encoded with serde in the `postcard` format. It is compact
-//!   and has no field names: add variants only at the end of an enum, and never change a type that
-//!   is stored in a log.
+//! * A command is read back before it is proposed, and a snapshot before it replaces a log.
 //! * A command that cannot be decoded stops the node. If it were skipped, this node would diverge
 //!   from nodes that can decode it.
 
@@ -18,8 +16,9 @@ use raft_core::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::StartError;
+use crate::error::{StartError, WriteError};
 use crate::shared::input::panic_message;
+use crate::typed::encoding::{COMPACT_REMEDY, Encoding, Format};
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -73,6 +72,10 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// earlier version would stop at it.
     const VERSION: u32 = 0;
 
+    /// How commands and snapshots are stored. Choose [`Encoding::Named`] for a new program, unless
+    /// size and speed count more than the freedom of its types. It cannot be changed later.
+    const ENCODING: Encoding = Encoding::Compact;
+
     /// Applies a command and returns its answer. Return errors of the application as part of the
     /// answer.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
@@ -107,7 +110,12 @@ pub struct TypedStateMachine<S> {
 /// The term and index of the entry that began a split, and the first state of the new group.
 type Part<S> = (u64, u64, S);
 
+/// Precedes the reason in the place of an answer that cannot be encoded.
+const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
+
 impl<S: State> TypedStateMachine<S> {
+    const FORMAT: Format = Format { encoding: S::ENCODING, version: S::VERSION };
+
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
         Self { state: Arc::new(StateLock::new(state)), part: None }
@@ -123,8 +131,47 @@ impl<S: State> TypedStateMachine<S> {
     }
 
     /// Encodes a command for [`Raft::propose`](crate::Raft::propose).
+    ///
+    /// # Panics
+    ///
+    /// If [`try_command`](Self::try_command) fails.
     pub fn command(command: &S::Command) -> Bytes {
-        encode(command)
+        Self::try_command(command).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Encodes a command, and reads it back.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError::UnreadableCommand`] for a command that would stop every node.
+    pub fn try_command(command: &S::Command) -> Result<Bytes, WriteError> {
+        let bytes = Self::FORMAT.write_checked::<S::Command>(command);
+        bytes.map_err(|reason| WriteError::UnreadableCommand { reason })
+    }
+
+    /// Decodes the answer to a command.
+    pub(crate) fn answer(bytes: &[u8]) -> Result<S::Answer, WriteError> {
+        let answer = match bytes.strip_prefix(NO_ANSWER) {
+            Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
+            None if S::ENCODING == Encoding::Named => Self::FORMAT.read(bytes),
+            None => Self::FORMAT.read(bytes).map_err(|it| format!("{it}; {COMPACT_REMEDY}")),
+        };
+        answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
+    }
+
+    /// Refuses a state at the start whose first snapshot would fail. A compact state that cannot be
+    /// read passes, because programs of earlier versions run with one.
+    pub(crate) fn check_initial(state: &S) -> Result<(), StartError> {
+        let checked = match S::ENCODING {
+            Encoding::Compact => Self::FORMAT.write(state).map(drop),
+            Encoding::Named => Self::FORMAT.write_checked::<S>(state).map(drop),
+        };
+        checked.map_err(|it| StartError::Snapshot(format!("the state cannot be encoded: {it}")))
+    }
+
+    /// Encodes a value that is not stored.
+    fn show(value: &impl Serialize) -> Bytes {
+        Self::FORMAT.write(value).expect("the type can be written by serde").into()
     }
 
     /// Waits for the command that is being applied, then locks the state for reading. `None` if a
@@ -145,39 +192,56 @@ impl<S: State> TypedStateMachine<S> {
 
 impl<S: State> StateMachine for TypedStateMachine<S> {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
-        let command = decode(command).ok_or_else(|| {
+        let command = Self::FORMAT.read(command).map_err(|reason| {
             let bytes = command.len();
             FatalError::new(format!(
                 "entry {id}: cannot decode its {bytes} bytes as a command; a later version of this \
-                 program may have written it"
+                 program may have written it: {reason}"
             ))
         })?;
-        Ok(encode(&self.state.change(|state| state.apply(command))))
+        let answer = self.state.change(|state| state.apply(command));
+        let answer = match S::ENCODING {
+            // A compact answer that is whole fails at its caller, or is right.
+            Encoding::Compact => Self::FORMAT.write_whole(&answer).map(Bytes::from),
+            Encoding::Named => Self::FORMAT.write_checked::<S::Answer>(answer),
+        };
+        Ok(answer.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into()))
     }
 
     fn query(&self, _query: &[u8]) -> Bytes {
-        encode(&*self.whole())
+        Self::show(&*self.whole())
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
         let (state, part) = (self.whole().clone(), self.part.clone());
-        Ok(Box::new(Frozen(Some(move || with_part(&state, part.as_deref())))))
+        Ok(Box::new(Frozen(Some(move || {
+            let state = Self::FORMAT.write_checked::<S>(state)?;
+            let part = part.map(|part| Self::FORMAT.write_checked::<Part<S>>(&*part));
+            Ok(with_part(state, part.transpose()?))
+        }))))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         let bytes = snapshot.read_all()?;
-        let malformed = || SnapshotError::malformed("expected the state as this program writes it");
-        let (state, rest) = postcard::take_from_bytes(&bytes).map_err(|_| malformed())?;
+        let malformed = |reason: String| {
+            SnapshotError::Malformed(format!(
+                "expected the state as this program writes it: {reason}"
+            ))
+        };
+        let mut rest = &bytes[..];
+        let state = Self::FORMAT.take(&mut rest).map_err(malformed)?;
         self.part = match rest.strip_prefix(PART) {
             None if rest.is_empty() => None,
-            part => Some(Arc::new(part.and_then(decode).ok_or_else(malformed)?)),
+            None => return Err(malformed(format!("{} bytes are left", rest.len()))),
+            Some(part) => Some(Arc::new(Self::FORMAT.read(part).map_err(malformed)?)),
         };
         self.state.replace(state);
         Ok(())
     }
 
     fn digest(&self) -> Option<u64> {
-        Some(Checksum::of(&with_part(&*self.whole(), self.part.as_deref())).get().into())
+        let (state, part) = (Self::show(&*self.whole()), self.part.as_deref().map(Self::show));
+        Some(Checksum::of(&with_part(state, part)).get().into())
     }
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
@@ -189,7 +253,8 @@ impl<S: State> Splittable for TypedStateMachine<S> {
     fn check_split(&self, new: GroupId, at: &[u8]) -> Result<(), String> {
         let mut state = self.whole().clone();
         // A panic harms only the clone, so it need not stop the group.
-        catch_unwind(AssertUnwindSafe(|| state.split_group(new, at).map(drop)))
+        let split = || Self::FORMAT.write_checked::<S>(state.split_group(new, at)?).map(drop);
+        catch_unwind(AssertUnwindSafe(split))
             .unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_message(&*panic))))
     }
 
@@ -211,7 +276,9 @@ impl<S: State> Splittable for TypedStateMachine<S> {
     fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError> {
         let is_meant = |it: &Arc<Part<S>>| EntryId::new(Term::new(it.0), Index::new(it.1)) == id;
         let part = self.part.clone().filter(is_meant);
-        Ok(part.map(|part| Box::new(Frozen(Some(move || encode(&part.2)))) as _))
+        let frozen =
+            |it: Arc<Part<S>>| Frozen(Some(move || Self::FORMAT.write_checked::<S>(&it.2)));
+        Ok(part.map(|part| Box::new(frozen(part)) as _))
     }
 
     fn end_split(&mut self) -> Result<(), FatalError> {
@@ -225,8 +292,8 @@ impl<S: State> Splittable for TypedStateMachine<S> {
 const PART: &[u8] = b"\xffpart";
 
 /// The bytes of a snapshot.
-fn with_part<S: State>(state: &S, part: Option<&Part<S>>) -> Bytes {
-    part.map_or_else(|| encode(state), |part| [&encode(state), PART, &encode(part)].concat().into())
+fn with_part(state: Bytes, part: Option<Bytes>) -> Bytes {
+    part.map(|part| [&state, PART, &part].concat().into()).unwrap_or(state)
 }
 
 impl<S: State> StateMachineCodec for TypedStateMachine<S> {
@@ -235,19 +302,19 @@ impl<S: State> StateMachineCodec for TypedStateMachine<S> {
     type State = S;
 
     fn encode_command(command: &S::Command) -> Bytes {
-        encode(command)
+        Self::command(command)
     }
 
     fn decode_command(bytes: &[u8]) -> Option<S::Command> {
-        decode(bytes)
+        Self::FORMAT.read(bytes).ok()
     }
 
     fn decode_answer(bytes: &[u8]) -> Option<S::Answer> {
-        decode(bytes)
+        Self::answer(bytes).ok()
     }
 
     fn decode_state(bytes: &[u8]) -> Option<S> {
-        decode(bytes)
+        Self::FORMAT.read(bytes).ok()
     }
 
     fn look_at_state<T>(&self, look: impl FnOnce(&S) -> T) -> T {
@@ -258,32 +325,10 @@ impl<S: State> StateMachineCodec for TypedStateMachine<S> {
 /// Encodes a cloned state when the snapshot is read.
 struct Frozen<F>(Option<F>);
 
-impl<F: FnOnce() -> Bytes + Send> SnapshotSource for Frozen<F> {
+impl<F: FnOnce() -> Result<Bytes, String> + Send> SnapshotSource for Frozen<F> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        Ok(self.0.take().map(|encode| encode()))
+        let unreadable = |reason| format!("the state could not be read again: {reason}");
+        let bytes = self.0.take().map(|encode| encode()).transpose();
+        bytes.map_err(|reason| SnapshotError::Malformed(unreadable(reason)))
     }
-}
-
-/// Refuses a state at the start whose first snapshot would fail.
-pub(crate) fn check_encoding(state: &impl Serialize) -> Result<(), StartError> {
-    let size = postcard::serialize_with_flavor(state, postcard::ser_flavors::Size::default());
-    size.map(drop).map_err(|error| {
-        StartError::Snapshot(format!(
-            "the state cannot be encoded ({error}); remove attributes such as #[serde(flatten)], \
-             which need a format with field names"
-        ))
-    })
-}
-
-/// # Panics
-///
-/// If serialization fails, as with `#[serde(flatten)]` or a hand-written `Serialize`.
-pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(value).expect("the type can be written by serde").into()
-}
-
-/// `None` if the bytes are not exactly one encoded value of this type.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(value)
 }

@@ -26,11 +26,11 @@ const ALL_PARTS_MAX: usize = 200_000;
 /// Maximum nesting, for recursive types.
 const DEPTH_MAX: usize = 64;
 
-/// Records the parts of a type under this name.
+/// Records the parts of a type under this name. Returns the first one that needs field names.
 pub(super) fn record_parts<T: DeserializeOwned>(
     kinds: &mut BTreeMap<String, NamedKind>,
     name: &str,
-) {
+) -> Option<String> {
     let mut notes = Notes { kinds: std::mem::take(kinds), ..Notes::default() };
     for _ in 0..VALUES_MAX {
         notes.all_parts += std::mem::take(&mut notes.parts);
@@ -48,6 +48,7 @@ pub(super) fn record_parts<T: DeserializeOwned>(
         }
     }
     *kinds = notes.kinds;
+    notes.needs_names
 }
 
 #[derive(Default)]
@@ -57,6 +58,7 @@ struct Notes {
     visits: BTreeMap<String, (usize, usize)>,
     parts: usize,
     all_parts: usize,
+    needs_names: Option<String>,
 }
 
 #[derive(Clone)]
@@ -290,6 +292,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
     serde::forward_to_deserialize_any! { identifier ignored_any }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unreadable> {
+        self.notes.needs_names.get_or_insert(self.location.label);
         Err(Unreadable)
     }
 

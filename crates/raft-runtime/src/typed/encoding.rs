@@ -1,0 +1,152 @@
+//! The two encodings of commands, answers and states, and the checks that nothing is stored which
+//! cannot be read again.
+//!
+//! A named value is the byte 0xc1, which MessagePack never uses, and then three values in that
+//! format: the version of the program, the fingerprint, and the value itself.
+
+mod fingerprint;
+mod loss;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
+
+use self::fingerprint::fingerprint;
+
+/// How the commands, answers and snapshots of a [`State`](crate::State) are stored. A group keeps
+/// its encoding for life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// Without field names, in the format of `postcard`: the smallest and fastest. It cannot store
+    /// `skip_serializing_if`, `flatten`, `tag`, `untagged` or JSON values, and a new field needs a
+    /// new variant.
+    Compact,
+    /// With field names, in MessagePack. It stores the types that work with JSON, and maps with any
+    /// keys. A field with a default can be added later.
+    Named,
+}
+
+const NAMED: u8 = 0xc1;
+
+/// What makes a type fit for the compact encoding.
+pub(super) const COMPACT_REMEDY: &str = "Encoding::Compact cannot store skip_serializing_if, \
+    flatten, tag, untagged or JSON values: remove them, or use Encoding::Named";
+
+const CHANGED: &str = "it reads back as another value, as Some(None), Some(Value::Null) and an \
+    untagged variant that an earlier one matches do: use an enum with a variant for each case";
+
+/// The encoding of a program, and its version.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Format {
+    pub(super) encoding: Encoding,
+    pub(super) version: u32,
+}
+
+impl Format {
+    /// Encodes a value that is not stored, or is known to be readable.
+    pub(super) fn write(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
+        if self.encoding == Encoding::Compact {
+            return postcard::to_allocvec(value).map_err(|it| format!("{it}; {COMPACT_REMEDY}"));
+        }
+        let mut bytes = Vec::with_capacity(128);
+        bytes.push(NAMED);
+        write_named(&mut bytes, &self.version)?;
+        write_named(&mut bytes, &fingerprint(value, Encoding::Named)?)?;
+        write_named(&mut bytes, value).map(|()| bytes)
+    }
+
+    /// Encodes a value, unless it is plain that the bytes would not have all of it.
+    pub(super) fn write_whole(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
+        if self.encoding == Encoding::Compact {
+            fingerprint(value, self.encoding).map_err(|it| format!("{it}; {COMPACT_REMEDY}"))?;
+        }
+        self.write(value)
+    }
+
+    /// Encodes a value, and reads it back. A large value is dropped before its copy is made.
+    pub(super) fn write_checked<T: Serialize + DeserializeOwned>(
+        self,
+        value: impl Serialize,
+    ) -> Result<Bytes, String> {
+        let bytes = self.write_whole(&value)?;
+        drop(value);
+        if self.encoding == Encoding::Compact {
+            self.read::<T>(&bytes).map_err(|it| format!("{it}; {COMPACT_REMEDY}"))?;
+        } else if !Named::<T>::take(&mut &bytes[..])?.is_same {
+            return Err(CHANGED.to_owned());
+        }
+        Ok(bytes.into())
+    }
+
+    /// Decodes exactly one value.
+    pub(super) fn read<T: Serialize + DeserializeOwned>(
+        self,
+        mut bytes: &[u8],
+    ) -> Result<T, String> {
+        let value = self.take(&mut bytes)?;
+        bytes.is_empty().then_some(value).ok_or_else(|| format!("{} bytes are left", bytes.len()))
+    }
+
+    /// Decodes the value with which the bytes begin, and leaves the rest.
+    pub(super) fn take<T: Serialize + DeserializeOwned>(
+        self,
+        bytes: &mut &[u8],
+    ) -> Result<T, String> {
+        if self.encoding == Encoding::Compact {
+            let (value, rest) = postcard::take_from_bytes(bytes).map_err(|it| it.to_string())?;
+            *bytes = rest;
+            return Ok(value);
+        }
+        let Named { version, value, is_same, stored } = Named::<T>::take(bytes)?;
+        // A later program may drop a field on purpose. An earlier one would differ from its peers.
+        if !is_same && version >= self.version {
+            let mut again = Vec::new();
+            write_named(&mut again, &value)?;
+            if loss::lacks(&again, stored)? {
+                return Err(format!(
+                    "version {version} has stored a value of which this program, of version {}, \
+                     would drop a part: run that version, or raise State::VERSION if a field was \
+                     removed or renamed on purpose",
+                    self.version
+                ));
+            }
+        }
+        Ok(value)
+    }
+}
+
+/// A value that was read with field names.
+struct Named<'a, T> {
+    version: u32,
+    value: T,
+    /// Whether it has the fingerprint that its writer has seen.
+    is_same: bool,
+    /// The bytes of the value alone.
+    stored: &'a [u8],
+}
+
+impl<'a, T: Serialize + DeserializeOwned> Named<'a, T> {
+    fn take(bytes: &mut &'a [u8]) -> Result<Self, String> {
+        *bytes = bytes.strip_prefix(&[NAMED]).ok_or("it was not stored with Encoding::Named")?;
+        let failed = |error: rmp_serde::decode::Error| error.to_string();
+        let mut header = rmp_serde::Deserializer::new(&mut *bytes);
+        let version = u32::deserialize(&mut header).map_err(failed)?;
+        let written = u64::deserialize(&mut header).map_err(failed)?;
+        let all = *bytes;
+        let mut reader = rmp_serde::Deserializer::new(&mut *bytes).with_human_readable();
+        let value = T::deserialize(&mut reader).map_err(failed)?;
+        let is_same = fingerprint(&value, Encoding::Named) == Ok(written);
+        Ok(Self { version, value, is_same, stored: &all[..all.len() - bytes.len()] })
+    }
+}
+
+/// Addresses and ids get their form for people, because serde reads that one inside of `flatten`,
+/// `tag` and `untagged`, whatever the format says.
+fn write_named(bytes: &mut Vec<u8>, value: &impl Serialize) -> Result<(), String> {
+    let mut writer = rmp_serde::Serializer::new(bytes).with_struct_map().with_human_readable();
+    value.serialize(&mut writer).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

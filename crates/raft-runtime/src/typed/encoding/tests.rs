@@ -1,0 +1,95 @@
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::*;
+
+const fn named(version: u32) -> Format {
+    Format { encoding: Encoding::Named, version }
+}
+
+const COMPACT: Format = Format { encoding: Encoding::Compact, version: 0 };
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct First {
+    name: String,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Second {
+    count: u64,
+    name: String,
+    phone: Option<String>,
+    is_new: bool,
+    marks: BTreeMap<(u8, u8), Vec<i8>>,
+}
+
+fn ada() -> Second {
+    Second { name: "Ada".into(), ..Second::default() }
+}
+
+/// Programs store these bytes, so they must not change.
+#[test]
+fn a_named_value_has_a_version_a_fingerprint_and_field_names() {
+    let bytes = named(3).write(&First { name: "Ada".into() }).unwrap();
+    assert_eq!((&bytes[..3], &bytes[11..]), (&b"\xc1\x03\xcf"[..], &b"\x81\xa4name\xa3Ada"[..]));
+}
+
+#[test]
+fn a_new_field_is_read_in_both_directions_until_it_is_used() {
+    let first = First { name: "Ada".into() };
+    for version in [1, 2] {
+        assert_eq!(named(version).read(&named(1).write(&first).unwrap()), Ok(ada()));
+        assert_eq!(named(1).read(&named(version).write(&ada()).unwrap()).as_ref(), Ok(&first));
+        for used in [
+            Second { count: 1, ..ada() },
+            Second { phone: Some("Ada".into()), ..ada() },
+            Second { is_new: true, ..ada() },
+            Second { marks: [((1, 2), vec![-1])].into(), ..ada() },
+        ] {
+            let bytes = named(version).write(&used).unwrap();
+            assert!(named(1).read::<First>(&bytes).unwrap_err().contains("would drop a part"));
+            assert_eq!(named(3).read(&bytes).as_ref(), Ok(&first), "a later version may drop it");
+        }
+    }
+}
+
+#[test]
+fn neither_encoding_reads_the_other() {
+    let error = named(0).read::<Second>(&COMPACT.write(&ada()).unwrap()).unwrap_err();
+    assert_eq!(error, "it was not stored with Encoding::Named");
+    assert!(COMPACT.read::<Second>(&named(0).write(&ada()).unwrap()).is_err());
+}
+
+#[test]
+fn a_skipped_field_is_refused_although_the_bytes_would_decode() {
+    #[derive(Serialize, Deserialize)]
+    struct Shifted {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        first: Option<u8>,
+        rest: Vec<u8>,
+    }
+    let value = Shifted { first: None, rest: vec![0] };
+    let bytes = COMPACT.write(&(&value, 0_u8)).unwrap();
+    assert_eq!(COMPACT.read::<Shifted>(&bytes).unwrap().first, Some(0));
+    let error = COMPACT.write_checked::<Shifted>(&value).unwrap_err();
+    assert!(error.starts_with("its field `first` is skipped") && error.contains("Named"));
+    assert!(named(0).write_checked::<Shifted>(&value).is_ok());
+}
+
+#[test]
+fn a_named_value_that_would_change_or_overflow_the_stack_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    enum List {
+        End,
+        More(Box<Self>),
+    }
+    let check = |value: Option<Option<u8>>| named(0).write_checked::<Option<Option<u8>>>(value);
+    assert!(check(None).is_ok() && check(Some(Some(0))).is_ok());
+    assert_eq!(check(Some(None)), Err(CHANGED.to_owned()));
+    let list = |len| (0..len).fold(List::End, |rest, _| List::More(Box::new(rest)));
+    assert!(named(0).write_checked::<List>(list(256)).is_ok());
+    assert!(named(0).write_checked::<List>(list(257)).unwrap_err().contains("256 levels"));
+    assert!(COMPACT.write_checked::<List>(list(257)).is_ok());
+}
