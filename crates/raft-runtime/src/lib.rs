@@ -59,10 +59,11 @@
 //! | many groups on a node | [`GroupHost`] |
 //! | a transport or a storage of your own | [`port`] |
 //!
-//! A node has three threads. The *host* thread runs the Raft core and the network between nodes, on
+//! A node has four threads. The *host* thread runs the Raft core and the network between nodes, on
 //! its own tokio runtime; the *disk* thread writes and syncs the log; the *snapshot* thread writes
 //! snapshots and starts to fetch those of peers. Slow commands of state machines run on *apply*
 //! threads, which start when they are needed, as does the thread that frees large deleted files.
+//! What a state machine spawns there runs on the *tasks* thread, until the node stops.
 
 #[cfg(raft_mutants)]
 compile_error!("`--cfg raft_mutants` compiles known bugs in: use it for raft-sim only");

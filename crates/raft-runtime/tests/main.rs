@@ -5,6 +5,7 @@
 mod broken_link;
 mod cluster;
 mod durable;
+mod encodings;
 mod events;
 mod full_disk;
 mod groups;
@@ -16,6 +17,7 @@ mod membership;
 mod sessions;
 mod snapshots;
 mod stalled_disk;
+mod state_machines;
 mod typed;
 
 use raft_runtime::{NodeId, Raft, TransferError, TransferRefusal};

@@ -12,6 +12,7 @@
 //!
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
 
+mod position;
 mod split;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,8 @@ pub struct Applier {
     reached: EntryId,
     /// The last entry that the state machine held when this process began.
     held: EntryId,
+    /// Whether the log lacked that entry then.
+    is_unconfirmed: bool,
     /// The sessions as of `reached`.
     sessions: SessionTable,
     /// The entry that brought the membership as of `reached`.
@@ -77,6 +80,7 @@ impl Applier {
             machine: Box::new(machine),
             reached: EntryId::ZERO,
             held,
+            is_unconfirmed: false,
             sessions: SessionTable::default(),
             members_at: EntryId::ZERO,
             splits: Splits::default(),
@@ -202,6 +206,7 @@ impl Applier {
         source: &mut dyn SnapshotSource,
     ) -> Result<(Applied, Vec<Answer>), FatalError> {
         if restore.snapshot().last_included.index > self.reached.index {
+            self.compare_entry(restore.snapshot().last_included, false)?;
             self.load_snapshot(restore.snapshot(), source)?;
         }
         let mut answers = Vec::new();
@@ -253,6 +258,7 @@ impl Applier {
             let (mut id, mut bytes) = (entry.id, Ok(Bytes::new()));
             if id.index > self.reached.index {
                 assert!(id.index == self.reached.index.next(), "entries are applied without gaps");
+                self.compare_entry(id, ticket.is_some())?;
                 let awaited = if ticket.is_some() { Awaited::Yes } else { Awaited::No };
                 Execution { id, answer: bytes } = self.execute(entry, awaited)?;
                 self.reached = entry.id;
@@ -347,7 +353,7 @@ impl Applier {
 
     /// Answers a read, now or once `index` is applied.
     pub fn read(&mut self, index: Index, ticket: Ticket, query: Query) -> Option<Answer> {
-        if index > self.applied().index {
+        if index > self.applied().index || self.unconfirmed().is_some() {
             self.waiting.entry(index).or_default().push((ticket, query));
             return None;
         }
@@ -356,7 +362,8 @@ impl Applier {
 
     fn answer_reads(&mut self, answers: &mut Vec<Answer>) {
         let applied = self.applied().index;
-        while let Some(first) = self.waiting.first_entry()
+        while self.unconfirmed().is_none()
+            && let Some(first) = self.waiting.first_entry()
             && *first.key() <= applied
         {
             for (ticket, query) in first.remove() {

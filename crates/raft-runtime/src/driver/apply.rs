@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) enum Job {
     /// which members write theirs.
     Capture(Capture, u32),
     Inspect(Inspect),
+    /// Stop if the state has entries beyond this read index.
+    CompareReadIndex(Index),
     /// `fresh_at`: for bounded reads, a time at which `index` was known to be up to date.
     Read {
         index: Index,
@@ -73,6 +75,8 @@ struct PoolQueue {
     /// itself.
     pending: AtomicUsize,
     worker: Mutex<Worker>,
+    /// When the present job began, in nanoseconds; zero if there is none that should be short.
+    busy_since: AtomicU64,
 }
 
 /// The main loop applies quick entries itself if they take at most this long, estimated from
@@ -106,7 +110,8 @@ impl Application {
             has_failed: false,
         };
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
-        let queue = Arc::new(PoolQueue { jobs, pending, worker: Mutex::new(worker) });
+        let (worker, busy_since) = (Mutex::new(worker), AtomicU64::new(0));
+        let queue = Arc::new(PoolQueue { jobs, pending, worker, busy_since });
         Self { group: id, span, queue, manager, pool }
     }
 
@@ -127,6 +132,12 @@ impl Application {
             let span = self.span.clone();
             self.pool.run(move || span.in_scope(|| queue.run()));
         }
+    }
+
+    /// When the job began that the state machine works on, unless it loads a snapshot.
+    pub(crate) fn busy_since(&self) -> Option<Time> {
+        let nanos = self.queue.busy_since.load(Ordering::Relaxed);
+        (nanos > 0).then(|| Time::from_nanos(nanos))
     }
 
     /// Opens the snapshot immediately: until it is restored, newer ones may replace it, and only an
@@ -164,7 +175,13 @@ impl PoolQueue {
                 drop(self);
                 return drop(ended);
             }
-            self.worker.lock().run_guarded(job);
+            let mut worker = self.worker.lock();
+            if !matches!(job, Job::Restore(..)) {
+                self.busy_since.store(worker.clock.now().as_nanos(), Ordering::Relaxed);
+            }
+            worker.run_guarded(job);
+            self.busy_since.store(0, Ordering::Relaxed);
+            drop(worker);
             if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
                 return;
             }
@@ -200,6 +217,7 @@ impl Worker {
                 Duration::from_nanos(took) <= QUICK_MAX && self.applier.is_quick(apply)
             }
             Job::Read { query, .. } => *query == Query::Barrier,
+            Job::CompareReadIndex(_) => true,
             Job::Restore(..) | Job::Capture(..) | Job::Inspect(_) | Job::Stop(_) => false,
         }
     }
@@ -285,6 +303,7 @@ impl Worker {
                 let answer = self.applier.read(index, ticket, query);
                 self.answer(answer.into_iter().collect());
             }
+            Job::CompareReadIndex(index) => self.applier.compare_read_index(index)?,
             Job::Stop(_) => {}
         }
         for new in self.applier.take_new_groups() {

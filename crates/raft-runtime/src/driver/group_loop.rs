@@ -12,6 +12,7 @@ mod pause;
 mod publish;
 mod snapshots;
 mod spacing;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -30,12 +31,12 @@ use raft_core::{
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_storage::FIRST;
 use raft_storage::Query;
-use tokio::sync::watch;
 use tracing::Instrument as _;
 
 pub(crate) use self::log_growth::LogGrowth;
 use self::pause::{Pause, brings_entries};
 pub(crate) use self::spacing::Spacing;
+pub(crate) use self::watch::Watch;
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
 use crate::driver::disk_thread::GroupDisk;
@@ -67,7 +68,7 @@ pub(crate) struct GroupLoop {
     pub(crate) stages: Stages,
     /// Pending reads, by ticket of the core. Reads that arrived together share one.
     pub(crate) reads: BTreeMap<Ticket, Vec<Reader>>,
-    pub(crate) status: watch::Sender<Status>,
+    pub(crate) status: tokio::sync::watch::Sender<Status>,
     pub(crate) status_at: Time,
     /// Callers that wait for a leadership transfer, with its target.
     pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
@@ -90,6 +91,7 @@ pub(crate) struct GroupLoop {
     pub(crate) log_growth: Option<LogGrowth>,
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
+    pub(crate) watch: Watch,
     /// The message of the panic that stopped the node.
     pub(crate) panic: Option<String>,
     /// Keeps the state of the handles alive, so that requests of other nodes are still served after
@@ -244,7 +246,9 @@ impl GroupLoop {
         now: Time,
         Proposal { payload, ticket, requested_at, leader_term }: Proposal,
     ) {
-        let refused = if self.is_paused() {
+        let refused = if self.node.seems_removed() {
+            Some(Refusal::Stopped { accepted: false })
+        } else if self.is_paused() {
             Some(Refusal::Overloaded)
         } else if leader_term.is_none_or(|term| self.leads_in(term)) {
             self.node.propose(now, payload, ticket).err().map(refusal)
@@ -300,6 +304,7 @@ impl GroupLoop {
                 }
             }
             Input::Captured(captured) => self.node.handle_captured(now, *captured),
+            Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
             Input::Fetched(fetched) => {
                 self.node.handle_fetched(now, *fetched);
                 // An installed snapshot may leave nothing to capture for the callers that wait.
@@ -385,6 +390,10 @@ impl GroupLoop {
             readers = later;
             let same_mode: Vec<(ReadMode, Reader)> = same_mode;
             let together = same_mode.into_iter().map(|(_, reader)| reader).collect();
+            if self.node.seems_removed() {
+                self.refuse_reads(together, &Refusal::Stopped { accepted: false });
+                continue;
+            }
             let ticket = self.shared.tickets.draw();
             match self.node.read(now, consistency, ticket) {
                 Ok(()) => {
@@ -446,12 +455,17 @@ impl GroupLoop {
             ReadError::LeaseDisabled => Refusal::LeaseDisabled,
             ReadError::LeaderChanged | _ => Refusal::TryAgain,
         };
+        self.refuse_reads(readers, &refusal);
+    }
+
+    fn refuse_reads(&self, readers: Vec<Reader>, refusal: &Refusal) {
         let ended = readers.into_iter().map(|reader| (reader.ticket, Err(refusal.clone())));
         self.shared.tickets.close(ended);
     }
 
     /// Executes the output of the core, as far as the receiving threads are ready.
     fn pull(&mut self) {
+        self.confirm_state();
         self.stages.observe(&self.node, self.clock);
         let messages = self.node.take_messages();
         let last = stages::last_sent(&messages);
@@ -500,7 +514,8 @@ impl GroupLoop {
         if !ended.is_empty() {
             self.shared.tickets.close(ended);
         }
-        self.publish(changed);
+        let is_removal_new = self.note_removal();
+        self.publish(changed || is_removal_new);
     }
 
     fn send(&mut self, messages: Vec<Message>) {
@@ -585,12 +600,14 @@ impl GroupLoop {
             Notice::DiskStalled => tracing::error!("{DISK_STALLED}"),
             Notice::SnapshotTaken { snapshot } => {
                 tracing::info!(upto = %snapshot.last_included, "snapshot taken");
+                self.watch.unreadable = None;
                 self.end_snapshots(&Ok(snapshot));
             }
             Notice::SnapshotFailed => {
                 tracing::warn!("cannot take a snapshot; it will be retried");
-                let reason = "cannot take a snapshot; see the log of this node".into();
-                self.end_snapshots(&Err(SnapshotError::Io(reason)));
+                let other = SnapshotError::io("cannot take a snapshot; see the log of this node");
+                let error = self.watch.unreadable.clone().map_or(other, SnapshotError::Malformed);
+                self.end_snapshots(&Err(error));
             }
             Notice::PeerRefused { peer, reason } => self.log_refused_peer(peer, reason),
             Notice::Violation(violation) => log_violation(violation),
@@ -605,7 +622,8 @@ impl GroupLoop {
         ended: &mut Vec<(Ticket, RequestResult)>,
     ) {
         let fresh_at = (!age.is_zero()).then(|| self.clock.now().before(age));
-        let applied = self.shared.applied();
+        self.note_read_index(index);
+        let (index, applied) = (index.max(self.shared.readable_from), self.shared.applied());
         for Reader { ticket, query } in self.reads.remove(&ticket).unwrap_or_default() {
             if query == Query::Barrier && applied >= index {
                 ended.push((ticket, Ok(Response { age, ..Response::default() })));

@@ -2,6 +2,8 @@
 //!
 //! Only [`THREADS`] jobs run at a time, so that thousands of groups do not start a thread each. If
 //! none of them ends while others wait, as when state machines hang, the pool grows.
+//!
+//! Tasks that this code spawns run on one more thread, where they cannot delay heartbeats.
 
 use std::io;
 use std::pin::pin;
@@ -10,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::driver::executor::Executor;
@@ -19,6 +21,9 @@ use crate::driver::executor::Executor;
 const THREADS: usize = 64;
 
 const THREADS_MAX: usize = 4096;
+
+/// As large as that of a main thread, which may have tried to decode a deeply nested command.
+const STACK_BYTES: usize = 8 << 20;
 
 /// The pool grows when no job has ended for this long.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -31,6 +36,9 @@ struct Threads {
     runtime: Executor,
     /// The runtime of the node, on which jobs wait for a thread.
     host: Handle,
+    /// The runtime for the tasks that jobs spawn, and the signal that ends them.
+    tasks: Handle,
+    stop: Arc<Notify>,
     free: Arc<Semaphore>,
     /// Counts the jobs that have ended, and the times that the pool has grown.
     progress: Arc<AtomicU64>,
@@ -39,10 +47,25 @@ struct Threads {
 impl Pool {
     pub(crate) fn new(host: Handle) -> io::Result<Self> {
         let mut runtime = Builder::new_current_thread();
-        runtime.thread_name("raft-apply").max_blocking_threads(THREADS_MAX);
+        runtime
+            .thread_name("raft-apply")
+            .max_blocking_threads(THREADS_MAX)
+            .thread_stack_size(STACK_BYTES);
         let runtime = Executor::own(runtime.build()?);
         let free = Arc::new(Semaphore::new(THREADS));
-        Ok(Self(Arc::new(Threads { runtime, host, free, progress: Arc::default() })))
+        let (driver, stop) = (
+            Executor::own(Builder::new_current_thread().enable_all().build()?),
+            Arc::new(Notify::new()),
+        );
+        let (tasks, stopped) = (driver.handle().clone(), Arc::clone(&stop));
+        let thread = std::thread::Builder::new().name("raft-tasks".into());
+        thread.spawn(move || driver.block_on(stopped.notified()))?;
+        Ok(Self(Arc::new(Threads { runtime, host, tasks, stop, free, progress: Arc::default() })))
+    }
+
+    /// Cancels the tasks that jobs have spawned, which may hold handles of the node.
+    pub(crate) fn stop_tasks(&self) {
+        self.0.stop.notify_one();
     }
 
     /// Runs a job as soon as a thread is free.
@@ -55,10 +78,17 @@ impl Pool {
     }
 }
 
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.stop.notify_one();
+    }
+}
+
 impl Threads {
     fn run_on(&self, thread: OwnedSemaphorePermit, job: impl FnOnce() + Send + 'static) {
-        let progress = Arc::clone(&self.progress);
+        let (progress, tasks) = (Arc::clone(&self.progress), self.tasks.clone());
         self.runtime.handle().spawn_blocking(move || {
+            let _entered = tasks.enter();
             job();
             progress.fetch_add(1, Ordering::Relaxed);
             drop(thread);

@@ -247,6 +247,9 @@ impl Worker {
             Err(_) if self.is_stopping.load(Ordering::Relaxed) => return,
             Err(error) => {
                 tracing::error!(%error, upto = %capture.last_included(), "cannot take a snapshot");
+                if let SnapshotError::Malformed(reason) = error {
+                    to.inputs.push(Input::Unreadable(reason));
+                }
                 capture.into_failed()
             }
         };

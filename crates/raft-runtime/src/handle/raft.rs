@@ -15,7 +15,7 @@ use raft_core::{
 use raft_storage::Applier;
 use raft_storage::Query;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::driver::running::Running;
 use crate::error::{Halted, ReadError, WriteError};
@@ -44,7 +44,7 @@ pub enum Consistency {
         age_max: Duration,
     },
     /// Reads the local state as it is. It can be arbitrarily old if this node is partitioned, and
-    /// begins with the last snapshot after a restart.
+    /// begins with the last snapshot after a restart. A node that joins waits for its first state.
     Stale,
 }
 
@@ -159,10 +159,22 @@ impl Raft {
     ///
     /// [`ReadError`]; the call can be retried.
     pub async fn barrier(&self, consistency: Consistency) -> Result<Index, ReadError> {
-        if consistency != Consistency::Stale {
+        if consistency == Consistency::Stale {
+            self.await_readable().await?;
+        } else {
             self.read_with(consistency, Query::Barrier).await?;
         }
         Ok(self.applied_index())
+    }
+
+    /// Waits, within the time limit, until the local state is one that the group has had.
+    async fn await_readable(&self) -> Result<(), ReadError> {
+        let from = self.node.shared.readable_from;
+        if self.applied_index() >= from {
+            return Ok(());
+        }
+        let waited = timeout_at(self.deadline(), self.wait_applied(from)).await;
+        waited.unwrap_or(Err(ReadError::TimedOut { after: self.operation_timeout }))
     }
 
     /// Calls `look` between two entries, with the id of the last applied entry. For applications
@@ -220,6 +232,9 @@ impl Raft {
     ) -> Result<Response, ReadError> {
         let deadline = self.deadline();
         let timed_out = ReadError::TimedOut { after: self.operation_timeout };
+        if consistency == Consistency::Stale {
+            self.await_readable().await?;
+        }
         loop {
             let query = query.clone();
             let read = |ticket| match consistency.read_mode() {
@@ -267,13 +282,14 @@ impl Raft {
         .await
     }
 
-    /// Waits for one retry interval, and until a leader is known. `false` if the deadline has
-    /// passed.
+    /// Waits for one retry interval, and until a leader is known or this node is removed. `false`
+    /// if the deadline has passed.
     pub(crate) async fn wait_for_leader(&self, deadline: Instant) -> bool {
         let mut status = self.node.shared.status();
         let pause = Instant::now() + self.node.timeouts.retry_interval;
         let _ = timeout_at(deadline.min(pause), status.changed()).await;
-        let led = status.wait_for(|status| status.leader.is_some());
+        let is_removed = || self.node.shared.health.seems_removed.load(Ordering::Acquire);
+        let led = status.wait_for(|status| status.leader.is_some() || is_removed());
         timeout_at(deadline, led).await.is_ok() && Instant::now() < deadline
     }
 
@@ -297,8 +313,10 @@ impl Raft {
     /// Runs a task whenever this node is the leader, and cancels it when the node loses leadership.
     /// Returns when the node stops.
     ///
-    /// `task` is called with the term of the leadership. A task that ends earlier runs again only
-    /// in the next leadership. For a moment there may be a second leader: a node that is cut off
+    /// `task` is called with the term of the leadership, once the state has all that earlier
+    /// leaders have acknowledged. A task that ends earlier runs again only in the next leadership.
+    ///
+    /// For a moment there may be a second leader: a node that is cut off
     /// from the others notices it after an election timeout. What such a task writes through
     /// [`while_leading_in`](Self::while_leading_in) takes effect before everything that the next
     /// leader writes, or not at all.
@@ -340,10 +358,17 @@ impl Raft {
             let led = status.wait_for(|status| status.role == RoleName::Leader).await;
             let Ok(term) = led.map(|status| status.term) else { return self.stopped().await };
             let is_over = |status: &Status| status.role != RoleName::Leader || status.term != term;
+            let work = async {
+                let patient = self.with_timeout(NO_LIMIT);
+                while patient.barrier(Consistency::Linearizable).await.is_err() {
+                    sleep(self.node.timeouts.retry_interval).await;
+                }
+                task(term).await;
+            };
             tokio::select! {
                 biased;
                 _ = status.wait_for(is_over) => continue,
-                () = task(term) => {}
+                () = work => {}
             }
             // An error means that the node has stopped, which the next round finds out.
             drop(status.wait_for(is_over).await);
@@ -545,7 +570,8 @@ impl Raft {
     }
 
     /// Stops the node and waits until its storage is closed. Pending and later operations fail with
-    /// `Stopped`. A leader transfers leadership first, which avoids an election timeout.
+    /// `Stopped`. A leader transfers leadership first, which avoids an election timeout. A state
+    /// machine that hangs is left running after the time limit of operations.
     pub async fn shutdown(&self) {
         if self.leader() == Some(self.node.id) {
             // If the transfer fails, the other members elect a leader.

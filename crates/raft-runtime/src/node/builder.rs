@@ -211,7 +211,10 @@ impl Builder {
         resources
             .transport
             .handle_requests(leader_requests(&resources.registry, settings.operation_timeout));
-        Ok(Host { raft, result: run(group, resources, executor, ended)? })
+        Ok(Host {
+            raft,
+            result: run(group, resources, executor, ended, settings.operation_timeout)?,
+        })
     }
 
     /// Opens the storage, and prepares the transport, so that peers can fetch snapshots and learn
@@ -271,6 +274,7 @@ fn run(
     resources: Resources,
     executor: Executor,
     ended: watch::Sender<Option<End>>,
+    patience: Duration,
 ) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
     let (sender, result) = oneshot::channel();
     spawn_host(move || {
@@ -281,7 +285,7 @@ fn run(
             (group, outcome)
         });
         let end = close_group(group, outcome, |group| {
-            resources.stop(executor, || group.application.stop(Duration::MAX));
+            resources.stop(executor, || group.application.stop(patience));
         });
         // The receivers may have been dropped.
         let _ = sender.send(end.outcome.clone());

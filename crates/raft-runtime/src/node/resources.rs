@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use raft_core::{GroupId, Identity, RaftConfig, RaftNode, Time};
+use raft_core::{GroupId, Identity, Index, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
 use raft_storage::{Applier, SnapshotManager, Storage};
 use tokio::sync::{Notify, watch};
@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::disk_thread::{Disk, DiskSettings};
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Spacing};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Spacing, Watch};
 use crate::driver::log_limit::LogLimit;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
@@ -127,6 +127,7 @@ impl Resources {
         node.reserve_for(settings.uses_reserve);
         let event_log = EventLog::of_group(id, Arc::clone(&self.events));
         let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
+        let watch = Watch::new(&applier, settings.operation_timeout);
         let (ended_sender, ended) = watch::channel(None);
         let running = Arc::new(Running {
             id: node.id(),
@@ -134,14 +135,7 @@ impl Resources {
             application_version: settings.application_version,
             inputs: Arc::clone(&inputs),
             shared: Arc::clone(&shared),
-            metrics: Metrics {
-                shared: Arc::clone(&shared),
-                transport: Arc::clone(&self.transport),
-                storage: self.disk.state(),
-                snapshots: Arc::clone(manager),
-                clock: *clock,
-                group: self.registry.is_host.then_some(id),
-            },
+            metrics: self.metrics(id, &shared),
             ended,
             timeouts,
         });
@@ -187,10 +181,22 @@ impl Resources {
             turn: None,
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,
+            watch,
             panic: None,
             running: Arc::clone(&running),
         };
         (Raft::new(running, settings.operation_timeout), Box::new(group_loop), ended_sender)
+    }
+
+    fn metrics(&self, id: GroupId, shared: &Arc<Shared>) -> Metrics {
+        Metrics {
+            shared: Arc::clone(shared),
+            transport: Arc::clone(&self.transport),
+            storage: self.disk.state(),
+            snapshots: Arc::clone(&self.opened.manager),
+            clock: self.opened.clock,
+            group: self.registry.is_host.then_some(id),
+        }
     }
 
     /// Stops the node: the network, the tasks, and then the threads. `stop_application` runs before
@@ -199,6 +205,7 @@ impl Resources {
         self.transport.stop();
         drop(executor);
         stop_application();
+        self.pool.stop_tasks();
         self.disk.stop();
         self.snapshots.stop();
     }
@@ -256,13 +263,19 @@ fn share(
     event_log: EventLog,
 ) -> (Arc<Shared>, watch::Sender<raft_core::Status>) {
     let status = watch::Sender::new(node.status());
+    let unconfirmed = applier.unconfirmed().map(|held| held.index);
+    let reached =
+        unconfirmed.map_or_else(|| applier.applied().index, |_| node.state().last_applied());
+    // The group of a replica that joins may have begun with a backup or a split.
+    let joins = node.state().membership().is_empty();
     let shared = Shared {
+        readable_from: unconfirmed.unwrap_or_else(|| Index::new(joins.into())),
         tickets: Tickets::new(),
         admission: Admission::for_group(
             settings.admission_bytes_max,
             settings.node_admission.clone(),
         ),
-        applied: AtomicU64::new(applier.applied().index.get()),
+        applied: AtomicU64::new(reached.get()),
         applies: Notify::new(),
         term: AtomicU64::new(node.state().current_term().get()),
         leader: AtomicU64::new(0),

@@ -18,7 +18,9 @@ pub(crate) struct Shared {
     pub(crate) admission: Admission,
     /// The last applied index.
     pub(crate) applied: AtomicU64,
-    /// Notified when that index grows.
+    /// Until this index is applied, the state may be one that the group never had.
+    pub(crate) readable_from: Index,
+    /// Notified when the applied index grows.
     pub(crate) applies: Notify,
     pub(crate) term: AtomicU64,
     /// Zero if no leader is known.
@@ -43,6 +45,7 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) awaits_vote: AtomicBool,
+    pub(crate) seems_removed: AtomicBool,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
     /// The troubles that the application has found.
     pub(crate) reported: Mutex<Vec<Trouble>>,

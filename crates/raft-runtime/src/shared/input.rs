@@ -41,6 +41,8 @@ pub(crate) enum Input {
     /// The receipt for applied entries, with the time at which they were applied.
     Applied(Applied, Time),
     Captured(Box<Captured>),
+    /// The state machine has refused its own snapshot for this reason.
+    Unreadable(String),
     Fetched(Box<Fetched>),
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.

@@ -62,7 +62,7 @@ impl GroupLoop {
 
     /// Publishes the troubles of the node, and logs those that are new.
     fn publish_troubles(&self) {
-        let troubles = self.node.troubles();
+        let troubles = self.troubles(self.clock.now());
         let before = self.shared.replace_troubles(troubles.clone());
         let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
         let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));

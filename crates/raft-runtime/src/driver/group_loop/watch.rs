@@ -1,0 +1,75 @@
+//! Watches for a replica that cannot serve: it was removed, or its state machine hangs, is of
+//! another history or gives snapshots that cannot be read.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raft_core::{Index, ReadMode, Time, Trouble};
+use raft_storage::Applier;
+
+use super::GroupLoop;
+use crate::driver::apply;
+use crate::shared::pending::Refusal;
+
+/// What the main loop knows about its state machine.
+pub(crate) struct Watch {
+    /// Whether a leader has yet to confirm that the group has the entries of the state machine.
+    needs_read_index: bool,
+    /// Why the last snapshot was refused.
+    pub(super) unreadable: Option<String>,
+    /// A call of the state machine hangs after this time.
+    patience: Duration,
+}
+
+impl Watch {
+    pub(crate) fn new(applier: &Applier, patience: Duration) -> Self {
+        Self { needs_read_index: applier.unconfirmed().is_some(), unreadable: None, patience }
+    }
+}
+
+impl GroupLoop {
+    /// Asks for a read index although no caller does, because a state of another history would
+    /// skip commands in silence.
+    pub(super) fn confirm_state(&mut self) {
+        if self.watch.needs_read_index
+            && self.reads.is_empty()
+            && self.node.state().leader().is_some()
+        {
+            let ticket = self.shared.tickets.draw();
+            if self.node.read(self.clock.now(), ReadMode::Linearizable, ticket).is_ok() {
+                self.reads.insert(ticket, Vec::new());
+            }
+        }
+    }
+
+    /// Passes the first read index to a state machine that waits for one.
+    pub(super) fn note_read_index(&mut self, index: Index) {
+        if std::mem::take(&mut self.watch.needs_read_index) {
+            self.application.submit(apply::Job::CompareReadIndex(index));
+        }
+    }
+
+    /// Tells the handles whether the replica was removed, and returns whether that is news. Its
+    /// callers get their errors as soon as nothing more can be applied here.
+    pub(super) fn note_removal(&self) -> bool {
+        let (state, seems_removed) = (self.node.state(), self.node.seems_removed());
+        let published = &self.shared.health.seems_removed;
+        if seems_removed && state.leader().is_none() && state.last_applied() >= state.commit_index()
+        {
+            self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));
+        }
+        published.load(Ordering::Acquire) != seems_removed
+            && published.swap(seems_removed, Ordering::AcqRel) != seems_removed
+    }
+
+    /// The troubles of the protocol, and those of the state machine.
+    pub(super) fn troubles(&self, now: Time) -> Vec<Trouble> {
+        let mut troubles = self.node.troubles();
+        let unreadable = self.watch.unreadable.clone();
+        troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
+        let hangs =
+            self.application.busy_since().is_some_and(|at| now.since(at) > self.watch.patience);
+        troubles.extend(hangs.then_some(Trouble::StateMachineHangs));
+        troubles
+    }
+}

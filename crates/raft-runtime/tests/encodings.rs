@@ -1,0 +1,256 @@
+//! What a group has acknowledged can be read again, whatever the types of its program are.
+
+#![cfg(feature = "serde")]
+#![expect(clippy::disallowed_types, reason = "programs have hash maps")]
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::Debug;
+use std::net::IpAddr;
+use std::path::Path;
+
+use raft_runtime::Consistency::Linearizable;
+use raft_runtime::{
+    Encoding, FileStorage, Loopback, Outcome, Raft, RaftConfig, Replicated, StartError, State,
+    Trouble, WriteError, check_types,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// A list of all commands. Each is its own answer.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct List<T, const IS_NAMED: bool>(Vec<T>);
+
+trait Item: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static {}
+impl<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Item
+    for T
+{
+}
+
+impl<T: Item, const IS_NAMED: bool> State for List<T, IS_NAMED> {
+    type Command = T;
+    type Answer = T;
+    const ENCODING: Encoding = if IS_NAMED { Encoding::Named } else { Encoding::Compact };
+
+    fn apply(&mut self, item: T) -> T {
+        self.0.push(item.clone());
+        item
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Fields {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    phone: Option<u8>,
+    #[serde(default)]
+    marks: Vec<u8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged {
+    Host { address: IpAddr, ports: HashMap<u16, i64> },
+    Other(Fields),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged {
+    Small(u8),
+    Large(u64),
+    Text(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum Sample {
+    Fields(Fields),
+    Flat {
+        #[serde(flatten)]
+        fields: Fields,
+        #[serde(flatten)]
+        rest: HashMap<String, Value>,
+    },
+    Tagged(Tagged),
+    Untagged(Untagged),
+    #[expect(clippy::option_option, reason = "a patch tells no change from a removal")]
+    Nested(Option<Option<u8>>),
+    Json(Option<Value>),
+    Maps(HashMap<(u8, String), HashSet<u128>>),
+    All(Vec<Self>),
+}
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u8) -> u8 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        self.0.to_be_bytes()[0] % end
+    }
+
+    fn some<T, C: FromIterator<T>>(&mut self, mut draw: impl FnMut(&mut Self) -> T) -> C {
+        (0..self.below(4)).map(|_| draw(self)).collect()
+    }
+
+    fn fields(&mut self) -> Fields {
+        Fields { phone: self.below(3).checked_sub(1), marks: self.some(|it| it.below(2)) }
+    }
+
+    fn json(&mut self) -> Value {
+        match self.below(7) {
+            0 => Value::Null,
+            1 => self.some(Self::json),
+            2 => self.some(|it| (format!("k{}", it.below(9)), it.json())),
+            kind => json!([-1, u64::MAX, 0.5, "é"])[usize::from(kind - 3)].clone(),
+        }
+    }
+
+    /// A value, and whether the manual says that the named encoding stores it.
+    fn sample(&mut self) -> (Sample, bool) {
+        let (number, mut is_stored) = (self.below(3), true);
+        let sample =
+            match self.below(9) {
+                0 => Sample::Fields(self.fields()),
+                1 => {
+                    let rest = self.some(|it| (format!("k{}", it.below(9)), it.json()));
+                    Sample::Flat { fields: self.fields(), rest }
+                }
+                2 => {
+                    let ports = self.some(|it| (it.below(99).into(), -i64::from(it.below(9))));
+                    Sample::Tagged(Tagged::Host { address: [10, 0, 0, number].into(), ports })
+                }
+                3 => Sample::Tagged(Tagged::Other(self.fields())),
+                4 => {
+                    is_stored = number != 0;
+                    let all = [Untagged::Large(1), Untagged::Small(1), Untagged::Text("1".into())];
+                    Sample::Untagged(all[usize::from(number)].clone())
+                }
+                5 => {
+                    is_stored = number != 0;
+                    Sample::Nested([Some(None), None, Some(Some(0))][usize::from(number)])
+                }
+                6 => {
+                    let value = (number > 0).then(|| self.json());
+                    is_stored = value != Some(Value::Null);
+                    Sample::Json(value)
+                }
+                7 => Sample::Maps(self.some(|it| {
+                    ((it.below(9), "é".into()), it.some(|it| u128::MAX >> it.below(128)))
+                })),
+                _ => Sample::All(self.some(|it| {
+                    let (sample, fits) = it.sample();
+                    is_stored &= fits;
+                    sample
+                })),
+            };
+        (sample, is_stored)
+    }
+}
+
+fn start<S: State>(dir: &Path, count: u64, state: &S) -> Result<Vec<Replicated<S>>, StartError> {
+    let network = Loopback::network();
+    let node = |id: u64| {
+        Raft::builder(RaftConfig::new(id, (1..=count).filter(|it| *it != id).collect()))
+            .storage(FileStorage::open(dir.join(id.to_string())).unwrap())
+            .transport(network.join())
+            .replicate(state.clone())
+    };
+    (1..=count).map(node).collect()
+}
+
+async fn each_value_is_refused_or_kept<const IS_NAMED: bool>() {
+    let (dir, empty) = (tempfile::tempdir().unwrap(), List::<Sample, IS_NAMED>(Vec::new()));
+    let (mut random, mut kept, mut refused) = (Random(1), empty.clone(), 0);
+    for round in 0..3 {
+        let nodes = start(dir.path(), 3, &empty).unwrap();
+        for node in &nodes {
+            assert_eq!(node.read(Linearizable, List::clone).await.unwrap(), kept);
+        }
+        for number in 0..if round < 2 { 150 } else { 0 } {
+            let (sample, is_stored) = random.sample();
+            let result = nodes[number % 3].propose(sample.clone()).await;
+            assert!(!IS_NAMED || result.is_ok() == is_stored, "{sample:?}: {result:?}");
+            if let Err(WriteError::UnreadableCommand { .. }) = result {
+                refused += 1;
+                continue;
+            }
+            assert_eq!(result.as_ref(), Ok(&sample));
+            kept.0.push(sample);
+            if kept.0.len() % 25 == 0 {
+                nodes[number % 3].raft().snapshot().await.unwrap();
+            }
+        }
+        for node in &nodes {
+            node.raft().barrier(Linearizable).await.unwrap();
+            if round == 1 {
+                node.raft().snapshot().await.unwrap();
+            }
+        }
+        for node in &nodes {
+            node.raft().shutdown().await;
+        }
+    }
+    assert!(refused > 20 && kept.0.len() > 75, "{refused} of 300");
+}
+
+#[tokio::test]
+async fn each_compact_value_is_refused_or_equal_on_all_nodes_after_snapshots_and_restarts() {
+    each_value_is_refused_or_kept::<false>().await;
+}
+
+#[tokio::test]
+async fn each_named_value_is_refused_or_equal_on_all_nodes_after_snapshots_and_restarts() {
+    each_value_is_refused_or_kept::<true>().await;
+}
+
+/// It keeps the last document, and answers with the one before.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Document<const IS_NAMED: bool>(Option<Value>);
+
+impl<const IS_NAMED: bool> State for Document<IS_NAMED> {
+    type Command = String;
+    type Answer = Option<Value>;
+    const ENCODING: Encoding = if IS_NAMED { Encoding::Named } else { Encoding::Compact };
+
+    fn apply(&mut self, json: String) -> Option<Value> {
+        std::mem::replace(&mut self.0, serde_json::from_str(&json).ok())
+    }
+}
+
+async fn an_unreadable_state_keeps_its_log<const IS_NAMED: bool>(remedy: &str) {
+    let (dir, empty) = (tempfile::tempdir().unwrap(), Document::<IS_NAMED>(None));
+    let node = start(dir.path(), 1, &empty).unwrap().remove(0);
+    node.propose("null".into()).await.unwrap();
+    assert!(node.raft().snapshot().await.unwrap_err().to_string().contains(remedy));
+    let is_reported =
+        |_: &_| matches!(node.raft().troubles()[..], [Trouble::UnreadableSnapshot { .. }]);
+    node.raft().status().wait_for(is_reported).await.unwrap();
+    node.raft().shutdown().await;
+
+    let node = start(dir.path(), 1, &empty).unwrap().remove(0);
+    assert_eq!(node.read(Linearizable, |it| it.0.clone()).await, Ok(Some(Value::Null)));
+    let error = node.propose("no document".into()).await.unwrap_err();
+    assert!(error.outcome() == Outcome::Applied && error.to_string().contains(remedy), "{error}");
+    node.raft().snapshot().await.unwrap();
+    node.raft().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_state_that_cannot_be_read_again_keeps_its_log_and_an_answer_stops_no_node() {
+    an_unreadable_state_keeps_its_log::<false>("use Encoding::Named").await;
+    an_unreadable_state_keeps_its_log::<true>("a variant for each case").await;
+}
+
+#[tokio::test]
+async fn a_group_keeps_its_encoding_and_the_check_of_types_knows_the_limits_of_the_compact_one() {
+    let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (compact, named) = (List::<u8, false>(Vec::new()), List::<u8, true>(Vec::new()));
+    start(first.path(), 1, &compact).unwrap()[0].raft().shutdown().await;
+    start(second.path(), 1, &named).unwrap()[0].raft().shutdown().await;
+    let errors = [start(first.path(), 1, &named).err(), start(second.path(), 1, &compact).err()];
+    assert!(errors.iter().all(|it| format!("{it:?}").contains("in Encoding::Named")), "{errors:?}");
+
+    let file = first.path().join("types.txt");
+    let error = check_types::<Document<false>>(&file).unwrap_err().to_string();
+    assert!(error.starts_with("state? needs field names"), "{error}");
+    check_types::<Document<true>>(&file).unwrap();
+}
