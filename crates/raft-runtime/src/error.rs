@@ -466,6 +466,9 @@ pub enum OperationError {
     Invalid(String),
     /// Each of the given nodes has a replica of these groups already. All other groups are done.
     NoPlace(Vec<GroupId>),
+    /// The nodes have several histories of these groups, which were left alone. All other groups
+    /// are done.
+    Conflict(Vec<GroupId>),
     /// A node cannot do its part.
     Failed {
         /// The node.
@@ -485,6 +488,14 @@ impl fmt::Display for OperationError {
                 f,
                 "{} groups, the first of them {}, have a replica on each of the given nodes \
                  already: give another node",
+                groups.len(),
+                groups.first().copied().unwrap_or_default()
+            ),
+            Self::Conflict(groups) => write!(
+                f,
+                "the nodes have several histories of {} groups, the first of them {}: compare \
+                 `list` on each node, force_remove the replicas that do not count, and repeat the \
+                 call",
                 groups.len(),
                 groups.first().copied().unwrap_or_default()
             ),

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use raft_runtime::{
-    Builder, Consistency, FileOptions, FileStorage, GroupHost, GroupId, GroupInfo, Loopback,
-    NodeId, RaftConfig, Replicated, State,
+    Builder, Consistency, FileOptions, FileStorage, GroupHost, GroupId, GroupInfo, Healing,
+    Loopback, NodeId, RaftConfig, Replicated, State,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -47,6 +47,7 @@ struct Cluster {
     directory: TempDir,
     network: Loopback,
     hosts: BTreeMap<u64, GroupHost>,
+    healing: Option<Healing>,
 }
 
 fn node(id: u64) -> NodeId {
@@ -78,7 +79,7 @@ async fn until<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
 impl Cluster {
     fn empty() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        Self { directory, network: Loopback::network(), hosts: BTreeMap::new() }
+        Self { directory, network: Loopback::network(), hosts: BTreeMap::new(), healing: None }
     }
 
     /// Starts nodes, and creates groups from 1 on, on the first three. Each holds its number.
@@ -103,6 +104,7 @@ impl Cluster {
         let mut config = RaftConfig::join(id)
             .with_heartbeat_interval(Duration::from_millis(20))
             .with_election_timeout(Duration::from_millis(150), Duration::from_millis(300));
+        config.healing = self.healing;
         config.snapshots.pinned_bytes_max = SEGMENTS_MAX * SEGMENT_BYTES;
         let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
         let storage = FileStorage::open_with_options(self.path(id), options).unwrap();

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::requests::{
-    Page, Request, Verdict, decode_failures, decode_groups, encode_failures, encode_groups,
+    Page, PageFormat, Request, Verdict, decode_failures, decode_groups, encode_failures,
+    encode_groups,
 };
 use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, decode_version_request, encode_command,
@@ -24,7 +25,8 @@ pub fn fuzz_requests(input: &[u8]) {
         assert_eq!(Verdict::decode(&verdict.encode()), Some(verdict));
     }
     if let Ok(page) = Page::decode(bytes()) {
-        let again = Page::encode(page.incarnation, page.replicas.iter().cloned());
+        let again =
+            Page::encode(PageFormat::Second, page.incarnation, page.replicas.iter().cloned());
         assert_eq!(Page::decode(again), Ok(Page { is_last: true, ..page }));
     }
     if let Ok(groups) = decode_groups(bytes()) {

@@ -111,7 +111,7 @@ pub(super) enum Idle {
     /// It is on the disk, and has not run in this process.
     NotStarted,
     /// It has no status if it could not start.
-    Stopped { reason: String, status: Option<Box<Status>> },
+    Stopped { reason: String, status: Option<Box<Status>>, lacks_vote: bool },
 }
 
 impl fmt::Debug for GroupHost {

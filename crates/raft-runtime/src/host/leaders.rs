@@ -1,6 +1,7 @@
-//! Moves leaders and members of the groups that run on this node, a few at a time. These calls need
-//! no other host to take part; those of `operation.rs` reach all groups of a cluster.
+//! Moves leaders and members of the groups that run on this node, a few at a time. The calls of
+//! `operation.rs` reach all groups of a cluster.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 
 use bytes::Bytes;
@@ -10,6 +11,9 @@ use tokio::task::JoinSet;
 use crate::error::ChangeError;
 use crate::handle::raft::Raft;
 use crate::host::group_host::GroupHost;
+use crate::host::plan::{Place, Planner, Task};
+use crate::host::requests::Step;
+use crate::host::survey::Introductions;
 
 /// Maximum number of groups that change at the same time.
 const CONCURRENCY: usize = 32;
@@ -18,17 +22,21 @@ impl GroupHost {
     /// Spreads leaders evenly over the nodes: hands over the groups that another node should lead.
     /// Call it on each node, for example some minutes after one has started.
     ///
-    /// The group id selects the leader among the voters of a group, so all nodes agree without
-    /// asking each other. Returns how many groups were handed over. A group keeps its leader if the
-    /// other node is down or lacks entries.
+    /// It asks the other nodes for their groups, and follows the rule of
+    /// [`rebalance`](Self::rebalance): a group goes to its voter that leads the fewest, if that is
+    /// at least two fewer. Returns how many groups were handed over. A group keeps its leader if
+    /// the other node is down or lacks entries.
     pub async fn balance_leaders(&self) -> usize {
-        let moved = self.for_all(|me, group| async move {
-            let membership = group.membership().await;
-            let voters: Vec<NodeId> = membership.voters().iter().copied().collect();
-            let turn = group.group().get() % voters.len().max(1) as u64;
-            let wanted = usize::try_from(turn).ok().and_then(|turn| voters.get(turn).copied());
-            let is_moving = group.leader() == Some(me) && wanted != Some(me);
-            is_moving && group.transfer_leadership(wanted).await.is_ok()
+        let survey = Introductions::new(self).survey(&BTreeSet::new()).await;
+        let place = Place { address: Bytes::new(), zone: None };
+        let places = survey.disks.keys().map(|node| (*node, place.clone())).collect();
+        let plan = Planner { survey: &survey, places: &places, voters_max: None }.spread_leaders();
+        let moved = self.for_all(|me, group| {
+            let task = plan.get(&group.group()).cloned();
+            async move {
+                let Some(Task::Move(from, Step::Transfer(to))) = task else { return false };
+                from == me && group.transfer_leadership(Some(to)).await.is_ok()
+            }
         });
         moved.await.into_iter().filter(|(_, has_moved)| *has_moved).count()
     }

@@ -156,7 +156,10 @@ impl GroupHost {
                 tracing::error!(group = %id, %error, "the group cannot start");
             }
             self.inner.resources.events.record(id, &Event::Stopped { reason: reason.clone() });
-            self.inner.idle.lock().insert(id, Idle::Stopped { reason, status: None });
+            self.inner
+                .idle
+                .lock()
+                .insert(id, Idle::Stopped { reason, status: None, lacks_vote: false });
             self.registry().remove(id);
         })
     }

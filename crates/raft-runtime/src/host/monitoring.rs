@@ -37,6 +37,15 @@ pub struct GroupInfo {
     pub troubles: Vec<Trouble>,
     /// `None` if its log has not been read.
     pub(super) term: Option<Term>,
+    pub(super) lacks_vote: bool,
+}
+
+/// Whether these troubles of a node keep it out of every quorum.
+pub(super) fn lacks_vote(me: NodeId, troubles: &[Trouble]) -> bool {
+    troubles.iter().any(|trouble| {
+        matches!(trouble, Trouble::SetBack { .. } | Trouble::LostWrites { .. })
+            && trouble.node() == Some(me)
+    })
 }
 
 /// Whether a group runs on a node.
@@ -88,6 +97,7 @@ impl GroupInfo {
             applied_index: status.map(|it| it.last_applied).unwrap_or_default(),
             troubles: Vec::new(),
             term: status.map(|it| it.term),
+            lacks_vote: false,
         }
     }
 
@@ -95,11 +105,13 @@ impl GroupInfo {
         let status = group.node.shared.status.borrow();
         let is_empty = status.last == EntryId::ZERO;
         let state = if is_empty { GroupState::Waiting } else { GroupState::Running };
+        let troubles = group.troubles();
         Self {
             leader: status.leader,
             commit_index: group.commit_index(),
             applied_index: group.applied_index(),
-            troubles: group.troubles(),
+            lacks_vote: lacks_vote(group.id(), &troubles),
+            troubles,
             ..Self::new(group.group(), state, Some(&status))
         }
     }
@@ -107,9 +119,10 @@ impl GroupInfo {
     fn of_idle(id: GroupId, idle: &Idle) -> Self {
         match idle {
             Idle::NotStarted => Self::new(id, GroupState::NotStarted, None),
-            Idle::Stopped { reason, status } => {
-                Self::new(id, GroupState::Stopped { reason: reason.clone() }, status.as_deref())
-            }
+            Idle::Stopped { reason, status, lacks_vote } => Self {
+                lacks_vote: *lacks_vote,
+                ..Self::new(id, GroupState::Stopped { reason: reason.clone() }, status.as_deref())
+            },
         }
     }
 }

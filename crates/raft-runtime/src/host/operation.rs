@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raft_core::{GroupId, HistoryId, Index, NodeId, Promotion, StateMachine};
+use raft_core::{GroupId, HistoryId, NodeId, Promotion, StateMachine};
 use raft_storage::Applier;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -16,7 +16,7 @@ use crate::error::{OperationError, StartError};
 use crate::host::create::checked_nodes;
 use crate::host::group_host::GroupHost;
 use crate::host::plan::{Place, Places, Plan, Planner, Task, unsettled};
-use crate::host::recovery::{highest, resume, stop_all};
+use crate::host::recovery::{ALL, Origin, highest, resume, stop_all};
 use crate::host::requests::{Cut, Request, Step, decode_failures};
 use crate::host::survey::{Introductions, Survey};
 use crate::node::open::random_u64;
@@ -107,6 +107,8 @@ enum Goal {
 enum Backup {
     Unwritten(Option<Box<Applier>>),
     Written(HistoryId),
+    /// The backup could not take the place of the group, whose old replicas start again.
+    Failed(OperationError),
 }
 
 /// A rebalance asks for at most this multiple of the transfers that were needed at first. Groups
@@ -164,6 +166,9 @@ impl GroupHost {
     /// [`without`](Operation::without), make sure that they stay down, and [`drain`](Self::drain)
     /// them afterwards. Nodes that run with an empty disk get these groups again.
     ///
+    /// A group whose nodes have histories that may each be the latest is left alone, and named by
+    /// [`OperationError::Conflict`].
+    ///
     /// The hosts must run their groups by themselves ([`Builder::start_groups`]).
     ///
     /// [`Builder::start_groups`]: crate::Builder::start_groups
@@ -173,7 +178,8 @@ impl GroupHost {
 
     /// Puts the state of `backup` in the place of a group, on these members, of which this node
     /// must be one. **The present data of the group is deleted on all nodes**, if there is any. Its
-    /// sessions end. Until the operation ends, the group may have a single voter.
+    /// sessions end. Until the operation ends, the group may have a single voter. If the state
+    /// machine of the group cannot load the backup, the old replicas go on.
     ///
     /// A second call begins with the backup again, and so deletes what was written since. To finish
     /// a restore that was interrupted, or to start the old replicas if it had not begun, call
@@ -246,11 +252,15 @@ impl Operation {
             let groups = if matches!(self.goal, Goal::Split(_)) { 1 } else { survey.groups.len() };
             let is_transfer = |task: &Task| matches!(task, Task::Move(_, Step::Transfer(_)));
             let (remaining, moves_leaders) = (plan.len(), plan.values().any(is_transfer));
-            let stuck = plan.iter().filter(|(_, task)| **task == Task::NoPlace).map(|(id, _)| *id);
-            let stuck: Vec<GroupId> = stuck.collect();
+            let [stuck, disputed] = [Task::NoPlace, Task::Conflict].map(|kind| {
+                plan.iter()
+                    .filter(|(_, task)| **task == kind)
+                    .map(|(id, _)| *id)
+                    .collect::<Vec<_>>()
+            });
             let waiting = self.take_steps(plan).await;
             let progress = Progress { groups, remaining, moves_leaders, silent, waiting };
-            let is_over = progress.silent.is_empty() && remaining == stuck.len();
+            let is_over = progress.silent.is_empty() && remaining == stuck.len() + disputed.len();
             if is_over || Instant::now() >= log_at {
                 tracing::info!(operation = self.goal.name(), "{progress}");
                 log_at = Instant::now() + self.host.inner.settings.operation_timeout;
@@ -268,7 +278,7 @@ impl Operation {
                 (self.report)(reported.insert(progress));
             }
             if is_over {
-                return if stuck.is_empty() { Ok(()) } else { Err(OperationError::NoPlace(stuck)) };
+                return self.goal.result(stuck, disputed);
             }
             // Surveys take at most a fifth of the time, however many groups there are.
             let settings = &self.host.inner.settings;
@@ -332,7 +342,8 @@ impl Operation {
         places: &Places,
         silent: &[NodeId],
     ) -> Result<Plan, OperationError> {
-        let planner = Planner { survey, places };
+        let voters_max = self.host.inner.settings.config.healing.and_then(|it| it.voters_max);
+        let planner = Planner { survey, places, voters_max };
         let mut plan = match &mut self.goal {
             Goal::Readmit(node) => planner.readmit(*node),
             Goal::UpdateAddress(node, address) => planner.update_address(*node, address),
@@ -349,35 +360,7 @@ impl Operation {
             Goal::Split(_) if !silent.is_empty() => return Ok(Plan::new()),
             Goal::Split(cut) => return self.host.plan_split(cut, survey).await,
             Goal::Restore(id, backup) => {
-                let group = survey.groups.get(id).cloned().unwrap_or_default();
-                if let (Backup::Unwritten(_), Some(new)) = (&backup, group.splits_to) {
-                    let error = StartError::Splits { group: *id, new };
-                    return Err(OperationError::Invalid(error.to_string()));
-                }
-                let task = match backup {
-                    Backup::Written(history) => resume(&group)
-                        .or_else(|| planner.rejoin(&group, *history, Index::new(u64::MAX)))
-                        .or_else(|| unsettled(&group)),
-                    Backup::Unwritten(state) => match stop_all(&group) {
-                        None if silent.is_empty() => {
-                            let state = state.take().expect("it is written once");
-                            let member = |it: &Place| (it.address.clone(), Promotion::Automatic);
-                            let members = places.iter().map(|(node, it)| (*node, member(it)));
-                            let (host, above) = (&self.host, highest(&group));
-                            let written =
-                                host.begin_history(*id, members.collect(), above, None, |_| {
-                                    Ok(*state)
-                                });
-                            let failed = |error: StartError| OperationError::Failed {
-                                node: host.id(),
-                                reason: format!("{error}; `recover` starts the old replicas again"),
-                            };
-                            *backup = Backup::Written(written.await.map_err(failed)?);
-                            Some(Task::Waits("it begins".to_owned()))
-                        }
-                        task => task.or_else(|| Some(Task::Steps(Vec::new()))),
-                    },
-                };
+                let task = backup.next_task(&self.host, *id, &planner, silent).await?;
                 task.map(|task| (*id, task)).into_iter().collect()
             }
         };
@@ -424,7 +407,7 @@ impl Operation {
                     due.entry(leader).or_default().push((id, step));
                 }
                 Task::Moving(reason) | Task::Waits(reason) => waiting.push((id, reason)),
-                Task::Move(..) | Task::NoPlace => {}
+                Task::Move(..) | Task::NoPlace | Task::Conflict => {}
             }
         }
         let mut asking = JoinSet::new();
@@ -442,7 +425,61 @@ impl Operation {
     }
 }
 
+impl Backup {
+    /// Plans the next step of a restore, and writes the backup once all replicas have stopped.
+    async fn next_task(
+        &mut self,
+        host: &GroupHost,
+        id: GroupId,
+        planner: &Planner<'_>,
+        silent: &[NodeId],
+    ) -> Result<Option<Task>, OperationError> {
+        let group = planner.survey.groups.get(&id).cloned().unwrap_or_default();
+        let state = match self {
+            Self::Written(history) => {
+                let task = resume(&group).or_else(|| planner.rejoin(&group, *history, ALL));
+                return Ok(task.or_else(|| unsettled(&group)));
+            }
+            Self::Failed(_) => return Ok(resume(&group)),
+            Self::Unwritten(state) => state,
+        };
+        if let Some(new) = group.splits_to {
+            return Err(OperationError::Invalid(StartError::Splits { group: id, new }.to_string()));
+        }
+        let waits = (!silent.is_empty()).then(|| Task::Steps(Vec::new()));
+        if let Some(task) = stop_all(&group).or(waits) {
+            return Ok(Some(task));
+        }
+        let state = state.take().expect("it is written once");
+        let member = |it: &Place| (it.address.clone(), Promotion::Automatic);
+        let members = planner.places.iter().map(|(node, it)| (*node, member(it))).collect();
+        let written =
+            host.begin_history(id, members, highest(&group), Origin::Backup, |_| Ok(*state));
+        *self = match written.await {
+            Ok(history) => Self::Written(history),
+            Err(error) => {
+                let reason = format!("the restore has failed: {error}");
+                Self::Failed(OperationError::Failed { node: host.id(), reason })
+            }
+        };
+        Ok(Some(Task::Waits("it begins".to_owned())))
+    }
+}
+
 impl Goal {
+    /// The result of an operation that has nothing left to do but for these groups.
+    fn result(self, stuck: Vec<GroupId>, disputed: Vec<GroupId>) -> Result<(), OperationError> {
+        if let Self::Restore(_, Backup::Failed(error)) = self {
+            Err(error)
+        } else if !disputed.is_empty() {
+            Err(OperationError::Conflict(disputed))
+        } else if !stuck.is_empty() {
+            Err(OperationError::NoPlace(stuck))
+        } else {
+            Ok(())
+        }
+    }
+
     const fn name(&self) -> &'static str {
         match self {
             Self::Readmit(_) => "readmit",

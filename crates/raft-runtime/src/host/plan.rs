@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft_core::{Change, ChangeRequest, GroupId, NodeId, Promotion};
+use raft_core::{Change, ChangeRequest, GroupId, History, NodeId, Promotion};
 
 use crate::host::requests::{Replica, Step};
 use crate::host::survey::{Group, Survey};
@@ -35,6 +35,8 @@ pub(super) enum Task {
     Waits(String),
     /// None of the given nodes can take the replica.
     NoPlace,
+    /// The nodes have several histories of it, and only a person can tell which one counts.
+    Conflict,
 }
 
 pub(super) type Plan = BTreeMap<GroupId, Task>;
@@ -42,6 +44,8 @@ pub(super) type Plan = BTreeMap<GroupId, Task>;
 pub(super) struct Planner<'a> {
     pub(super) survey: &'a Survey,
     pub(super) places: &'a Places,
+    /// Learners beyond this number of voters stay spares.
+    pub(super) voters_max: Option<usize>,
 }
 
 /// A number for each node.
@@ -68,7 +72,7 @@ impl Planner<'_> {
         self.for_member(node, |group| {
             let promotion = group.membership.promotion(node);
             if !self.is_wiped(group, node) {
-                return (promotion != Promotion::Manual).then(|| Task::Waits(lag(group, node)));
+                return self.is_joining(group, node).then(|| Task::Waits(lag(group, node)));
             }
             // A readmitted learner would be promoted without replacing a voter.
             Some(now(
@@ -205,6 +209,18 @@ impl Planner<'_> {
         Task::Move(leader, step)
     }
 
+    /// Whether a learner still waits for its vote, or a spare for its data.
+    pub(super) fn is_joining(&self, group: &Group, node: NodeId) -> bool {
+        let membership = &group.membership;
+        let is_full = self.voters_max.is_some_and(|max| membership.voters().len() >= max);
+        let has_data = |it: &Replica| it.membership.id() == membership.id() && it.is_current;
+        match membership.promotion(node) {
+            Promotion::Manual => false,
+            Promotion::Automatic if is_full => !group.replicas.get(&node).is_some_and(has_data),
+            Promotion::Automatic | Promotion::Replaces(_) => true,
+        }
+    }
+
     /// Whether a node runs with another disk than the group has recorded.
     pub(super) fn is_wiped(&self, group: &Group, node: NodeId) -> bool {
         let recorded = group.membership.members().get(&node).and_then(|it| it.incarnation);
@@ -257,7 +273,11 @@ pub(super) fn unsettled(group: &Group) -> Option<Task> {
 
 /// Why a learner has not been promoted.
 pub(super) fn lag(group: &Group, node: NodeId) -> String {
+    let history = group.membership.history().map(History::id);
     match group.replicas.get(&node) {
+        Some(replica) if replica.history().is_some_and(|it| Some(it) != history) => {
+            format!("{node} has another history of it: save that if it counts, and force_remove it")
+        }
         Some(replica) if replica.runs => format!("{node} catches up"),
         Some(_) | None => format!("it does not run on {node}"),
     }

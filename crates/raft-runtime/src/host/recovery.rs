@@ -6,7 +6,8 @@
 //! 3. The other nodes delete their replicas, get the snapshot, and are promoted.
 //!
 //! This is outside of Raft: no quorum agrees to it. A replica that was away has another history
-//! afterwards, so it takes no part and keeps its data.
+//! afterwards, so it takes no part and keeps its data. Where it is in doubt which of two histories
+//! has replaced the other, both are left alone.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +25,27 @@ use crate::host::managed::guarded;
 use crate::host::plan::{Plan, Planner, Task, lag, unsettled};
 use crate::host::requests::{Replica, Step};
 use crate::host::split::is_split_from;
-use crate::host::survey::Group;
-use crate::node::open::{random_u64, read_log, restore_state};
+use crate::host::survey::{Group, can_work};
+use crate::node::open::{load_snapshot, random_u64, read_log, restore_state};
 
 /// Entries of this many bytes are held in memory at once.
 const REPLAY_BYTES: u64 = 1 << 20;
+
+/// A restore deletes the replicas of other histories whatever their entries are.
+pub(super) const ALL: Index = Index::new(u64::MAX);
 
 const NO_PROGRAM: StartError = StartError::Missing("function that makes state machines");
 
 /// The members of a new history, and when each of them is promoted.
 pub(super) type Members = BTreeMap<NodeId, (Bytes, Promotion)>;
+
+/// Where the first state of a new history comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Backup,
+    /// The group itself, which had this history.
+    Group(Option<HistoryId>),
+}
 
 impl Planner<'_> {
     /// Continues each group from a survivor that has lost the disks of a majority.
@@ -47,10 +59,14 @@ impl Planner<'_> {
             let has_data = |node| {
                 let is_own = |it: &Replica| {
                     it.history().map_or(!is_unborn, |it| Some(it) == history.map(History::id))
+                        && !it.lacks_vote
                 };
                 !self.is_wiped(group, node) && group.replicas.get(&node).is_some_and(is_own)
             };
-            let task = if group.membership.is_empty() || group.membership.has_quorum(has_data) {
+            let has_quorum = group.membership.is_empty() || group.membership.has_quorum(has_data);
+            let task = if is_disputed(group, has_quorum) {
+                Some(Task::Conflict)
+            } else if has_quorum {
                 // A replica with later entries than the survivor had may hold their only copy.
                 let rejoin = |it: &History| self.rejoin(group, it.id(), it.since().index);
                 resume(group).or_else(|| history.and_then(rejoin))
@@ -114,10 +130,18 @@ impl Planner<'_> {
                 && !replica.is_starting
                 && (replica.last != EntryId::ZERO || !replica.runs)
                 && replica.last.index < below
+                && (below == ALL || is_replaced(group, **node, replica))
         };
-        let discard = |(node, _): (&NodeId, _)| (*node, Step::Discard { kept: history, below });
+        let discard = |(node, replica): (&NodeId, &Replica)| {
+            let refills = replica.can_refill && group.membership.members().contains_key(node);
+            (*node, Step::Discard { kept: history, below, refills })
+        };
         let steps: Vec<_> = group.replicas.iter().filter(is_old).map(discard).collect();
-        let joins = |node: &&NodeId| self.survey.answers(**node) && !self.is_wiped(group, **node);
+        let joins = |node: &&NodeId| {
+            self.survey.answers(**node)
+                && !self.is_wiped(group, **node)
+                && self.is_joining(group, **node)
+        };
         let learner = group.membership.promotions().keys().find(joins);
         if steps.is_empty() && learner.is_none() && !group.membership.is_joint() {
             return None;
@@ -127,6 +151,26 @@ impl Planner<'_> {
             Some(waits.map_or(Task::Steps(steps), |node| Task::Waits(lag(group, *node))))
         })
     }
+}
+
+/// Whether a replica has a history which the one that counts may not have replaced. Indexes of two
+/// histories cannot be compared, so only a history that works beside an earlier one is above doubt.
+fn is_disputed(group: &Group, has_quorum: bool) -> bool {
+    let Some(history) = group.membership.history() else { return false };
+    let is_other = |it: &Replica| it.history().is_some_and(|it| it != history.id());
+    group.replicas.iter().filter(|(_, it)| is_other(it)).any(|(node, it)| {
+        let is_member = group.membership.members().contains_key(node);
+        let is_rival =
+            if is_member { can_work(&group.replicas, it.history()) } else { !has_quorum };
+        is_rival || it.since() >= Some(history.since().index)
+    })
+}
+
+/// Whether the history that counts has taken the place of this replica: it wants the node as a
+/// learner, or its operation has stopped it.
+fn is_replaced(group: &Group, node: NodeId, replica: &Replica) -> bool {
+    let is_meant = group.membership.members().contains_key(&node) || replica.is_suspended;
+    is_meant && !can_work(&group.replicas, replica.history())
 }
 
 /// A step for each replica that `needs` it; `None` if none does.
@@ -182,7 +226,7 @@ impl GroupHost {
             }
             Some(_) | None => return Err(StartError::AlreadyRunning { group: id }),
         };
-        let before = old.history().map(History::id);
+        let before = Origin::Group(old.history().map(History::id));
         self.begin_history(id, self.successors(&old), above, before, move |it| it.replay(id))
             .await
             .map(drop)
@@ -195,7 +239,7 @@ impl GroupHost {
         let new = group.with_applier(Applier::new_group).await.map_err(|it| it.to_string())?;
         let new = new.map_err(|it| it.to_string())?.filter(|it| it.split.new == id);
         let new = new.ok_or("the split has ended")?;
-        let before = Some(new.split.history);
+        let before = Origin::Group(Some(new.split.history));
         let state = move |host: &Self| {
             let recover = host.configured(id).recover.ok_or(NO_PROGRAM)?;
             let opened = &host.inner.resources.opened;
@@ -251,16 +295,19 @@ impl GroupHost {
         id: GroupId,
         members: Members,
         above: EntryId,
-        before: Option<HistoryId>,
+        origin: Origin,
         state: impl FnOnce(&Self) -> Result<Applier, StartError> + Send + 'static,
     ) -> Result<HistoryId, StartError> {
         // The upper half stays, so that a split that is repeated still recognises its group.
-        let upper = before.map_or(u128::from(random_u64()?), |it| it.get() >> 64);
+        let upper = match origin {
+            Origin::Group(Some(before)) => before.get() >> 64,
+            Origin::Group(None) | Origin::Backup => random_u64()?.into(),
+        };
         let history = HistoryId::new(upper << 64 | u128::from(random_u64()?));
         let queue = self.reserve(id)?;
         let work = move |host: &Self| {
             let written =
-                guarded(|| host.write_history(id, history, members, above, &state(host)?));
+                guarded(|| host.write_history(id, (history, origin), members, above, state(host)?));
             written.inspect_err(|_| host.registry().remove(id))?;
             tracing::warn!(group = %id, %history, "the group begins another history on this node");
             host.start_reserved(queue).map(|_| history)
@@ -271,10 +318,10 @@ impl GroupHost {
     fn write_history(
         &self,
         id: GroupId,
-        history: HistoryId,
+        (history, origin): (HistoryId, Origin),
         members: Members,
         above: EntryId,
-        state: &Applier,
+        state: Applier,
     ) -> Result<(), StartError> {
         let opened = &self.inner.resources.opened;
         let old: Restored =
@@ -293,8 +340,18 @@ impl GroupHost {
             Membership::from_parts(first, members.collect(), [me.node].into(), [].into())
                 .and_then(|membership| membership.with_plans(promotions, BTreeMap::new()))
                 .ok_or(StartError::HasLeft { group: id })?;
-        let writes = begin_history(&opened.manager, id, history, membership, state);
+        let writes = begin_history(&opened.manager, id, history, membership, &state);
         let writes = writes.map_err(|error| StartError::Snapshot(error.to_string()))?;
+        drop(state);
+        if origin == Origin::Backup {
+            // The old log stays unless the program can load what is to replace it.
+            let snapshots = opened.manager.list_of(id);
+            let snapshot = snapshots
+                .iter()
+                .find(|it| it.membership.history().map(History::id) == Some(history));
+            let recover = self.configured(id).recover.ok_or(NO_PROGRAM)?;
+            load_snapshot(recover, opened, id, snapshot.ok_or(StartError::Stopped)?)?;
+        }
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))?
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raft_core::{ChangeError as ChangeRefusal, EntryId, GroupId, NodeId, StateMachine, Status};
+use raft_core::{ChangeError as ChangeRefusal, EntryId, GroupId, NodeId, StateMachine};
 use raft_storage::{Applier, Storage};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -16,6 +16,7 @@ use crate::driver::snapshot_thread::{self, GroupQueue};
 use crate::error::{ChangeError, End, Halted, StartError};
 use crate::handle::raft::Raft;
 use crate::host::group_host::{GroupHost, Idle};
+use crate::host::monitoring::lacks_vote;
 use crate::node::open::{CompareTypes, Recover, read_log, recover};
 use crate::node::resources::{close_group, new_queue};
 use crate::shared::input::Input;
@@ -131,7 +132,8 @@ impl GroupHost {
         // A replica that has only waited leaves nothing to show, and may start again.
         if outcome.is_err() || status.last != EntryId::ZERO || !status.membership.is_empty() {
             let reason = End::new(outcome.clone(), group.panic.as_deref()).reason;
-            let stopped = Idle::Stopped { reason, status: Some(Box::new(status)) };
+            let lacks_vote = lacks_vote(self.id(), &group.node.troubles());
+            let stopped = Idle::Stopped { reason, status: Some(Box::new(status)), lacks_vote };
             self.inner.idle.lock().insert(id, stopped);
         }
         // Closing runs on a blocking thread, because it waits for the state machine and the disk.
@@ -141,7 +143,7 @@ impl GroupHost {
             let end = close_group(group, outcome, |group| group.application.stop(patience));
             ended.send_replace(Some(end));
             // The entries of a group that was left would keep the shared log from shrinking.
-            if has_left && let Err(error) = self.delete(id) {
+            if has_left && let Err(error) = self.delete(id, false) {
                 tracing::warn!(group = %id, %error, "cannot delete a group that was left");
             }
         }));
@@ -153,12 +155,11 @@ impl GroupHost {
         let settings = &self.inner.settings;
         let deadline = Instant::now() + settings.operation_timeout;
         loop {
-            let mut status = None;
-            if let Some(group) = self.raft(id) {
+            let group = self.raft(id);
+            if let Some(group) = &group {
                 group.shutdown().await;
-                status = Some(Box::new(group.metrics().status()));
             }
-            self.mark_stopped(id, reason, status);
+            self.mark_stopped(id, reason, group.as_ref());
             if !self.registry().contains(id) || Instant::now() >= deadline {
                 return;
             }
@@ -166,10 +167,12 @@ impl GroupHost {
         }
     }
 
-    fn mark_stopped(&self, id: GroupId, reason: &str, status: Option<Box<Status>>) {
+    fn mark_stopped(&self, id: GroupId, reason: &str, group: Option<&Raft>) {
+        let status = group.map(|it| Box::new(it.metrics().status()));
+        let lacks_vote = group.is_some_and(|it| lacks_vote(it.id(), &it.troubles()));
         let mut idle = self.inner.idle.lock();
         if status.is_some() || !matches!(idle.get(&id), Some(Idle::Stopped { .. })) {
-            idle.insert(id, Idle::Stopped { reason: reason.to_owned(), status });
+            idle.insert(id, Idle::Stopped { reason: reason.to_owned(), status, lacks_vote });
         }
     }
 
@@ -213,12 +216,21 @@ impl GroupHost {
     ///
     /// [`StartError`] if the disk failed or the node has stopped.
     pub async fn force_remove(&self, id: GroupId) -> Result<(), StartError> {
-        self.halt(id, "it is being deleted").await;
-        self.unblocked(move |host| host.delete(id)).await
+        self.stop_and_delete(id, false).await
     }
 
-    /// Deletes the data of a group that does not run.
-    fn delete(&self, id: GroupId) -> Result<(), StartError> {
+    pub(super) async fn stop_and_delete(
+        &self,
+        id: GroupId,
+        refills: bool,
+    ) -> Result<(), StartError> {
+        self.halt(id, "it is being deleted").await;
+        self.unblocked(move |host| host.delete(id, refills)).await
+    }
+
+    /// Deletes the data of a group that does not run. If a leader `refills` it, there is no event,
+    /// because a program would delete the data of the next replica at it.
+    fn delete(&self, id: GroupId, refills: bool) -> Result<(), StartError> {
         // The lock is held until the end, so that a second call waits and the group is not created
         // meanwhile.
         let _changing = self.inner.changing.lock();
@@ -226,7 +238,9 @@ impl GroupHost {
         let deleted = self.delete_data(id);
         if deleted.is_ok() && self.inner.idle.lock().remove(&id).is_some() {
             self.inner.resources.disk.state().moved.lock().remove(&id);
-            self.inner.resources.events.record(id, &Event::Deleted);
+            if !refills {
+                self.inner.resources.events.record(id, &Event::Deleted);
+            }
         }
         self.registry().remove(id);
         deleted

@@ -17,14 +17,22 @@ use crate::handle::change_codec::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    /// Asks for the replicas of the node, from this group on.
-    List(GroupId),
+    /// Asks for the replicas of the node, from this group on, in a format up to this one.
+    List(GroupId, PageFormat),
     Create(Create),
     Steps(Vec<(GroupId, Step)>),
     /// Asks whether the id of the new group is free, and keeps it for this split for a while.
     Claim(Cut),
     /// Asks the leader of the old group to begin a split.
     Split(Cut),
+}
+
+/// Version 0.2 knows only the first format of a [`Page`], and ignores a request for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PageFormat {
+    First,
+    /// Each replica ends with a second byte of flags.
+    Second,
 }
 
 /// A split, as its caller describes it.
@@ -92,6 +100,8 @@ pub(super) enum Step {
     Discard {
         kept: HistoryId,
         below: Index,
+        /// Whether the node gets the group again, so that the program has to keep its own data.
+        refills: bool,
     },
     /// Begin the group alone with the part that this group has set aside for it.
     BeginFrom(GroupId),
@@ -119,6 +129,10 @@ pub(super) struct Replica {
     pub(super) splits_to: Option<GroupId>,
     /// Whether this node has written that group, or never will.
     pub(super) has_written: bool,
+    /// Whether it has lost entries or has another past, so that it counts in no quorum.
+    pub(super) lacks_vote: bool,
+    /// Whether its node knows a [`Step::Discard`] that refills, which version 0.2 does not.
+    pub(super) can_refill: bool,
 }
 
 /// The response to [`Request::List`].
@@ -138,9 +152,10 @@ impl Request {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::from(&[FOR_HOST][..]);
         match self {
-            Self::List(from) => {
+            Self::List(from, format) => {
                 out.put_u8(0);
                 put_varint(&mut out, from.get());
+                out.extend((*format == PageFormat::Second).then_some(2_u8));
             }
             Self::Create(Create { groups, members, only_asks }) => {
                 out.put_u8(if *only_asks { 1 } else { 2 });
@@ -170,7 +185,10 @@ impl Request {
     pub(super) fn decode(bytes: Bytes) -> Decoded<Self> {
         let mut reader = Reader::new(bytes);
         match (reader.byte("kind")?, reader.byte("kind")?) {
-            (FOR_HOST, 0) => Ok(Self::List(take_group(&mut reader)?)),
+            (FOR_HOST, 0) => {
+                let (from, asks_more) = (take_group(&mut reader)?, reader.remaining() > 0);
+                Ok(Self::List(from, if asks_more { PageFormat::Second } else { PageFormat::First }))
+            }
             (FOR_HOST, kind @ (1 | 2)) => {
                 let groups = take_groups(&mut reader)?;
                 let members = rest(reader, |it| Ok((take_node(it)?, it.bytes("address")?)))?;
@@ -207,8 +225,8 @@ impl Step {
                 put_id(out, *last);
                 put_id(out, *above);
             }
-            Self::Discard { kept, below } => {
-                out.put_u8(4);
+            Self::Discard { kept, below, refills } => {
+                out.put_u8(if *refills { 7 } else { 4 });
                 out.put_u128_le(kept.get());
                 put_varint(out, below.get());
             }
@@ -226,7 +244,8 @@ impl Step {
             2 => Self::Stop,
             5 => Self::Start,
             3 => Self::Survive { last: take_id(reader)?, above: take_id(reader)? },
-            4 => Self::Discard {
+            kind @ (4 | 7) => Self::Discard {
+                refills: kind == 7,
                 kept: HistoryId::new(reader.u128("history")?),
                 below: Index::new(reader.varint("index")?),
             },
@@ -240,19 +259,26 @@ impl Replica {
     pub(super) fn history(&self) -> Option<HistoryId> {
         self.membership.history().map(History::id)
     }
+
+    /// The first index of its history.
+    pub(super) fn since(&self) -> Option<Index> {
+        self.membership.history().map(|history| history.since().index)
+    }
 }
 
 impl Page {
     /// Encodes as many of the replicas as fit.
     pub(super) fn encode(
+        format: PageFormat,
         incarnation: Incarnation,
         replicas: impl Iterator<Item = (GroupId, Replica)>,
     ) -> Bytes {
-        let mut out = BytesMut::from(&[1][..]);
+        let is_second = format == PageFormat::Second;
+        let mut out = BytesMut::from(&[1 | u8::from(is_second) << 1][..]);
         out.put_u128_le(incarnation.get());
         for (group, it) in replicas {
             if out.len() > PAGE_BYTES {
-                out[0] = 0;
+                out[0] &= !1;
                 break;
             }
             put_varint(&mut out, group.get());
@@ -274,13 +300,15 @@ impl Page {
                 put_varint(&mut out, new.get());
                 out.put_u8(it.has_written.into());
             }
+            out.extend(is_second.then_some(u8::from(it.lacks_vote) | u8::from(it.can_refill) << 1));
         }
         out.freeze()
     }
 
     pub(super) fn decode(bytes: Bytes) -> Decoded<Self> {
         let mut reader = Reader::new(bytes);
-        let is_last = reader.byte("end")? == 1;
+        let kind = reader.byte("end")?;
+        let [is_last, is_second] = [1, 2].map(|bit| kind & bit != 0);
         let incarnation = Incarnation::new(reader.u128("incarnation")?);
         let replicas = rest(reader, |reader| {
             let (group, flags) = (take_group(reader)?, reader.byte("flags")?);
@@ -290,6 +318,7 @@ impl Page {
             let membership = decode_membership(reader.bytes("membership")?)?;
             let splits_to = (flags & 64 != 0).then(|| take_group(reader)).transpose()?;
             let has_written = splits_to.is_some() && reader.byte("written")? == 1;
+            let more = if is_second { reader.byte("more flags")? } else { 0 };
             Ok((
                 group,
                 Replica {
@@ -305,6 +334,8 @@ impl Page {
                     is_current: flags & 128 != 0,
                     splits_to,
                     has_written,
+                    lacks_vote: more & 1 != 0,
+                    can_refill: more & 2 != 0,
                 },
             ))
         })?;
@@ -386,13 +417,15 @@ mod tests {
             Step::Stop,
             Step::Start,
             Step::Survive { last: id, above: id },
-            Step::Discard { kept: HistoryId::new(u128::MAX - 1), below: id.index },
+            Step::Discard { kept: HistoryId::new(u128::MAX - 1), below: id.index, refills: false },
+            Step::Discard { kept: HistoryId::new(1), below: id.index, refills: true },
             Step::BeginFrom(GroupId::new(7)),
         ];
         let groups = vec![GroupId::ZERO, GroupId::new(u64::MAX)];
         let cut = Cut { old: groups[0], new: groups[1], at: "m".into() };
         for request in [
-            Request::List(GroupId::new(300)),
+            Request::List(GroupId::new(300), PageFormat::First),
+            Request::List(GroupId::new(300), PageFormat::Second),
             Request::Claim(cut.clone()),
             Request::Split(cut),
             Request::Create(Create {
@@ -412,13 +445,24 @@ mod tests {
 
     #[test]
     fn a_page_says_whether_more_replicas_follow() {
-        let replica =
-            Replica { leads: true, splits_to: Some(GroupId::new(9)), ..Replica::default() };
+        let replica = Replica {
+            leads: true,
+            lacks_vote: true,
+            splits_to: Some(GroupId::new(9)),
+            ..Replica::default()
+        };
         let page = |count| {
             let replicas = (0..count).map(|id| (GroupId::new(id), replica.clone()));
-            Page::decode(Page::encode(Incarnation::new(7), replicas)).unwrap()
+            Page::decode(Page::encode(PageFormat::Second, Incarnation::new(7), replicas)).unwrap()
         };
         assert_eq!((page(1).is_last, &page(1).replicas[0].1), (true, &replica));
         assert!(!page(200_000).is_last);
+        let one = [(GroupId::ZERO, replica.clone())].into_iter();
+        let first = Page::encode(PageFormat::First, Incarnation::new(7), one);
+        assert_eq!(first[0], 1, "version 0.2 compares the whole byte");
+        assert_eq!(
+            Page::decode(first).unwrap().replicas[0].1,
+            Replica { lacks_vote: false, ..replica }
+        );
     }
 }

@@ -67,12 +67,13 @@ impl GroupHost {
             return if is_claim { Verdict::Absent.encode() } else { Bytes::new() };
         }
         match request {
-            Request::List(from) => {
+            Request::List(from, format) => {
                 // The splits are read first, so that the list has each new group that they imply.
                 let pending = self.inner.splits.lock().pending.clone();
                 let groups = self.list().into_iter().filter(|group| group.id >= from);
                 let disk = self.inner.resources.opened.identity.peer.incarnation;
                 Page::encode(
+                    format,
                     disk,
                     groups.map(|it| (it.id, self.describe(pending.get(&it.id).copied(), it))),
                 )
@@ -93,6 +94,8 @@ impl GroupHost {
 
     fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
         Replica {
+            lacks_vote: group.lacks_vote,
+            can_refill: true,
             runs: group.state.runs(),
             is_starting: matches!(group.state, GroupState::Starting | GroupState::NotStarted),
             leads: group.leader == Some(self.id()),
@@ -138,13 +141,19 @@ impl GroupHost {
                 self.survive(id, last, above).await.map_err(|it| it.to_string())
             }
             Step::BeginFrom(old) => self.begin_from(old, id).await,
-            Step::Discard { kept, below } => self.discard(id, kept, below).await,
+            Step::Discard { kept, below, refills } => self.discard(id, kept, below, refills).await,
         }
     }
 
     /// The disk decides, because the survey may be outdated, and shows nothing of a replica that
     /// could not start.
-    async fn discard(&self, id: GroupId, kept: HistoryId, below: Index) -> Result<(), String> {
+    async fn discard(
+        &self,
+        id: GroupId,
+        kept: HistoryId,
+        below: Index,
+        refills: bool,
+    ) -> Result<(), String> {
         let read = move |host: &Self| {
             host.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)
         };
@@ -158,11 +167,17 @@ impl GroupHost {
                 .map(drop)
                 .ok_or_else(|| format!("it has stopped on {me}: restart it"));
         }
+        // Only a restore, which sets no limit, is meant to end a history that works.
+        if below.get() < u64::MAX && self.raft(id).is_some_and(|it| it.leader().is_some()) {
+            return Err(format!(
+                "{me} has another history, which has a leader: choose one of them"
+            ));
+        }
         if stored.last.index >= below {
             return Err(format!(
                 "{me} has entries that the group lacks: save them, and force_remove it"
             ));
         }
-        self.force_remove(id).await.map_err(|error| error.to_string())
+        self.stop_and_delete(id, refills).await.map_err(|error| error.to_string())
     }
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft_core::{GroupId, Incarnation, Membership, NodeId};
+use raft_core::{GroupId, HistoryId, Incarnation, Membership, NodeId};
 use tokio::task::JoinSet;
 
 use crate::host::group_host::GroupHost;
-use crate::host::requests::{Page, Replica, Request};
+use crate::host::requests::{Page, PageFormat, Replica, Request};
 
 /// Where a group runs.
 #[derive(Clone, Debug)]
@@ -45,7 +45,8 @@ pub(super) struct Survey {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
-    /// The membership of the leader, or else the newest one, in the latest history.
+    /// The membership of the leader, or else the newest one. Of several histories, one that can
+    /// work counts first, and then the latest.
     pub(super) membership: Membership,
     pub(super) leader: Option<NodeId>,
     /// Whether the leader has committed this membership, it is not joint, and no split is pending.
@@ -58,8 +59,10 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(replicas: BTreeMap<NodeId, Replica>) -> Self {
         // A replica that was away during a restore has an earlier history, and maybe a later term.
-        let since = |it: &Replica| it.membership.history().map(|history| history.since().index);
-        let latest = replicas.values().max_by_key(|it| (since(it), it.leads, it.membership.id()));
+        let rank = |it: &&Replica| {
+            (can_work(&replicas, it.history()), it.since(), it.leads, it.membership.id())
+        };
+        let latest = replicas.values().max_by_key(rank);
         let own = || {
             replicas.iter().filter(|(_, it)| latest.is_some_and(|l| it.history() == l.history()))
         };
@@ -85,6 +88,15 @@ impl Group {
     pub(super) fn is_unknown(&self) -> bool {
         self.leader.is_none() && self.replicas.values().any(|replica| replica.is_unread)
     }
+}
+
+/// Whether a history has a leader, or a quorum that no operation has stopped.
+pub(super) fn can_work(replicas: &BTreeMap<NodeId, Replica>, history: Option<HistoryId>) -> bool {
+    let is_own = |it: &&Replica| it.history() == history && !it.membership.is_empty();
+    let counts = |node| replicas.get(&node).filter(is_own).is_some_and(|it| !it.is_suspended);
+    let mut own = replicas.values().filter(is_own);
+    let newest = own.clone().max_by_key(|it| it.membership.id());
+    own.any(|it| it.leads) || newest.is_some_and(|it| it.membership.has_quorum(counts))
 }
 
 impl Survey {
@@ -163,7 +175,7 @@ async fn list(host: GroupHost, node: NodeId) -> Option<(NodeId, Page)> {
     let mut all = Page::default();
     while !all.is_last {
         let from = all.replicas.last().map_or(Some(0), |(id, _)| id.get().checked_add(1))?;
-        let request = Request::List(GroupId::new(from));
+        let request = Request::List(GroupId::new(from), PageFormat::Second);
         let page = Page::decode(host.ask(node, &request, host.step_time_max()).await?).ok()?;
         (all.incarnation, all.is_last) =
             (page.incarnation, page.is_last || page.replicas.is_empty());

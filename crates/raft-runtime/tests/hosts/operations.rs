@@ -2,7 +2,7 @@
 
 use std::sync::mpsc;
 
-use raft_runtime::{OperationError, Progress};
+use raft_runtime::{OperationError, Progress, ReadError, Trouble, TypedStateMachine, WriteError};
 
 use super::*;
 
@@ -119,5 +119,62 @@ async fn a_node_finds_the_members_and_the_leader_of_a_group_that_it_lacks() {
         until(async || cluster[1].placements().await.remove(&id).filter(|it| it.leader.is_some()));
     assert_eq!(found.await.membership.voters(), &[node(3), node(4)].into());
     assert!(cluster[1].raft(id).is_none());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_has_moved_away_refuses_at_once_and_applies_nothing() {
+    let cluster = Cluster::new(4, 1).await;
+    cluster.write(3, 1, "before").await;
+    let old = cluster.group(3, 1).unwrap().with_timeout(PATIENCE);
+    let knows = async || old.raft().troubles().contains(&Trouble::Removed).then_some(());
+    let write = async {
+        until(knows).await;
+        let written = old.propose("after".into()).await;
+        (written, old.raft().barrier(Consistency::Linearizable).await, old.raft().stop_reason())
+    };
+    let (drained, seen) = tokio::join!(in_time(cluster[1].drain(node(3), nodes(&[4]))), write);
+    assert_eq!(seen, (Err(WriteError::Stopped { accepted: false }), Err(ReadError::Stopped), None));
+    assert_eq!((drained, cluster.read(4, 1).await), (Ok(()), "before".into()));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_operation_waits_for_the_vote_of_a_spare() {
+    let (mut cluster, id) = (Cluster::empty(), GroupId::new(1));
+    cluster.healing = Some(Healing::default().with_voters_max(3));
+    for member in 1..=5 {
+        cluster.start(member).await;
+    }
+    in_time(cluster[1].create_groups([id], nodes(&[1, 2, 3]))).await.unwrap();
+    until(async || cluster[1].raft(id)?.add_member(node(4), "n4").await.ok()).await;
+    cluster.write(4, 1, "1").await;
+    in_time(cluster[1].recover()).await.unwrap();
+    cluster.wipe(4).await;
+    in_time(cluster[1].readmit_node(node(4))).await.unwrap();
+    in_time(cluster[1].drain(node(4), nodes(&[5]))).await.unwrap();
+    assert_eq!([4, 5].map(|it| cluster.voted_in(it).len()), [0, 0]);
+    let backup = TypedStateMachine::new(Word("saved".into()));
+    in_time(cluster[1].restore_group(id, nodes(&[1, 2, 3, 5]), backup)).await.unwrap();
+    assert_eq!(cluster.read(5, 1).await, "saved");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_spread_whatever_the_ids_of_their_groups_are() {
+    let cluster = Cluster::new(3, 0).await;
+    let groups = [3, 6, 9, 12, 15, 18].map(GroupId::new);
+    in_time(cluster[1].create_groups(groups, nodes(&[1, 2, 3]))).await.unwrap();
+    until(async || {
+        (cluster.led().len() == 6 && cluster[1].release_leaders().await == 0).then_some(())
+    })
+    .await;
+    until(async || {
+        for host in cluster.hosts.values() {
+            host.balance_leaders().await;
+        }
+        cluster.hosts.values().all(|host| host.counts().led == 2).then_some(())
+    })
+    .await;
     cluster.end().await;
 }

@@ -1,6 +1,8 @@
 //! A group gets another history under its id: from a backup, or from a survivor.
 
-use raft_runtime::{Operation, Trouble, TypedStateMachine};
+use raft_runtime::{
+    Event, InMemoryStateMachine, Operation, OperationError, Trouble, TypedStateMachine,
+};
 
 use super::*;
 
@@ -175,4 +177,72 @@ async fn a_recovery_waits_for_a_replica_that_cannot_start() {
         .await;
     assert_eq!(cluster[1].counts().stopped, 0);
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_the_program_cannot_load_replaces_nothing() {
+    for members in [&[1][..], &[1, 2, 3]] {
+        let (cluster, id) = (Cluster::new(members.len() as u64, 1).await, GroupId::new(1));
+        let other = cluster[1].restore_group(id, nodes(members), InMemoryStateMachine::new());
+        let error = in_time(other).await.unwrap_err().to_string();
+        assert!(error.contains("expected the state as this program writes it"), "{error}");
+        for member in members {
+            assert_eq!(cluster.read(*member, 1).await, "1");
+        }
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_returning_replica_whose_history_begins_later_is_a_conflict_and_deletes_nothing() {
+    let (mut cluster, id) = (Cluster::new(5, 1).await, GroupId::new(1));
+    in_time(cluster[4].create_groups([GroupId::new(2)], nodes(&[1, 4, 5]))).await.unwrap();
+    in_time(cluster[1].restore_group(id, nodes(&[1, 2, 3]), backup("first"))).await.unwrap();
+    for lost in 1..=3 {
+        cluster.stop(lost).await;
+    }
+    let restore = cluster[4].restore_group(id, nodes(&[4, 5]), backup("second"));
+    in_time(restore.without([1, 2, 3].map(node))).await.unwrap();
+    cluster.write(4, 1, "acknowledged").await;
+    cluster.start(1).await;
+    let ended = in_time(cluster[4].recover().without([2, 3].map(node))).await;
+    assert_eq!(ended, Err(OperationError::Conflict(vec![id])));
+    cluster[1].force_remove(id).await.unwrap();
+    in_time(cluster[4].recover().without([2, 3].map(node))).await.unwrap();
+    assert_eq!(cluster.read(5, 1).await, "acknowledged");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_whose_followers_were_deleted_and_refilled_continues() {
+    let (cluster, id) = (Cluster::new(3, 1).await, GroupId::new(1));
+    for member in 1..=3 {
+        cluster.read(member, 1).await;
+    }
+    let leader = until(async || cluster.led().first()?.leader).await.get();
+    let [first, second] = [leader % 3 + 1, (leader + 1) % 3 + 1].map(|it| &cluster[it]);
+    cluster.write(leader, 1, "kept").await;
+    let removed = tokio::join!(first.force_remove(id), second.force_remove(id));
+    removed.0.and(removed.1).unwrap();
+    let serves =
+        async || cluster.group(leader, 1)?.read(Consistency::Linearizable, |_| ()).await.ok();
+    serves().await;
+    in_time(cluster[leader].recover()).await.unwrap();
+    assert_eq!(cluster.read(leader, 1).await, "kept");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_node_that_does_not_get_the_restored_group_is_told_of_a_deletion() {
+    let (cluster, id) = (Cluster::new(3, 1).await, GroupId::new(1));
+    let events = [2, 3].map(|member| (member, cluster[member].events()));
+    in_time(cluster[1].restore_group(id, nodes(&[1, 2]), backup("saved"))).await.unwrap();
+    cluster.end().await;
+    for (member, mut events) in events {
+        let mut deletions = 0;
+        while let Ok(event) = events.next().await {
+            deletions += usize::from(event.what == Event::Deleted);
+        }
+        assert_eq!(deletions, usize::from(member == 3), "n{member}");
+    }
 }

@@ -44,7 +44,7 @@ impl Cluster {
     fn run(&mut self, plan: impl Fn(&Planner<'_>) -> Plan) -> Plan {
         loop {
             let (survey, places) = (&self.survey, &self.places);
-            let plan = plan(&Planner { survey, places });
+            let plan = plan(&Planner { survey, places, voters_max: None });
             let before = self.moves;
             for (id, task) in plan.iter().filter(|(_, task)| **task != Task::NoPlace).take(8) {
                 self.take(*id, task);
@@ -69,7 +69,12 @@ impl Cluster {
                 assert!(voters.remove(&old) && voters.insert(node));
                 leader = if leader == old { node } else { leader };
             }
-            Task::Move(..) | Task::Steps(_) | Task::Moving(_) | Task::Waits(_) | Task::NoPlace => {
+            Task::Move(..)
+            | Task::Steps(_)
+            | Task::Moving(_)
+            | Task::Waits(_)
+            | Task::NoPlace
+            | Task::Conflict => {
                 panic!("{task:?} is no move")
             }
         }

@@ -63,7 +63,8 @@ fn steps() -> Vec<(BTreeMap<NodeId, Replica>, NodeId, Step)> {
         }
         let survey =
             Survey { disks, groups: [(GroupId::ZERO, Group::new(replicas.clone()))].into() };
-        let mut plan = Planner { survey: &survey, places: &Places::new() }.recover();
+        let mut plan =
+            Planner { survey: &survey, places: &Places::new(), voters_max: None }.recover();
         if let Some(Task::Steps(steps)) = plan.remove(&GroupId::ZERO) {
             all.extend(steps.into_iter().map(|(node, step)| (replicas.clone(), node, step)));
         }
@@ -75,7 +76,7 @@ fn steps() -> Vec<(BTreeMap<NodeId, Replica>, NodeId, Step)> {
 fn a_replica_is_deleted_only_if_a_later_history_has_a_leader_and_begins_above_its_log() {
     let mut checked = 0;
     for (replicas, node, step) in steps() {
-        let Step::Discard { kept, below } = step else { continue };
+        let Step::Discard { kept, below, .. } = step else { continue };
         let (leader, deleted) = (&replicas[&nodes()[0]], &replicas[&node]);
         assert_eq!((kept, below), (NEW, SINCE.index), "{replicas:?}");
         assert!(leader.leads && leader.history() == Some(NEW), "{replicas:?}");
