@@ -76,7 +76,10 @@ impl StateMachine for OnDisk {
         }))))
     }
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        self.batch().and_then(|batch| Ok(batch.delete_table(DATA)?)).map_err(SnapshotError::io)?;
+        let batch = self.batch().map_err(SnapshotError::io)?;
+        batch.delete_table(DATA).map_err(SnapshotError::io)?;
+        // An empty snapshot has no command that would create the table again.
+        batch.open_table(DATA).map_err(SnapshotError::io)?;
         let mut commands = SnapshotCursor::new(snapshot);
         while let Some(command) = commands.read_item()? {
             self.apply(EntryId::ZERO, &command).map_err(SnapshotError::io)?;
