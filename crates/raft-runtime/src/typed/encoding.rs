@@ -33,35 +33,40 @@ const NAMED: u8 = 0xc1;
 pub(super) const COMPACT_REMEDY: &str = "Encoding::Compact cannot store skip_serializing_if, \
     flatten, tag, untagged or JSON values: remove them, or use Encoding::Named";
 
-const CHANGED: &str = "it reads back as another value, as Some(None), Some(Value::Null) and an \
-    untagged variant that an earlier one matches do: use an enum with a variant for each case";
+const CHANGED: &str = "it reads back as another value, as Some(None), Some(()) and \
+    Some(Value::Null) do: use an enum with a variant for each case";
+
+const SHIFTED: &str = "it reads back as another variant, as those after one with #[serde(skip)] \
+    do: move that one to the end of its enum";
 
 /// The encoding of a program, and its version.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Format {
-    pub(super) encoding: Encoding,
-    pub(super) version: u32,
+    encoding: Encoding,
+    version: u32,
+    /// Whether the program may drop fields that earlier versions have stored.
+    may_drop_earlier: bool,
 }
 
 impl Format {
-    /// Encodes a value that is not stored, or is known to be readable.
+    pub(super) const fn new(encoding: Encoding, version: u32) -> Self {
+        Self { encoding, version, may_drop_earlier: true }
+    }
+
+    /// Encodes a value that is not stored, and so needs no checks.
     pub(super) fn write(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
+        self.write_with(0, value)
+    }
+
+    fn write_with(self, fingerprint: u64, value: &impl Serialize) -> Result<Vec<u8>, String> {
         if self.encoding == Encoding::Compact {
             return postcard::to_allocvec(value).map_err(|it| format!("{it}; {COMPACT_REMEDY}"));
         }
         let mut bytes = Vec::with_capacity(128);
         bytes.push(NAMED);
         write_named(&mut bytes, &self.version)?;
-        write_named(&mut bytes, &fingerprint(value, Encoding::Named)?)?;
+        write_named(&mut bytes, &fingerprint)?;
         write_named(&mut bytes, value).map(|()| bytes)
-    }
-
-    /// Encodes a value, unless it is plain that the bytes would not have all of it.
-    pub(super) fn write_whole(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
-        if self.encoding == Encoding::Compact {
-            fingerprint(value, self.encoding).map_err(|it| format!("{it}; {COMPACT_REMEDY}"))?;
-        }
-        self.write(value)
     }
 
     /// Encodes a value, and reads it back. A large value is dropped before its copy is made.
@@ -69,14 +74,25 @@ impl Format {
         self,
         value: impl Serialize,
     ) -> Result<Bytes, String> {
-        let bytes = self.write_whole(&value)?;
+        let is_named = self.encoding == Encoding::Named;
+        let explain = |it| if is_named { it } else { format!("{it}; {COMPACT_REMEDY}") };
+        let written = fingerprint(&value, self.encoding).map_err(explain)?;
+        let bytes = self.write_with(written, &value)?;
         drop(value);
-        if self.encoding == Encoding::Compact {
-            self.read::<T>(&bytes).map_err(|it| format!("{it}; {COMPACT_REMEDY}"))?;
-        } else if !Named::<T>::take(&mut &bytes[..])?.is_same {
+        if is_named && !Named::<T>::take(&mut &bytes[..])?.is_same {
             return Err(CHANGED.to_owned());
         }
+        if !is_named
+            && fingerprint(&self.read::<T>(&bytes).map_err(explain)?, self.encoding)? != written
+        {
+            return Err(SHIFTED.to_owned());
+        }
         Ok(bytes.into())
+    }
+
+    /// The format for commands, of which no version may drop a part: other nodes have applied it.
+    pub(super) const fn for_commands(self) -> Self {
+        Self { may_drop_earlier: false, ..self }
     }
 
     /// Decodes exactly one value.
@@ -99,15 +115,14 @@ impl Format {
             return Ok(value);
         }
         let Named { version, value, is_same, stored } = Named::<T>::take(bytes)?;
-        // A later program may drop a field on purpose. An earlier one would differ from its peers.
-        if !is_same && version >= self.version {
+        if !(is_same || self.may_drop_earlier && version < self.version) {
             let mut again = Vec::new();
             write_named(&mut again, &value)?;
             if loss::lacks(&again, stored)? {
                 return Err(format!(
                     "version {version} has stored a value of which this program, of version {}, \
-                     would drop a part: run that version, or raise State::VERSION if a field was \
-                     removed or renamed on purpose",
+                     would drop a part: run that version; to remove a field, raise \
+                     State::VERSION, and take a snapshot with the earlier program first",
                     self.version
                 ));
             }

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{StartError, WriteError};
 use crate::shared::input::panic_message;
-use crate::typed::encoding::{COMPACT_REMEDY, Encoding, Format};
+use crate::typed::encoding::{Encoding, Format};
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -114,7 +114,7 @@ type Part<S> = (u64, u64, S);
 const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
 
 impl<S: State> TypedStateMachine<S> {
-    const FORMAT: Format = Format { encoding: S::ENCODING, version: S::VERSION };
+    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION);
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
@@ -153,8 +153,7 @@ impl<S: State> TypedStateMachine<S> {
     pub(crate) fn answer(bytes: &[u8]) -> Result<S::Answer, WriteError> {
         let answer = match bytes.strip_prefix(NO_ANSWER) {
             Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
-            None if S::ENCODING == Encoding::Named => Self::FORMAT.read(bytes),
-            None => Self::FORMAT.read(bytes).map_err(|it| format!("{it}; {COMPACT_REMEDY}")),
+            None => Self::FORMAT.read(bytes),
         };
         answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
     }
@@ -192,19 +191,15 @@ impl<S: State> TypedStateMachine<S> {
 
 impl<S: State> StateMachine for TypedStateMachine<S> {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
-        let command = Self::FORMAT.read(command).map_err(|reason| {
+        let command = Self::FORMAT.for_commands().read(command).map_err(|reason| {
             let bytes = command.len();
             FatalError::new(format!(
-                "entry {id}: cannot decode its {bytes} bytes as a command; a later version of this \
+                "entry {id}: cannot decode its {bytes} bytes as a command; another version of this \
                  program may have written it: {reason}"
             ))
         })?;
         let answer = self.state.change(|state| state.apply(command));
-        let answer = match S::ENCODING {
-            // A compact answer that is whole fails at its caller, or is right.
-            Encoding::Compact => Self::FORMAT.write_whole(&answer).map(Bytes::from),
-            Encoding::Named => Self::FORMAT.write_checked::<S::Answer>(answer),
-        };
+        let answer = Self::FORMAT.write_checked::<S::Answer>(answer);
         Ok(answer.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into()))
     }
 

@@ -9,7 +9,8 @@ use super::Encoding;
 /// The levels of a named value. The decoder has no limit for enums, and would overflow its stack.
 const DEPTH_MAX: u32 = 256;
 
-/// Fails for a value that the encoding cannot store. Only a named value gets a real hash.
+/// Fails for a value that the encoding cannot store. The hash of a compact value has only its
+/// variants, because programs of earlier versions may change other parts when they read them.
 pub(super) fn fingerprint(value: &impl Serialize, encoding: Encoding) -> Result<u64, String> {
     let hash = match encoding {
         Encoding::Compact => value.serialize(Walker::<false>(0)),
@@ -48,16 +49,20 @@ impl<const IS_NAMED: bool> Walker<IS_NAMED> {
         if IS_NAMED { mix_bytes(kind, bytes) } else { 0 }
     }
 
+    fn variant(kind: u64, name: &str) -> u64 {
+        mix_bytes(kind, name.as_bytes())
+    }
+
     #[inline]
-    fn parts(self, kind: u64, name: &str) -> Result<Parts<IS_NAMED>, Error> {
+    fn parts(self, hash: u64) -> Result<Parts<IS_NAMED>, Error> {
         if IS_NAMED && self.0 >= DEPTH_MAX {
             return Err(Error::custom(format!("it has over {DEPTH_MAX} levels: make it flatter")));
         }
-        Ok(Parts { walker: Self(self.0 + 1), hash: Self::leaf(kind, name.as_bytes()), key: 0 })
+        Ok(Parts { walker: Self(self.0 + 1), hash, key: 0 })
     }
 
-    fn wrapped<T: Serialize + ?Sized>(self, kind: u64, name: &str, it: &T) -> Result<u64, Error> {
-        let mut parts = self.parts(kind, name)?;
+    fn wrapped<T: Serialize + ?Sized>(self, hash: u64, it: &T) -> Result<u64, Error> {
+        let mut parts = self.parts(hash)?;
         parts.add(0, it).map(|()| parts.hash)
     }
 }
@@ -66,9 +71,7 @@ impl<const IS_NAMED: bool> Parts<IS_NAMED> {
     #[inline]
     fn add<T: Serialize + ?Sized>(&mut self, place: u64, value: &T) -> Result<(), Error> {
         let hash = value.serialize(self.walker)?;
-        if IS_NAMED {
-            self.hash = self.hash.wrapping_add(mix(place, hash));
-        }
+        self.hash = self.hash.wrapping_add(if IS_NAMED { mix(place, hash) } else { hash });
         Ok(())
     }
 }
@@ -118,23 +121,23 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
     }
 
     fn serialize_none(self) -> Result<u64, Error> {
-        Ok(8)
+        Ok(Self::leaf(8, &[]))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<u64, Error> {
-        self.wrapped(9, "", value)
+        self.wrapped(Self::leaf(9, &[]), value)
     }
 
     fn serialize_unit(self) -> Result<u64, Error> {
-        Ok(10)
+        Ok(Self::leaf(10, &[]))
     }
 
     fn serialize_unit_struct(self, _: Name) -> Result<u64, Error> {
-        Ok(11)
+        Ok(Self::leaf(11, &[]))
     }
 
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Result<u64, Error> {
-        Ok(Self::leaf(12, variant.as_bytes()))
+        Ok(Self::variant(12, variant))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -142,7 +145,7 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
         name: Name,
         value: &T,
     ) -> Result<u64, Error> {
-        self.wrapped(13, name, value)
+        self.wrapped(Self::leaf(13, name.as_bytes()), value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -152,19 +155,19 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
         variant: Name,
         value: &T,
     ) -> Result<u64, Error> {
-        self.wrapped(14, variant, value)
+        self.wrapped(Self::variant(14, variant), value)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(15, "")
+        self.parts(Self::leaf(15, &[]))
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(16, "")
+        self.parts(Self::leaf(16, &[]))
     }
 
     fn serialize_tuple_struct(self, name: Name, _: usize) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(17, name)
+        self.parts(Self::leaf(17, name.as_bytes()))
     }
 
     fn serialize_tuple_variant(
@@ -174,15 +177,15 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
         variant: Name,
         _: usize,
     ) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(18, variant)
+        self.parts(Self::variant(18, variant))
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(19, "")
+        self.parts(Self::leaf(19, &[]))
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(20, name)
+        self.parts(Self::leaf(20, name.as_bytes()))
     }
 
     fn serialize_struct_variant(
@@ -192,7 +195,7 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
         variant: Name,
         _: usize,
     ) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(21, variant)
+        self.parts(Self::variant(21, variant))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -261,7 +264,9 @@ impl<const IS_NAMED: bool> ser::SerializeMap for Parts<IS_NAMED> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(self.walker).map(|hash| self.key = hash)
+        self.key = key.serialize(self.walker)?;
+        self.hash = self.hash.wrapping_add(self.key);
+        Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {

@@ -5,10 +5,10 @@ use serde::Deserialize;
 use super::*;
 
 const fn named(version: u32) -> Format {
-    Format { encoding: Encoding::Named, version }
+    Format::new(Encoding::Named, version)
 }
 
-const COMPACT: Format = Format { encoding: Encoding::Compact, version: 0 };
+const COMPACT: Format = Format::new(Encoding::Compact, 0);
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct First {
@@ -32,7 +32,7 @@ fn ada() -> Second {
 /// Programs store these bytes, so they must not change.
 #[test]
 fn a_named_value_has_a_version_a_fingerprint_and_field_names() {
-    let bytes = named(3).write(&First { name: "Ada".into() }).unwrap();
+    let bytes = named(3).write_checked::<First>(First { name: "Ada".into() }).unwrap();
     assert_eq!((&bytes[..3], &bytes[11..]), (&b"\xc1\x03\xcf"[..], &b"\x81\xa4name\xa3Ada"[..]));
 }
 
@@ -51,6 +51,7 @@ fn a_new_field_is_read_in_both_directions_until_it_is_used() {
             let bytes = named(version).write(&used).unwrap();
             assert!(named(1).read::<First>(&bytes).unwrap_err().contains("would drop a part"));
             assert_eq!(named(3).read(&bytes).as_ref(), Ok(&first), "a later version may drop it");
+            assert!(named(3).for_commands().read::<First>(&bytes).is_err());
         }
     }
 }
@@ -92,4 +93,20 @@ fn a_named_value_that_would_change_or_overflow_the_stack_is_refused() {
     assert!(named(0).write_checked::<List>(list(256)).is_ok());
     assert!(named(0).write_checked::<List>(list(257)).unwrap_err().contains("256 levels"));
     assert!(COMPACT.write_checked::<List>(list(257)).is_ok());
+    assert!(named(0).write(&list(257)).is_ok(), "a read shows it, and stops no node");
+}
+
+#[test]
+fn a_compact_variant_that_would_read_back_as_the_next_one_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    enum Command {
+        Open,
+        #[serde(skip)]
+        _Local,
+        Deposit(u64),
+        Withdraw(u64),
+    }
+    let check = |command: Command| COMPACT.write_checked::<Vec<Command>>(vec![command]);
+    assert!(check(Command::Open).is_ok());
+    assert_eq!(check(Command::Deposit(5)), Err(SHIFTED.to_owned()));
 }
